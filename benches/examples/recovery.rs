@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_client::{Client, Options, ReadFrom};
+use headwater_harness::cluster::{Node, PATIENCE, eventually};
 use headwater_protocol::{Consistency, Seqno, ShardName};
-use headwater_tests::cluster::{Node, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
 use tokio::task::JoinSet;
 

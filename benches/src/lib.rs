@@ -5,10 +5,10 @@
 
 #[cfg(feature = "peers")]
 pub mod figures;
-pub mod load;
-pub mod machine;
+
 #[cfg(feature = "workers")]
-pub mod workers;
+pub use headwater_harness::bench::workers;
+pub use headwater_harness::bench::{load, machine};
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};

@@ -18,7 +18,7 @@ fn real_logs() -> (PathBuf, bool) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let shared = std::env::var_os("HEADWATER_SHARED_DATA").map(PathBuf::from);
     let shared = shared.unwrap_or_else(|| here.join("../../shared/data")).join("delta-logs");
-    if shared.is_dir() { (shared, true) } else { (here.join("../cli/demo-logs"), false) }
+    if shared.is_dir() { (shared, true) } else { (here.join("../crates/cli/demo-logs"), false) }
 }
 
 fn read_logs(dir: &Path) -> Logs {

@@ -2,13 +2,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use benches::load::{self, Kind, Measured, Schedule, Work};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_client::{Cas, ClientError, Connection};
+use headwater_harness::bench::load::{self, Kind, Measured, Schedule, Work};
+use headwater_harness::cluster::Cluster;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
-use headwater_tests::cluster::Cluster;
 
 /// Clients that are measured, each with a connection to either node.
 const CLIENTS: usize = 64;

@@ -1,7 +1,7 @@
 use std::fs;
 
 use headwater_client::{Client, Connection, Options, ReadFrom};
-use headwater_tests::cluster::{Node, PATIENCE};
+use headwater_harness::cluster::{Node, PATIENCE};
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tempfile::TempDir;

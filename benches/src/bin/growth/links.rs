@@ -4,12 +4,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use benches::figures::table;
-use benches::load::{self, Schedule, Summary};
-use benches::workers::{Reader, Stream, Target};
+use headwater_harness::bench::load::{self, Schedule, Summary};
+use headwater_harness::bench::workers::{Reader, Stream, Target};
+use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::status::Timing;
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_shard_log::Change;
-use headwater_tests::cluster::{Node, PATIENCE};
 use headwater_wal::Prepared;
 use serde::Serialize;
 
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, client, connections};
 use crate::{Failure, Run};
 
 const ENTRY_BYTES: usize = 1024;
-/// What tells an RO of new log, and of a new published LSN, beside the log itself: see `rdma/src/tcp/frame.rs` and `protocol/src/regions.rs`.
+/// What tells an RO of new log, and of a new published LSN, beside the log itself: see `rdma/src/tcp/frame.rs` and `crates/protocol/src/regions.rs`.
 const BATCH_BYTES: f64 = 88.0 + 72.0;
 
 /// Bytes that an RO has had from its RW, and sent it.

@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use benches::figures::table;
-use benches::load::{self, Arrivals, Kind, Pace, Schedule, Starts, Summary, Work};
-use benches::workers::payload;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use headwater_client::{Cas, ClientError, Connection};
+use headwater_harness::bench::load::{self, Arrivals, Kind, Pace, Schedule, Starts, Summary, Work};
+use headwater_harness::bench::workers::payload;
 use headwater_protocol::{Error, Seqno, ShardName};
 use serde::Serialize;
 

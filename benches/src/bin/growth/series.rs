@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use benches::figures::{Bar, Spread, bar_chart, table};
-use benches::load::{self, Schedule, Summary, Work};
-use benches::workers::{Reader, Stream, Target};
 use futures_util::future::try_join_all;
+use headwater_harness::bench::load::{self, Schedule, Summary, Work};
+use headwater_harness::bench::workers::{Reader, Stream, Target};
+use headwater_harness::cluster::{Node, PATIENCE, eventually};
 use headwater_protocol::{Consistency, ShardName};
-use headwater_tests::cluster::{Node, PATIENCE, eventually};
 use serde::Serialize;
 
 use crate::cluster::{Cluster, client, connections};

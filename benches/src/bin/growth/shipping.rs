@@ -4,11 +4,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use benches::figures::{Spread, table};
-use benches::load::Work;
-use benches::workers::Stream;
 use futures_util::future::try_join_all;
+use headwater_harness::bench::load::Work;
+use headwater_harness::bench::workers::Stream;
+use headwater_harness::cluster::{Node, PATIENCE, free_port};
 use headwater_protocol::ShardName;
-use headwater_tests::cluster::{Node, PATIENCE, free_port};
 use serde::Serialize;
 use serde_json::Value;
 

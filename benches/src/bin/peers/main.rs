@@ -18,9 +18,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use benches::figures::outputs;
-use benches::load::Measured;
-use benches::machine::{flush_times, quantiles, round_trips};
 use clap::Parser;
+use headwater_harness::bench::load::Measured;
+use headwater_harness::bench::machine::{flush_times, quantiles, round_trips};
 use tempfile::TempDir;
 
 use crate::results::{Results, Run};

@@ -1,6 +1,6 @@
 use benches::figures::{self, Judged, Spread};
-use benches::load::{Measured, Summary};
 use comfy_table::Table;
+use headwater_harness::bench::load::{Measured, Summary};
 use serde::Serialize;
 use serde_json::json;
 

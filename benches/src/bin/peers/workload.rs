@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use benches::load::{self, Kind, Measured, Schedule, Work};
-use benches::workers::payload;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use headwater_harness::bench::load::{self, Kind, Measured, Schedule, Work};
+use headwater_harness::bench::workers::payload;
 
 use crate::system::{Connection, Failure, Headwater, Reads, System};
 

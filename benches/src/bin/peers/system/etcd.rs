@@ -5,7 +5,7 @@ use bytes::Bytes;
 use etcd_client::{
     Client, Compare, CompareOp, GetOptions, KvClient, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
 };
-use headwater_tests::cluster::{eventually, free_port};
+use headwater_harness::cluster::{eventually, free_port};
 
 use super::{Failure, Reads};
 

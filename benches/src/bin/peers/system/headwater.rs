@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_client::Cas;
+use headwater_harness::cluster::find_program;
 use headwater_protocol::{Consistency, Seqno, ShardName};
-use headwater_tests::cluster::find_program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

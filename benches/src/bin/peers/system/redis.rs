@@ -2,7 +2,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
-use headwater_tests::cluster::{eventually, free_port};
+use headwater_harness::cluster::{eventually, free_port};
 use redis::aio::MultiplexedConnection;
 use redis::{Client, RedisError, Value, cmd};
 

@@ -1,0 +1,397 @@
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use fastrand::Rng;
+use futures_util::FutureExt;
+use headwater_harness::history::History;
+use headwater_harness::load::Load;
+use headwater_harness::snapshot::Snapshot;
+use headwater_protocol::{CommitMode, Consistency};
+use std::sync::Arc;
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::signals::Signals;
+
+mod cluster;
+mod faults;
+mod files;
+mod report;
+
+use cluster::{Cluster, contents};
+use faults::Fault;
+use report::Report;
+
+/// Shards that the clients write.
+const SHARDS: usize = 3;
+/// Bytes of the writers' entries, one writer each: two meet in every shard.
+const WRITERS: [usize; 2 * SHARDS] = [60, 120, 300, 700, 1500, 4000];
+/// How long a client rests after each turn.
+const PACE: Duration = Duration::from_millis(3);
+/// Writes that must be accepted between two faults.
+const WRITES_BETWEEN: u64 = 30;
+/// How long a cluster with nothing wrong may take until it accepts them, or a node until it gives all that it holds.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The part of the time, at most one in so many, in which the history is judged while it goes on.
+const JUDGING_PART: u32 = 8;
+
+/// What to do to a cluster, and for how long.
+#[derive(Args, Debug)]
+pub(crate) struct ChaosArgs {
+    /// How long to do it
+    #[arg(long, value_name = "N", default_value_t = 60)]
+    seconds: u64,
+    /// What the faults are drawn from [default: another one each time]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// What writes wait for; without ROs to wait for, nobody is promoted by force, as writes would be lost
+    #[arg(long, value_name = "MODE", default_value_t = CommitMode::Received(2))]
+    commit: CommitMode,
+    /// Only these faults
+    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_enum)]
+    only: Vec<Fault>,
+    /// Keep logs, files and history also if all was right
+    #[arg(long)]
+    keep: bool,
+}
+
+/// Starts a cluster, does what can befall one, and verifies what its clients were told.
+pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
+    let mut signals = Signals::listen()?;
+    for program in ["rw-node", "ro-node"] {
+        if headwater_harness::cluster::find_program(program).is_none() {
+            let why = format!("{program} is not beside headwater: build or install all three");
+            return Err(Failure::Failed(why));
+        }
+    }
+    let temporary = std::env::temp_dir();
+    let dir = tempfile::Builder::new().prefix("headwater-chaos-").tempdir();
+    let dir = dir.map_err(Failure::file("create a folder in", &temporary))?;
+    let archive = cluster::archive(dir.path());
+    fs::create_dir(&archive).map_err(Failure::file("create", &archive))?;
+    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
+    let mut chaos = Chaos::new(out, &args, seed, dir.path()).await;
+    chaos.check_only()?;
+    chaos.say(format!("seed {seed}, commit mode {}", args.commit));
+    let judged = tokio::select! {
+        judged = chaos.exercise_and_judge(args.seconds) => Some(judged),
+        () = signals.next() => None,
+    };
+    let is_interrupted = judged.is_none();
+    chaos.report.stuck = judged.and_then(Result::err);
+    chaos.end();
+    let exit = chaos.report.exit();
+    if args.keep || exit != Exit::Done {
+        chaos.keep(&dir.keep());
+    }
+    if is_interrupted && exit == Exit::Done {
+        if let Some(kept_in) = &chaos.report.kept_in {
+            out.note(format_args!("logs, files and history are kept in {kept_in}"));
+        }
+        return Err(Failure::Interrupted);
+    }
+    Ok(out.outcome(exit, &chaos.report, || chaos.report.people(out)))
+}
+
+/// A run.
+struct Chaos {
+    out: Output,
+    rng: Rng,
+    commit: CommitMode,
+    only: Vec<Fault>,
+    cluster: Cluster,
+    load: Option<Load>,
+    history: Arc<History>,
+    began: Instant,
+    said: Vec<String>,
+    report: Report,
+}
+
+impl Chaos {
+    async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Chaos {
+        let history: Arc<History> = Arc::default();
+        let load = Load::new(history.clone(), SHARDS);
+        Chaos {
+            out,
+            rng: Rng::with_seed(seed),
+            commit: args.commit,
+            only: args.only.clone(),
+            cluster: Cluster::new(dir, args.commit, &history).await,
+            load: Some(load),
+            history,
+            began: Instant::now(),
+            said: Vec::new(),
+            report: Report::new(seed, args.commit),
+        }
+    }
+
+    /// An error if a fault was asked for by name that cannot be had.
+    fn check_only(&self) -> Result<(), Failure> {
+        for fault in &self.only {
+            if let (Some(fault), Some(why)) = (fault.to_possible_value(), self.obstacle(*fault)) {
+                return Err(Failure::Usage(format!("--only {}: {why}", fault.get_name())));
+            }
+        }
+        Ok(())
+    }
+
+    /// One line for each thing that is done.
+    fn say(&mut self, what: String) {
+        let line = format!("{:>7.3} s  {what}", self.began.elapsed().as_secs_f64());
+        if !self.out.is_json() {
+            // Whoever has read enough of this still wants the verdict: the exit code has it.
+            let _ = writeln!(io::stdout(), "{line}");
+        }
+        let now = humantime::format_rfc3339_micros(std::time::SystemTime::now());
+        self.said.push(format!("{now} {line}"));
+    }
+
+    /// All of it. An error says what the cluster did not do.
+    async fn exercise_and_judge(&mut self, seconds: u64) -> Result<(), String> {
+        let exercised = async {
+            let rw = self.exercise(seconds).await;
+            self.stop_load().await;
+            self.compare(rw?).await
+        };
+        // What the helpers of tests find impossible they say by a panic.
+        let held = AssertUnwindSafe(exercised).catch_unwind().await;
+        let held = held.unwrap_or_else(|_| Err("a helper panicked; standard error says where".into()));
+        // Whatever came of it; and only now, as what the nodes hold at the end was told to a client, too.
+        self.judge().await?;
+        self.find_lost_writes(&held?);
+        Ok(())
+    }
+
+    /// Disturbs a cluster until its time is over. Gives the node that reigns then.
+    async fn exercise(&mut self, seconds: u64) -> Result<usize, String> {
+        self.cluster.start().await?;
+        let mut rw = self.heal().await?;
+        self.start_load().await;
+        self.began = Instant::now();
+        if let Err(why) = self.cluster.disk() {
+            self.report.skipped.insert(Fault::FullDisk, why.clone());
+            self.say(format!("no disk is filled: {why}"));
+        }
+        let (until, mut judged) = (self.began + Duration::from_secs(seconds), Duration::ZERO);
+        let mut faults: Vec<Fault> = Vec::new();
+        while Instant::now() < until && self.report.is_right() {
+            let Some(fault) = faults.pop() else {
+                faults = self.possible();
+                self.rng.shuffle(&mut faults);
+                continue;
+            };
+            self.inflict(fault, rw).await?;
+            *self.report.faults.entry(fault).or_default() += 1;
+            rw = self.heal().await?;
+            self.undisturbed().await?;
+            if judged * JUDGING_PART < self.began.elapsed() {
+                let began = Instant::now();
+                self.judge().await?;
+                judged += began.elapsed();
+            }
+        }
+        Ok(rw)
+    }
+
+    async fn start_load(&mut self) {
+        let Some(load) = &mut self.load else { return };
+        load.pace(PACE);
+        let nodes: Vec<_> = self.cluster.nodes.iter().collect();
+        for bytes in WRITERS {
+            load.writer_of(&nodes, bytes).await;
+        }
+        for node in &self.cluster.nodes {
+            load.reader(node).await;
+            load.reader_of(node, Consistency::Eventual).await;
+        }
+    }
+
+    async fn stop_load(&mut self) {
+        if let Some(load) = self.load.take() {
+            load.stop().await;
+        }
+    }
+
+    /// Lets the clients get on for a while with nothing wrong.
+    async fn undisturbed(&mut self) -> Result<(), String> {
+        let Some(progress) = self.load.as_ref().map(|load| load.progress().clone()) else { return Ok(()) };
+        let (wanted, began) = (progress.committed() + WRITES_BETWEEN, Instant::now());
+        self.pause(0..500).await;
+        while progress.committed() < wanted {
+            if began.elapsed() > PATIENCE {
+                return Err(format!("with nothing wrong, hardly a write is accepted in {PATIENCE:?}"));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for a time drawn from these, ms.
+    async fn pause(&mut self, ms: std::ops::Range<u64>) -> Duration {
+        let pause = Duration::from_millis(self.rng.u64(ms));
+        tokio::time::sleep(pause).await;
+        pause
+    }
+
+    /// Puts right what was done, and waits until one node reigns and all others follow it. Gives the one that reigns.
+    async fn heal(&mut self) -> Result<usize, String> {
+        self.cluster.restore();
+        self.say_who_ended();
+        let began = Instant::now();
+        let mut asked = began;
+        let mut last = String::new();
+        loop {
+            let (settled, without_rw) = self.cluster.settled().await;
+            match settled {
+                Ok(rw) => {
+                    let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
+                    self.say(format!("   healed after {ms} ms{last}: {name} reigns"));
+                    return Ok(rw);
+                }
+                Err(why) if began.elapsed() > PATIENCE => {
+                    return Err(format!("not healed within {PATIENCE:?}: {why}"));
+                }
+                // As a person would who finds the cluster so.
+                Err(why) if without_rw && asked.elapsed() > Duration::from_secs(3) => {
+                    self.say(format!("   {why}"));
+                    self.promote(&Default::default()).await;
+                    asked = Instant::now();
+                }
+                Err(why) => {
+                    last = format!(", until when {why}");
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            }
+        }
+    }
+
+    /// Says which nodes have ended though nobody killed them.
+    fn say_who_ended(&mut self) {
+        for ended in self.cluster.ended() {
+            self.say(ended.clone());
+            self.report.ended_by_themselves.push(ended);
+        }
+    }
+
+    /// Looks at what the clients were told so far. An error says that this cannot be done.
+    async fn judge(&mut self) -> Result<(), String> {
+        let history = self.history.clone();
+        let judged = tokio::task::spawn_blocking(move || {
+            let (counts, violations) = history.check();
+            let case = violations.first().map(|first| history.case(first));
+            (counts, violations, case)
+        });
+        let judged = judged.await.map_err(|error| format!("the history cannot be judged: {error}"));
+        let (counts, violations, case) = judged?;
+        self.report.judged(counts, &violations, case);
+        if !self.report.is_right() {
+            let first = self.report.first_violation().to_owned();
+            self.say(format!("the history is not right: {first}"));
+        }
+        Ok(())
+    }
+
+    /// Whether all nodes hold the same; nobody writes any more. Gives what the RW holds.
+    async fn compare(&mut self, rw: usize) -> Result<Snapshot, String> {
+        let expected = contents(&self.cluster.nodes[rw]).await?;
+        let mut differing = Vec::new();
+        for node in &self.cluster.nodes {
+            if contents(node).await? != expected {
+                differing.push(node.name());
+            }
+        }
+        if self.cluster.restored(rw).await? != expected {
+            differing.push("what the archive gives back");
+        }
+        self.report.diverged = differing.len() as u64;
+        self.say(match &differing[..] {
+            [] => "all nodes hold the same, and the archive gives it back".into(),
+            _ => format!("{} differ from the RW", differing.join(", ")),
+        });
+        Ok(expected)
+    }
+
+    /// Whether everything is there that was acknowledged.
+    fn find_lost_writes(&mut self, holds: &Snapshot) {
+        let lost = self.history.lost_writes(holds);
+        self.report.lost_writes = lost.len() as u64;
+        self.say(format!("{} acknowledged writes are lost", lost.len()));
+        self.report.violations(lost.into_iter().map(|lost| format!("lost: {lost}")));
+    }
+
+    /// Ends the nodes, and completes the report.
+    fn end(&mut self) {
+        (0..self.cluster.nodes.len()).for_each(|node| self.cluster.kill(node));
+        self.say_who_ended();
+        self.report.seconds = self.began.elapsed().as_secs_f64();
+        self.report.without_writes_ms_max = self.history.longest_without_writes().as_millis() as u64;
+        for node in &self.cluster.nodes {
+            let aside = files::set_aside(&node.data_dir());
+            self.report.rebuilt += aside.damaged + aside.diverged;
+            self.report.rebuilt_diverged += aside.diverged;
+        }
+    }
+
+    /// Writes down what was done and what clients were told, beside the nodes' logs and files: as much of it as there is room for.
+    fn keep(&mut self, dir: &Path) {
+        self.report.kept_in = Some(dir.display().to_string());
+        let (chaos, calls) = (dir.join("chaos.log"), dir.join("history.log"));
+        let said = fs::write(&chaos, self.said.join("\n") + "\n");
+        let write = || {
+            let mut file = BufWriter::new(File::create(&calls)?);
+            self.history.write_to(&mut file)?;
+            file.flush()
+        };
+        let mut kept = vec![
+            said.map_err(Failure::file("write", &chaos)),
+            write().map_err(Failure::file("write", &calls)),
+        ];
+        if let Ok((_, node)) = self.cluster.disk() {
+            let (from, to) = (self.cluster.nodes[node].data_dir(), dir.join(self.cluster.nodes[node].name()));
+            kept.push(files::copy_all(&from, &to).map_err(Failure::file("copy", &from)));
+        }
+        kept.into_iter().filter_map(Result::err).for_each(|failure| self.out.note(failure));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn chaos(only: &[Fault], dir: &Path) -> Chaos {
+        let only = only.to_vec();
+        let args = ChaosArgs { seconds: 1, seed: None, commit: CommitMode::Local, only, keep: false };
+        Chaos::new(Output::new(true), &args, 7, dir).await
+    }
+
+    #[tokio::test]
+    async fn a_fault_that_cannot_be_had_is_refused_where_it_is_asked_for() {
+        let dir = tempfile::tempdir().unwrap();
+        chaos(&[Fault::KillRw], dir.path()).await.check_only().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let failure = chaos(&[Fault::KillRw, Fault::Minority], dir.path()).await.check_only();
+        let failure = failure.unwrap_err();
+        assert_eq!(failure.exit(), Exit::Usage);
+        assert!(failure.to_string().starts_with("--only minority: "), "{failure}");
+        let dir = tempfile::tempdir().unwrap();
+        let all = chaos(&[], dir.path()).await;
+        all.check_only().unwrap();
+        assert!(all.possible().contains(&Fault::KillRw) && !all.possible().contains(&Fault::Minority));
+    }
+
+    /// A folder that cannot be written stands for a full disk.
+    #[tokio::test]
+    async fn what_cannot_be_kept_does_not_take_the_rest_with_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut chaos = chaos(&[], dir.path()).await;
+        fs::create_dir(dir.path().join("chaos.log")).unwrap();
+        chaos.keep(dir.path());
+        assert!(dir.path().join("history.log").is_file());
+        assert_eq!(chaos.report.kept_in, Some(dir.path().display().to_string()));
+    }
+}

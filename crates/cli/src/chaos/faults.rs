@@ -1,0 +1,373 @@
+//! What befalls the cluster. Each fault begins with all well, and what it leaves is put right after it.
+
+use std::fs;
+
+use clap::ValueEnum;
+use headwater_client::{Promoted, Promotion};
+use headwater_harness::proxy::Mode;
+use headwater_protocol::CommitMode;
+use serde::Serialize;
+
+use super::cluster::LEASE;
+use super::{Chaos, files};
+
+/// A kind of fault.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Fault {
+    /// The RW is killed and started again
+    KillRw,
+    /// An RO is killed and started again
+    KillRo,
+    /// The RW and an RO are killed together
+    KillRwAndRo,
+    /// All nodes are killed together
+    KillAll,
+    /// The RW is stopped for a while
+    PauseRw,
+    /// An RO is stopped for a while
+    PauseRo,
+    /// The network between the RW and all others is cut or held up
+    CutRw,
+    /// The network between the RW and one RO is cut or held up
+    CutRo,
+    /// The RW hands over to an RO
+    Switchover,
+    /// An RO is promoted after the RW was killed
+    Promotion,
+    /// An RO is promoted although the RW may be alive, which is stopped and goes on later
+    ForcedPromotion,
+    /// The RW is lost and succeeded, is started again and again, cut off from all others, and comes back
+    OutdatedRw,
+    /// The RW and too few ROs go on without the others, then these without them, having one of them promoted
+    Minority,
+    /// A killed node's log ends with what is no record
+    TornTail,
+    /// An RO loses a file
+    LostFile,
+    /// A file of an RO is cut short, or has a flipped bit
+    DamagedFile,
+    /// A node's disk is full for a while
+    FullDisk,
+    /// Nodes are killed, stopped and cut off as it comes, for some seconds
+    Storm,
+}
+
+impl Chaos {
+    /// Why a fault cannot be had, if it cannot: by this commit mode an acknowledged write may be lost, or this machine cannot.
+    pub(super) fn obstacle(&self, fault: Fault) -> Option<String> {
+        match fault {
+            Fault::Promotion | Fault::ForcedPromotion | Fault::OutdatedRw
+                if self.commit == CommitMode::Local =>
+            {
+                Some("with --commit local writes would be lost".into())
+            }
+            // The others must be enough for a promotion, and those that stay with the RW too few for a write.
+            Fault::Minority if self.commit.replicas() != 2 => {
+                Some(format!("it takes a commit mode that waits for 2 ROs, not {}", self.commit))
+            }
+            Fault::FullDisk => self.cluster.disk().err().cloned(),
+            _ => None,
+        }
+    }
+
+    /// The faults that are wanted and can be had. Never none, as what is asked for by name can be had.
+    pub(super) fn possible(&self) -> Vec<Fault> {
+        let is_wanted = |fault: &Fault| self.only.is_empty() || self.only.contains(fault);
+        let is_possible = |fault: &Fault| self.obstacle(*fault).is_none();
+        Fault::value_variants().iter().copied().filter(is_wanted).filter(is_possible).collect()
+    }
+
+    /// Does it. An error says what must not be.
+    pub(super) async fn inflict(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
+        let others = self.cluster.others(rw, &mut self.rng);
+        let ro = others[0];
+        match fault {
+            Fault::KillRw => self.kill(&[rw]).await,
+            Fault::KillRo => self.kill(&[ro]).await,
+            Fault::KillRwAndRo => self.kill(&[rw, ro]).await,
+            Fault::KillAll => self.kill(&[others, vec![rw]].concat()).await,
+            Fault::PauseRw => self.stop_for_a_while(rw).await,
+            Fault::PauseRo => self.stop_for_a_while(ro).await,
+            Fault::CutRw => self.cut(rw, None).await,
+            Fault::CutRo => self.cut(rw, Some(ro)).await,
+            Fault::Switchover => self.switch_over(ro).await,
+            Fault::Promotion => self.promotion(rw, &others).await,
+            Fault::ForcedPromotion => self.forced_promotion(rw).await,
+            Fault::OutdatedRw => self.outdated_rw(rw).await?,
+            Fault::Minority => self.minority(rw, &others).await?,
+            Fault::TornTail => {
+                let node = self.rng.usize(..self.cluster.nodes.len());
+                self.with_files_of(node, files::tear_tail).await?;
+            }
+            Fault::LostFile => self.with_files_of(ro, files::lose_one).await?,
+            Fault::DamagedFile => self.with_files_of(ro, files::damage_one).await?,
+            Fault::FullDisk => self.fill_disk().await?,
+            Fault::Storm => self.storm(rw).await,
+        }
+        Ok(())
+    }
+
+    fn name(&self, node: usize) -> String {
+        self.cluster.nodes[node].name().to_owned()
+    }
+
+    fn names(&self, nodes: &[usize]) -> String {
+        nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Kills them in an order of its own, and starts them again in another.
+    async fn kill(&mut self, nodes: &[usize]) {
+        let mut nodes = nodes.to_vec();
+        self.rng.shuffle(&mut nodes);
+        self.say(format!("kill {}", self.names(&nodes)));
+        nodes.iter().for_each(|node| self.cluster.kill(*node));
+        self.pause(0..600).await;
+        self.rng.shuffle(&mut nodes);
+        for node in &nodes {
+            self.cluster.spawn(*node);
+            self.pause(0..300).await;
+        }
+        self.say(format!("   {} started again", self.names(&nodes)));
+    }
+
+    /// Stops it for less, or for more, than its right lasts.
+    async fn stop_for_a_while(&mut self, node: usize) {
+        self.say(format!("stop {}", self.name(node)));
+        self.cluster.pause(node);
+        let waited = self.pause_by_the_lease().await;
+        self.cluster.resume(node);
+        self.say(format!("   {} goes on after {waited:?}", self.name(node)));
+    }
+
+    async fn pause_by_the_lease(&mut self) -> std::time::Duration {
+        let lease = LEASE.as_millis() as u64;
+        let ms = if self.rng.bool() { lease / 20..lease } else { lease..lease * 10 };
+        self.pause(ms).await
+    }
+
+    /// Disturbs the network before the RW, for all or for one.
+    async fn cut(&mut self, rw: usize, only: Option<usize>) {
+        let pid = only.and_then(|ro| self.cluster.pid(ro));
+        let recent = self.cluster.connections(rw).saturating_sub(1 + self.rng.usize(..6));
+        let mode = match (pid, self.rng.u32(..3)) {
+            (None, 0) => Mode::Cut,
+            (None, 1) => Mode::HeldFromUpstream(recent),
+            (None, _) => Mode::Held,
+            (Some(pid), 0) => Mode::CutOf(pid),
+            (Some(pid), _) => Mode::HeldOf(pid),
+        };
+        let whom = only.map_or_else(|| "all others".into(), |ro| self.name(ro));
+        let what = match mode {
+            Mode::Cut | Mode::CutOf(_) => "cut",
+            Mode::HeldFromUpstream(_) => "held up, one connection in one direction",
+            _ => "held up",
+        };
+        self.say(format!("the network between {} and {whom} is {what}", self.name(rw)));
+        self.cluster.set_network(rw, mode);
+        let waited = self.pause_by_the_lease().await;
+        self.cluster.set_network(rw, Mode::Open);
+        self.say(format!("   it is open after {waited:?}"));
+    }
+
+    async fn switch_over(&mut self, ro: usize) {
+        let to = self.rng.bool().then(|| self.name(ro));
+        let promotion = Promotion { to, in_order: true, ..Promotion::default() };
+        if self.promote(&promotion).await.is_some() {
+            self.report.switchovers += 1;
+        }
+    }
+
+    /// The RW is lost, and as many ROs with it, or before it, as the commit mode survives.
+    async fn promotion(&mut self, rw: usize, others: &[usize]) {
+        let mut out = Vec::new();
+        let spare = usize::from(self.commit.replicas()).saturating_sub(1).min(others.len() - 1);
+        for ro in &others[..self.rng.usize(..=spare)] {
+            match self.rng.u32(..3) {
+                0 => {
+                    self.say(format!("stop {}", self.name(*ro)));
+                    self.cluster.pause(*ro);
+                }
+                1 => {
+                    if let Some(pid) = self.cluster.pid(*ro) {
+                        self.say(format!("cut {} off from {}", self.name(*ro), self.name(rw)));
+                        self.cluster.set_network(rw, Mode::CutOf(pid));
+                    }
+                }
+                _ => {
+                    self.say(format!("kill {}", self.name(*ro)));
+                    self.cluster.kill(*ro);
+                }
+            }
+            out.push(*ro);
+            self.pause(0..400).await;
+        }
+        self.say(format!("kill {}", self.name(rw)));
+        self.cluster.kill(rw);
+        if self.rng.bool() {
+            out.iter().for_each(|ro| self.cluster.resume(*ro));
+        }
+        self.pause(0..300).await;
+        let early = self.rng.u32(..4) == 0;
+        if early {
+            self.say(format!("   {} starts again, just now", self.name(rw)));
+            self.cluster.spawn(rw);
+            self.pause(0..100).await;
+        }
+        self.promote(&Promotion::default()).await;
+        self.pause(0..500).await;
+    }
+
+    /// The RW stands still, another is promoted, and the RW goes on.
+    async fn forced_promotion(&mut self, rw: usize) {
+        self.say(format!("stop {}", self.name(rw)));
+        self.cluster.pause(rw);
+        self.pause(0..300).await;
+        // Where writes wait for ROs, it takes no force.
+        let promotion = Promotion { force: self.rng.bool(), ..Promotion::default() };
+        self.promote(&promotion).await;
+        self.pause(0..500).await;
+        self.say(format!("   {} goes on", self.name(rw)));
+        self.cluster.resume(rw);
+        self.pause(0..800).await;
+    }
+
+    /// The RW does not hear that it has a successor, however often it starts.
+    async fn outdated_rw(&mut self, rw: usize) -> Result<(), String> {
+        self.say(format!("kill {}", self.name(rw)));
+        self.cluster.kill(rw);
+        self.pause(0..300).await;
+        self.promote(&Promotion::default()).await;
+        self.pause(0..500).await;
+        for _ in 0..self.rng.u32(1..=3) {
+            self.cluster.kill(rw);
+            self.say(format!("   {} starts again, cut off from the others", self.name(rw)));
+            self.cluster.spawn_cut_off(rw);
+            self.cluster.nodes[rw].serves().await?;
+            self.pause(0..500).await;
+        }
+        self.say(format!("   {} is cut off no more", self.name(rw)));
+        Ok(())
+    }
+
+    /// What the RW wrote with one RO only, which no client was told of, is on both; the others go on without it.
+    async fn minority(&mut self, rw: usize, others: &[usize]) -> Result<(), String> {
+        let (with_rw, majority) = (others[0], &others[1..]);
+        self.say(format!("stop {}", self.names(majority)));
+        for ro in majority {
+            self.cluster.pause(*ro);
+        }
+        self.pause(0..500).await;
+        if self.rng.bool() {
+            self.say(format!("   kill {}, and start it again", self.name(rw)));
+            self.cluster.kill(rw);
+            self.cluster.spawn(rw);
+            // It asks those that stand still first, whether it has a successor.
+            self.cluster.nodes[rw].serves().await?;
+            self.pause(0..1000).await;
+        }
+        let way = self.rng.bool();
+        for node in [rw, with_rw] {
+            if way {
+                self.say(format!("   kill {}", self.name(node)));
+                self.cluster.kill(node);
+            } else {
+                self.say(format!("   stop {}", self.name(node)));
+                self.cluster.pause(node);
+            }
+        }
+        self.say(format!("   {} go on", self.names(majority)));
+        majority.iter().for_each(|ro| self.cluster.resume(*ro));
+        self.pause(0..300).await;
+        self.promote(&Promotion::default()).await;
+        self.pause(0..800).await;
+        Ok(())
+    }
+
+    /// Has a node reign; says what came of it.
+    pub(super) async fn promote(&mut self, promotion: &Promotion) -> Option<Promoted> {
+        let what = match promotion {
+            Promotion { in_order: true, .. } => "hand over",
+            Promotion { force: true, .. } => "promote by force",
+            _ => "promote",
+        };
+        self.say(what.to_owned() + &promotion.to.as_ref().map_or(String::new(), |to| format!(" to {to}")));
+        match self.cluster.client().promote(promotion).await {
+            Ok(promoted) => {
+                self.say(format!("   {} reigns epoch {}", promoted.name, promoted.epoch));
+                self.report.promotions += u64::from(!promotion.in_order);
+                Some(promoted)
+            }
+            Err(error) => {
+                self.say(format!("   refused: {error}"));
+                self.report.promotions_refused += 1;
+                None
+            }
+        }
+    }
+
+    /// Kills a node, does something to its files, and starts it again.
+    async fn with_files_of(
+        &mut self,
+        node: usize,
+        change: impl FnOnce(&std::path::Path, &mut fastrand::Rng) -> Result<String, String>,
+    ) -> Result<(), String> {
+        self.cluster.kill(node);
+        let dir = self.cluster.nodes[node].data_dir();
+        let what = change(&dir, &mut self.rng)
+            .map_err(|error| format!("the files of {}: {error}", self.name(node)))?;
+        self.say(format!("kill {}; {what}", self.name(node)));
+        self.pause(0..500).await;
+        self.cluster.spawn(node);
+        Ok(())
+    }
+
+    async fn fill_disk(&mut self) -> Result<(), String> {
+        let Ok((disk, node)) = self.cluster.disk() else { return Ok(()) };
+        let ballast = files::fill(disk).map_err(|error| format!("a disk cannot be filled: {error}"))?;
+        self.say(format!("the disk of {} is full", self.name(node)));
+        self.pause(200..2000).await;
+        fs::remove_file(&ballast).map_err(|error| format!("{}: {error}", ballast.display()))?;
+        self.say("   there is room again".into());
+        Ok(())
+    }
+
+    /// One thing after the other, before the last is put right.
+    async fn storm(&mut self, rw: usize) {
+        self.say("a storm".into());
+        for _ in 0..self.rng.usize(4..12) {
+            let node = self.rng.usize(..self.cluster.nodes.len());
+            let name = self.name(node);
+            match self.rng.u32(..5) {
+                0 => {
+                    self.say(format!("   kill {name}"));
+                    self.cluster.kill(node);
+                }
+                1 if self.cluster.pid(node).is_none() => {
+                    self.say(format!("   start {name}"));
+                    self.cluster.kill(node);
+                    self.cluster.spawn(node);
+                }
+                1 => {
+                    self.say(format!("   stop {name}"));
+                    self.cluster.pause(node);
+                }
+                2 => {
+                    self.say(format!("   {name} goes on"));
+                    self.cluster.resume(node);
+                }
+                3 => {
+                    let modes = [Mode::Cut, Mode::Held];
+                    let mode = modes[self.rng.usize(..2)];
+                    self.say(format!("   the network before {} is {mode:?}", self.name(rw)));
+                    self.cluster.set_network(rw, mode);
+                }
+                _ => {
+                    self.say("   the network is open".into());
+                    self.cluster.set_network(rw, Mode::Open);
+                }
+            }
+            self.pause(0..400).await;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+use std::collections::BTreeMap;
+
+use headwater_harness::history::{Case, Counts, Rule, Violation};
+use headwater_protocol::CommitMode;
+use serde::Serialize;
+
+use super::faults::Fault;
+use crate::exit::Exit;
+use crate::output::{Output, Verdict};
+use crate::units;
+
+/// Violations that are put into words.
+const VIOLATIONS_SHOWN: usize = 20;
+
+/// How a run went.
+#[derive(Serialize)]
+pub(super) struct Report {
+    /// What the faults were drawn from.
+    seed: u64,
+    /// How long it took.
+    pub(super) seconds: f64,
+    /// What writes waited for.
+    commit: CommitMode,
+    /// How often each fault was inflicted.
+    pub(super) faults: BTreeMap<Fault, u64>,
+    /// Faults that cannot be had here, and why.
+    pub(super) skipped: BTreeMap<Fault, String>,
+    /// What the clients did.
+    operations: Operations,
+    /// Nodes promoted because the RW was lost, or seemed to be.
+    pub(super) promotions: u64,
+    /// Orderly changes of the RW.
+    pub(super) switchovers: u64,
+    /// Promotions and switchovers that did not happen.
+    pub(super) promotions_refused: u64,
+    /// Acknowledged writes that are not there at the end.
+    pub(super) lost_writes: u64,
+    /// Answers that are older than what had been answered before they were asked for.
+    stale_strong_reads: u64,
+    /// Nodes that hold something else than the RW at the end.
+    pub(super) diverged: u64,
+    /// Whatever else no history of a shard log can have.
+    other_violations: u64,
+    /// Some of all these, in words.
+    violations: Vec<String>,
+    /// The few calls that show the first of them.
+    case: Option<Case>,
+    /// How often a node set its files aside and began anew.
+    pub(super) rebuilt: u64,
+    /// How often of these because it held what its RW did not.
+    pub(super) rebuilt_diverged: u64,
+    /// Nodes that ended without having been told to.
+    pub(super) ended_by_themselves: Vec<String>,
+    /// The longest time in which no write was acknowledged, ms.
+    pub(super) without_writes_ms_max: u64,
+    /// What the cluster did not do in time, with nothing wrong any more.
+    pub(super) stuck: Option<String>,
+    /// Where logs, files and history are kept, if it was not right.
+    pub(super) kept_in: Option<String>,
+}
+
+#[derive(Serialize, Default)]
+struct Operations {
+    committed: usize,
+    mismatched: usize,
+    /// Writes that may have happened.
+    unknown: usize,
+    /// Writes that did not happen.
+    refused: usize,
+    strong_reads: usize,
+    weak_reads: usize,
+}
+
+impl Report {
+    /// Before anything was done.
+    pub(super) fn new(seed: u64, commit: CommitMode) -> Report {
+        Report {
+            seed,
+            seconds: 0.0,
+            commit,
+            faults: BTreeMap::new(),
+            skipped: BTreeMap::new(),
+            operations: Operations::default(),
+            promotions: 0,
+            switchovers: 0,
+            promotions_refused: 0,
+            lost_writes: 0,
+            stale_strong_reads: 0,
+            diverged: 0,
+            other_violations: 0,
+            violations: Vec::new(),
+            case: None,
+            rebuilt: 0,
+            rebuilt_diverged: 0,
+            ended_by_themselves: Vec::new(),
+            without_writes_ms_max: 0,
+            stuck: None,
+            kept_in: None,
+        }
+    }
+
+    /// Takes over what the history says by now.
+    pub(super) fn judged(&mut self, counts: Counts, violations: &[Violation], case: Option<Case>) {
+        let Counts { committed, mismatched, refused, unknown, strong_reads, weak_reads } = counts;
+        self.operations = Operations { committed, mismatched, unknown, refused, strong_reads, weak_reads };
+        self.stale_strong_reads = violations.iter().filter(|one| one.rule == Rule::Stale).count() as u64;
+        self.other_violations = violations.len() as u64 - self.stale_strong_reads;
+        self.case = case;
+        self.violations.clear();
+        self.violations(violations.iter().map(Violation::to_string));
+    }
+
+    /// Puts some into words.
+    pub(super) fn violations(&mut self, more: impl Iterator<Item = String>) {
+        self.violations.extend(more.take(VIOLATIONS_SHOWN));
+    }
+
+    /// The first of them.
+    pub(super) fn first_violation(&self) -> &str {
+        self.violations.first().map_or("", String::as_str)
+    }
+
+    /// Whether nothing is wrong so far.
+    pub(super) fn is_right(&self) -> bool {
+        let wrong = [self.lost_writes, self.stale_strong_reads, self.diverged, self.other_violations];
+        wrong.iter().all(|count| *count == 0)
+    }
+
+    /// The exit code that says so.
+    pub(super) fn exit(&self) -> Exit {
+        if !self.is_right() {
+            Exit::Damaged
+        } else if self.stuck.is_some() || !self.ended_by_themselves.is_empty() {
+            Exit::Failed
+        } else {
+            Exit::Done
+        }
+    }
+
+    /// For people: what was done, and whether it was right.
+    pub(super) fn people(&self, out: Output) -> String {
+        let mut table = out.table(["verified", "result"], &[]);
+        let mut row = |what: &str, wrong: u64, text: String| {
+            let verdict = if wrong == 0 { Verdict::Ok } else { Verdict::Fail };
+            table.add_row([what.into(), out.verdict(verdict, text)]);
+        };
+        row("acknowledged writes lost", self.lost_writes, units::count(self.lost_writes));
+        row("answers that were stale", self.stale_strong_reads, units::count(self.stale_strong_reads));
+        row("nodes that differ", self.diverged, units::count(self.diverged));
+        row("other violations", self.other_violations, units::count(self.other_violations));
+        for violation in &self.violations {
+            row("", 1, violation.clone());
+        }
+        let rebuilt = format!("{}, {} for divergence", self.rebuilt, self.rebuilt_diverged);
+        row("nodes rebuilt", 0, rebuilt);
+        let ended = self.ended_by_themselves.len() as u64;
+        row("nodes that ended by themselves", ended, units::count(ended));
+        if let Some(stuck) = &self.stuck {
+            row("stuck", 1, stuck.clone());
+        }
+        let Operations { committed, mismatched, unknown, refused, strong_reads, weak_reads } =
+            self.operations;
+        let faults: u64 = self.faults.values().sum();
+        let mut text = format!(
+            "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
+             writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; none accepted for {} ms at most\n\
+             reads: {strong_reads} strong, {weak_reads} eventual\n{table}",
+            units::of(faults, "fault", "faults"),
+            self.seconds,
+            self.seed,
+            self.commit,
+            self.promotions,
+            self.switchovers,
+            self.promotions_refused,
+            self.without_writes_ms_max,
+        );
+        if let Some(case) = &self.case {
+            text.push_str(&format!("\n\n{case}"));
+        }
+        if let Some(kept_in) = &self.kept_in {
+            text.push_str(&format!("\nlogs, files and history are kept in {kept_in}"));
+        }
+        text
+    }
+}

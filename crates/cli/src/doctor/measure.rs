@@ -1,0 +1,67 @@
+//! What takes time: the disk and the loopback.
+
+use std::path::Path;
+use std::time::Duration;
+
+use headwater_harness::bench::machine::{flush_times, quantiles, round_trips};
+
+use super::Check;
+use crate::units;
+
+/// A flush slower than this makes every write slow.
+const FLUSH_P99_MAX: Duration = Duration::from_millis(10);
+/// A flush faster than this is no flush: memory, or a disk that says it is done when it is not.
+const FLUSH_P50_MIN: Duration = Duration::from_micros(5);
+const LOOPBACK_P99_MAX: Duration = Duration::from_millis(1);
+
+/// Times what a commit waits for, on the disk of that folder.
+pub(crate) fn fdatasync(dir: &Path) -> Check {
+    let check = format!("fdatasync in {}", dir.display());
+    match flush_times(dir).map(quantiles) {
+        Err(e) => {
+            Check::fail(&check, e.to_string(), "an RW cannot keep its log there: check path, owner and room")
+        }
+        Ok((p50, p99)) => {
+            let found = format!("p50 {}, p99 {}", units::time(p50), units::time(p99));
+            if p99 > FLUSH_P99_MAX {
+                Check::warn(&check, found, "slow: every commit waits for one; use a local SSD or NVMe disk")
+            } else {
+                let advice = "too fast for a disk: on a tmpfs, or with a cache that lies, a crash of the machine loses commits";
+                Check::good_if(p50 >= FLUSH_P50_MIN, &check, found, advice)
+            }
+        }
+    }
+}
+
+/// Times a round trip of one byte over the loopback.
+pub(crate) fn loopback() -> Check {
+    const CHECK: &str = "tcp loopback round trip";
+    match round_trips().map(quantiles) {
+        Err(e) => Check::fail(CHECK, e.to_string(), "nothing can connect on this host: check its network"),
+        Ok((p50, p99)) => {
+            let found = format!("p50 {}, p99 {}", units::time(p50), units::time(p99));
+            Check::good_if(p99 <= LOOPBACK_P99_MAX, CHECK, found, "the machine is busy: expect slow answers")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Verdict;
+    use super::*;
+
+    #[test]
+    fn a_folder_that_cannot_be_written_fails_and_is_named() {
+        let check = fdatasync(Path::new("/nowhere/at/all"));
+        assert_eq!(check.verdict, Verdict::Fail);
+        assert!(check.check.contains("/nowhere/at/all"));
+        assert!(!check.advice.is_empty());
+    }
+
+    #[test]
+    fn both_give_times() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_ne!(fdatasync(dir.path()).verdict, Verdict::Fail);
+        assert_ne!(loopback().verdict, Verdict::Fail);
+    }
+}

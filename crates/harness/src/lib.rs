@@ -1,0 +1,27 @@
+//! Runs local clusters, puts load on them, injects faults and checks the results. Shared by the CLI (`demo`,
+//! `chaos`, `bench`, `doctor`), the tests, the simulation and the benchmarks.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `cluster` | launches, pauses, kills and restarts node processes |
+//! | `proxy`, `small_disk` | network faults, and a disk that fills up |
+//! | `promotion` | promotes an RO and waits for the new epoch |
+//! | `load` | clients whose operations are recorded in a history |
+//! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
+//! | `bench` | the load generator that measures throughput and latency |
+
+pub mod bench;
+#[cfg(feature = "cluster")]
+pub mod cluster;
+#[cfg(feature = "cluster")]
+pub mod proxy;
+#[cfg(feature = "cluster")]
+pub mod small_disk;
+#[cfg(feature = "cluster")]
+pub mod promotion;
+#[cfg(feature = "cluster")]
+pub mod load;
+#[cfg(feature = "cluster")]
+pub mod history;
+#[cfg(feature = "cluster")]
+pub mod snapshot;

@@ -1,0 +1,511 @@
+//! What befalls a simulated cluster, from its seed.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use headwater_client::{Client, ClientError, Connection, Options, Promotion, ReadFrom};
+use headwater_harness::cluster::Node;
+use headwater_harness::history::History;
+use headwater_harness::load::Load;
+use headwater_harness::snapshot::{Snapshot, snapshot};
+use headwater_protocol::status::{NodeStatus, Role};
+use headwater_protocol::{CommitMode, Consistency, Lsn};
+use headwater_server::{Program, run_with};
+use serde::{Deserialize, Serialize};
+use tokio::task::{JoinError, JoinSet};
+use tracing::info;
+
+use crate::kernel::{self, Faults, ProcessState};
+
+/// Nodes of a cluster; each has a host of its own, and the clients have one, too.
+const NODES: usize = 3;
+/// The clients' host.
+const CLIENTS: usize = 0;
+/// How much befalls a cluster at most before all is put right again.
+const FAULTS_MAX: usize = 3;
+/// Shards that the clients write.
+const SHARDS: usize = 3;
+/// How long a cluster with nothing wrong may take until it is well, or a node until it gives all that it holds.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a node may take to say how it is.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long an RO's right to read strongly lasts.
+const LEASE: Duration = Duration::from_millis(100);
+
+/// What a seed came to.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) seed: u64,
+    pub(crate) commit: String,
+    pub(crate) faults: BTreeMap<String, u32>,
+    pub(crate) committed: usize,
+    pub(crate) strong_reads: usize,
+    pub(crate) promotions: u32,
+    /// What is not as promised; nothing, if all is.
+    pub(crate) wrong: Vec<String>,
+    /// Of the simulated time, s.
+    pub(crate) seconds: f64,
+    pub(crate) calls: u64,
+    /// The same for every run of the seed.
+    pub(crate) digest: String,
+}
+
+struct Cluster {
+    chance: Rng,
+    commit: CommitMode,
+    nodes: Vec<Node>,
+    /// By which transport each attaches while it is an RO.
+    transports: [&'static str; NODES],
+    /// Their present processes.
+    processes: Vec<usize>,
+    /// Why each of these has ended, if it says so.
+    errors: Vec<Arc<OnceLock<String>>>,
+    /// What is wrong with their disks.
+    disks: [Faults; NODES],
+    /// Nodes that such a disk may end.
+    may_end: [bool; NODES],
+    /// No host loses its power before all is well again: commits may rest on what it has in memory only, and be lost with the RW.
+    keeps_power: bool,
+    promotions: JoinSet<bool>,
+    outcome: Outcome,
+}
+
+/// Lives through a seed.
+pub(crate) async fn run(seed: u64, turns: u32) -> Outcome {
+    let history: Arc<History> = Arc::default();
+    let mut cluster = Cluster::new(seed, &history);
+    let load = Load::new(history.clone(), SHARDS);
+    let lived = cluster.live(load, turns).await;
+    let (counts, violations) = history.check();
+    let wrong = &mut cluster.outcome.wrong;
+    wrong.extend(violations.first().map(|first| history.case(first).to_string()));
+    wrong.extend(lived.err());
+    wrong.extend((0..NODES).flat_map(damaged));
+    (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
+    cluster.outcome
+}
+
+impl Cluster {
+    fn new(seed: u64, history: &Arc<History>) -> Cluster {
+        let mut chance = Rng::with_seed(seed ^ 0x5eed);
+        let ros = chance.u8(1..NODES as u8);
+        let modes = [
+            CommitMode::Local,
+            CommitMode::Received(ros),
+            CommitMode::Flushed(ros),
+            CommitMode::Applied(ros),
+        ];
+        let commit = modes[chance.usize(..modes.len())];
+        let outcome = Outcome {
+            seed,
+            commit: commit.to_string(),
+            faults: BTreeMap::new(),
+            committed: 0,
+            strong_reads: 0,
+            promotions: 0,
+            wrong: Vec::new(),
+            seconds: 0.0,
+            calls: 0,
+            digest: String::new(),
+        };
+        let mut nodes: Vec<Node> = (0..NODES).map(|node| Node::elsewhere(&address(node))).collect();
+        for node in &mut nodes {
+            node.record_in(history);
+        }
+        let transports = [(); NODES].map(|()| if chance.bool() { "tcp" } else { "shm" });
+        Cluster {
+            chance,
+            commit,
+            nodes,
+            transports,
+            processes: vec![0; NODES],
+            errors: vec![Arc::default(); NODES],
+            disks: [Faults::default(); NODES],
+            may_end: [false; NODES],
+            keeps_power: false,
+            promotions: JoinSet::new(),
+            outcome,
+        }
+    }
+
+    async fn live(&mut self, mut load: Load, turns: u32) -> Result<(), String> {
+        for node in 0..NODES {
+            self.start(node);
+        }
+        self.heal().await?;
+        // Many writes at once, or each on its own.
+        load.pace(Duration::from_millis([1, 5, 20][self.chance.usize(..3)]));
+        let nodes: Vec<&Node> = self.nodes.iter().collect();
+        for bytes in [60, 300, 1500, 4000] {
+            load.writer_of(&nodes, bytes).await;
+        }
+        load.pace(Duration::from_millis(20));
+        for node in &self.nodes {
+            load.reader(node).await;
+            load.reader_of(node, Consistency::Eventual).await;
+        }
+        let mut lived = Ok(());
+        for _ in 0..turns {
+            self.rest(0..200).await;
+            lived = self.disturb().await;
+            if lived.is_err() {
+                break;
+            }
+            load.writes(10).await;
+        }
+        let history = load.stop().await;
+        lived?;
+        self.end_promotions().await;
+        self.heal().await?;
+        self.verify(&history).await
+    }
+
+    async fn rest(&mut self, ms: std::ops::Range<u64>) {
+        let ms = self.chance.u64(ms);
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+    }
+
+    fn start(&mut self, node: usize) {
+        // Whoever began the cluster is started as it was then, whatever its role is by now.
+        let program = if node == 0 { Program::Rw } else { Program::Ro };
+        let disk = kernel::disk(host(node));
+        let mut args: Vec<OsString> = vec!["node".into()];
+        let mut set = |flag: &str, value: String| args.extend([format!("--{flag}").into(), value.into()]);
+        set("name", format!("n{node}"));
+        set("listen", address(node));
+        set("pg-listen", "off".into());
+        set("http-listen", "off".into());
+        set("data-dir", disk.join("data").display().to_string());
+        if program == Program::Ro {
+            // Any other will do: who asks an RO is told of the RW.
+            set("rw", address((node + 1) % NODES));
+        }
+        set("transport", self.transports[node].into());
+        set("ring-bytes", "64KiB".into());
+        set("entry-bytes-max", "8KiB".into());
+        set("segment-bytes", "64KiB".into());
+        set("checkpoint-bytes", "128KiB".into());
+        set("log-keep-bytes", "256KiB".into());
+        set("lease", format!("{}ms", LEASE.as_millis()));
+        set("commit", self.commit.to_string());
+        self.may_end[node] = self.disks[node].is_full || self.disks[node].fails_to_flush;
+        let error: Arc<OnceLock<String>> = Arc::default();
+        self.errors[node] = error.clone();
+        self.processes[node] = kernel::start(host(node), move || {
+            if let Err(why) = run_with(program, args) {
+                info!(%why, "the node ends");
+                let _ = error.set(why);
+            }
+        });
+    }
+
+    /// Starts those again that have ended. An error if one of them had no reason to.
+    fn start_ended(&mut self) -> Result<(), String> {
+        for node in 0..NODES {
+            match kernel::state(self.processes[node]) {
+                ProcessState::Running | ProcessState::Paused => {}
+                ProcessState::Ended(Some(code)) if !self.may_end[node] => {
+                    let why = self.errors[node].get().map_or("it does not say why", |why| why);
+                    return Err(format!("node {node} has ended by itself, with code {code}: {why}"));
+                }
+                ProcessState::Ended(_) => self.start(node),
+            }
+        }
+        Ok(())
+    }
+
+    fn kill(&self, node: usize) {
+        kernel::kill(self.processes[node]);
+    }
+
+    fn lose_power(&self, node: usize) {
+        self.kill(node);
+        kernel::lose_power(host(node));
+    }
+
+    fn set_disk(&mut self, node: usize, faults: Faults) {
+        self.disks[node] = faults;
+        kernel::set_disk_faults(host(node), faults);
+    }
+
+    /// Has something befall it, perhaps more at once, and puts all right again.
+    async fn disturb(&mut self) -> Result<(), String> {
+        let rests_on_memory = matches!(self.commit, CommitMode::Received(_) | CommitMode::Applied(_));
+        let is_one_under_way = !self.promotions.is_empty();
+        self.keeps_power = rests_on_memory && (is_one_under_way || self.chance.bool());
+        let mut node = self.chance.usize(..NODES);
+        for fault in 0..self.chance.usize(1..=FAULTS_MAX) {
+            // As whoever watches over processes does.
+            if fault > 0 && self.chance.bool() {
+                self.start_ended()?;
+            }
+            self.befall(node).await;
+            // Often the same one again: a slow disk and a loss of power say more together.
+            if self.chance.bool() {
+                node = self.chance.usize(..NODES);
+            }
+        }
+        self.heal().await
+    }
+
+    /// Does something to it, mostly to one node. Nothing of it is put right again here.
+    async fn befall(&mut self, node: usize) {
+        let other = (node + self.chance.usize(1..NODES)) % NODES;
+        let faults = [
+            "kill",
+            "kill-two",
+            "kill-all",
+            "pause",
+            "cut",
+            "isolation",
+            "disk",
+            "clock",
+            "promotion",
+            "power-loss",
+            "power-loss-after-crash",
+            "blackout",
+        ];
+        let possible = if self.keeps_power { faults.len() - 3 } else { faults.len() };
+        let fault = faults[self.chance.usize(..possible)];
+        info!(fault, node, other, "befalls");
+        *self.outcome.faults.entry(fault.into()).or_default() += 1;
+        match fault {
+            "kill" => self.kill(node),
+            "kill-two" => {
+                self.kill(node);
+                self.rest(0..50).await;
+                self.kill(other);
+            }
+            "kill-all" => (0..NODES).for_each(|node| self.kill(node)),
+            "power-loss" => self.lose_power(node),
+            "power-loss-after-crash" => {
+                // What the crash left to the system, and the node has read back, may not have reached the disk yet.
+                self.kill(node);
+                self.start(node);
+                self.rest(0..400).await;
+                self.lose_power(node);
+            }
+            "blackout" => {
+                (0..NODES).for_each(|node| self.kill(node));
+                (0..NODES).for_each(|node| self.lose_power(node));
+            }
+            "pause" => kernel::set_paused(self.processes[node], true),
+            "cut" => kernel::set_cut(host(node), host(other), true),
+            "isolation" => {
+                let first = if self.chance.bool() { CLIENTS } else { host(0) };
+                set_cut_off(node, first, true);
+            }
+            "disk" => {
+                let fails_to_flush = self.chance.u32(..4) == 0;
+                let slowness = self.chance.u64(1..200);
+                let is_full = !fails_to_flush && self.chance.bool();
+                // Without room it serves on, but does not begin.
+                let begins = !self.promotions.is_empty() || self.status(node).await.is_none();
+                self.may_end[node] |= fails_to_flush || is_full && begins;
+                self.set_disk(node, Faults { is_full, fails_to_flush, slowness });
+            }
+            "clock" => kernel::set_clock_off_by(host(node), self.chance.i64(-1 << 42..1 << 42)),
+            _ => self.succeed().await,
+        }
+        let most = if self.chance.bool() { LEASE.as_millis() as u64 } else { 10 * LEASE.as_millis() as u64 };
+        self.rest(0..most).await;
+    }
+
+    /// Has another node reign, in order or because the RW is lost; perhaps two people do so at once, or more befalls the cluster meanwhile.
+    async fn succeed(&mut self) {
+        let may_lose = match self.commit {
+            CommitMode::Local => true,
+            CommitMode::Flushed(_) => false,
+            CommitMode::Received(_) | CommitMode::Applied(_) => !self.keeps_power,
+        };
+        let in_order = may_lose || self.chance.bool();
+        if let Some(rw) = self.rw().await.filter(|_| !in_order) {
+            let other = (rw + self.chance.usize(1..NODES)) % NODES;
+            // Where writes wait for one RO only, nobody may be promoted with another node gone, and this is told.
+            let lost = if self.chance.u32(..3) == 0 { vec![other, rw] } else { vec![rw] };
+            for node in lost {
+                if self.chance.bool() {
+                    self.kill(node);
+                } else {
+                    kernel::set_paused(self.processes[node], true);
+                }
+                self.rest(0..30).await;
+            }
+        }
+        self.promote(in_order);
+        if self.chance.u32(..4) == 0 {
+            self.rest(0..30).await;
+            self.promote(in_order);
+        }
+        if self.chance.bool() {
+            self.end_promotions().await;
+        }
+    }
+
+    /// Begins to have another node reign.
+    fn promote(&mut self, in_order: bool) {
+        let client = self.client();
+        self.promotions.spawn(async move {
+            let promoted = client.promote(&Promotion { in_order, ..Promotion::default() }).await;
+            info!(?promoted, "a promotion");
+            promoted.is_ok()
+        });
+    }
+
+    /// Waits until no promotion is under way.
+    async fn end_promotions(&mut self) {
+        while let Some(promoted) = self.promotions.join_next().await {
+            self.count_promotion(promoted);
+        }
+    }
+
+    fn count_promotion(&mut self, promoted: Result<bool, JoinError>) {
+        self.outcome.promotions += u32::from(promoted.expect("a promotion does not panic"));
+    }
+
+    fn client(&self) -> Client {
+        Client::of(Options {
+            nodes: self.nodes.iter().map(|node| node.address().to_owned()).collect(),
+            deadline: Duration::from_secs(5),
+            read_from: ReadFrom::Replicas,
+            forward_to_rw: true,
+            ..Options::default()
+        })
+    }
+
+    async fn status(&self, node: usize) -> Option<NodeStatus> {
+        let connection = Connection::open(self.nodes[node].address(), ANSWER_MAX).await.ok()?;
+        connection.status(ANSWER_MAX).await.ok()
+    }
+
+    async fn rw(&self) -> Option<usize> {
+        for node in 0..NODES {
+            if self.status(node).await.is_some_and(|status| status.role == Role::Rw) {
+                return Some(node);
+            }
+        }
+        None
+    }
+
+    /// Puts everything right, and waits until the cluster is well.
+    async fn heal(&mut self) -> Result<(), String> {
+        for node in 0..NODES {
+            self.set_disk(node, Faults::default());
+            set_cut_off(node, CLIENTS, false);
+            kernel::set_paused(self.processes[node], false);
+        }
+        let began = Instant::now();
+        let mut asked = began;
+        loop {
+            // Also one that only now comes to hear of its disk.
+            self.start_ended()?;
+            let (is_well, why, without_rw) = self.is_well().await;
+            if is_well {
+                info!("all is well");
+                self.may_end = [false; NODES];
+                while let Some(promoted) = self.promotions.try_join_next() {
+                    self.count_promotion(promoted);
+                }
+                return Ok(());
+            }
+            if began.elapsed() > PATIENCE {
+                return Err(format!("not well within {PATIENCE:?}: {why}"));
+            }
+            // As a person would who finds the cluster so.
+            if without_rw && asked.elapsed() > Duration::from_secs(3) {
+                info!(%why, "nobody reigns");
+                self.promote(false);
+                self.end_promotions().await;
+                asked = Instant::now();
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Whether one node reigns and all others follow it; what is not so; and whether nobody reigns whom they may follow.
+    async fn is_well(&self) -> (bool, String, bool) {
+        let mut known = Vec::new();
+        for node in 0..NODES {
+            match self.status(node).await {
+                Some(status) => known.push(status),
+                None => return (false, format!("node {node} gives no status"), false),
+            }
+        }
+        let pledged = known.iter().map(|status| status.pledged).max().unwrap_or_default();
+        let mut rws = known.iter().filter(|status| status.role == Role::Rw);
+        let Some(rw) = rws.next() else { return (false, "nobody reigns".into(), true) };
+        if rws.next().is_some() {
+            return (false, "more than one node reigns".into(), false);
+        }
+        if rw.epoch < pledged {
+            return (false, format!("{} reigns, and others are pledged", rw.name), true);
+        }
+        let visible = rw.positions.visible.unwrap_or_default();
+        for status in known.iter().filter(|status| status.role == Role::Ro) {
+            let is_attached = status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
+            let knows_all = status.members.nodes.iter().filter(|member| member.counts).count() == NODES;
+            if status.epoch != rw.epoch || !is_attached || !knows_all {
+                return (false, format!("{} does not follow {}", status.name, rw.name), false);
+            }
+        }
+        // What is on fewer nodes than writes waited for would not survive the next fault.
+        for node in &self.nodes {
+            if let Err(error) = shows(node, visible).await {
+                return (false, format!("{} is behind: {error}", node.address()), false);
+            }
+        }
+        (true, String::new(), false)
+    }
+
+    /// Whether everything is there, on all nodes; nobody writes any more.
+    async fn verify(&mut self, history: &Arc<History>) -> Result<(), String> {
+        let mut all: Vec<Snapshot> = Vec::new();
+        for node in &self.nodes {
+            let gives = |error| format!("{} does not give all that it holds: {error}", node.address());
+            let connection = Connection::open(node.address(), PATIENCE).await.map_err(gives)?;
+            let connection = history.connection(connection, node.address());
+            all.push(snapshot(&connection, Consistency::Strong, PATIENCE).await.map_err(gives)?);
+        }
+        for (node, held) in all.iter().enumerate() {
+            if *held != all[0] {
+                self.outcome.wrong.push(format!("node {node} holds something else than node 0"));
+            }
+        }
+        self.outcome
+            .wrong
+            .extend(history.lost_writes(&all[0]).into_iter().take(5).map(|lost| format!("lost: {lost}")));
+        Ok(())
+    }
+}
+
+/// What a node has set aside as damaged. Nobody damages files here: what a loss of power leaves must not be taken for that.
+fn damaged(node: usize) -> Vec<String> {
+    let entries = std::fs::read_dir(kernel::disk(host(node)).join("data"));
+    let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let damaged = names.filter(|name| name.to_string_lossy().contains("damaged"));
+    damaged.map(|name| format!("node {node} took its files for damaged: {}", name.display())).collect()
+}
+
+/// Waits until a node shows the log up to there.
+async fn shows(node: &Node, lsn: Lsn) -> Result<(), ClientError> {
+    let connection = Connection::open(node.address(), ANSWER_MAX).await?;
+    connection.shards("", "", 1, Consistency::AtLeast(lsn), ANSWER_MAX).await.map(drop)
+}
+
+/// Cuts a node's links to all hosts from `first` on, or mends them.
+fn set_cut_off(node: usize, first: usize, is_cut: bool) {
+    let others = (first..=NODES).filter(|other| *other != host(node));
+    others.for_each(|other| kernel::set_cut(host(node), other, is_cut));
+}
+
+/// The host of a node.
+fn host(node: usize) -> usize {
+    node + 1
+}
+
+fn address(node: usize) -> String {
+    format!("{}:7600", kernel::address_of(host(node)))
+}
