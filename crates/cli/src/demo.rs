@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use headwater_client::{Connection, ReadFrom};
+use headwater_harness::bench::load::{self, Schedule};
+use headwater_harness::cluster::{LocalCluster, Member};
 use headwater_security::Identity;
+use serde_json::{Value, json};
 
 use crate::cluster;
 use crate::counters::Counters;
@@ -15,15 +18,12 @@ use crate::import;
 use crate::logs::{self, Logs};
 use crate::output::Output;
 use crate::signals::Signals;
-use headwater_harness::bench::load::{self, Schedule};
 
 mod builtin;
-mod nodes;
 mod report;
 mod verify;
 mod workload;
 
-use nodes::Nodes;
 use report::{Lag, Report};
 use verify::Content;
 use workload::{EventualReader, Ledger, StrongReader, Writer};
@@ -35,6 +35,7 @@ const STRONG_READERS: u64 = 4;
 /// Eventual readers of each RO.
 const EVENTUAL_READERS: u64 = 2;
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one write may take.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// How often the ROs' lag is looked at.
@@ -71,31 +72,35 @@ pub(crate) async fn run(out: Output, args: DemoArgs) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-async fn show(out: Output, args: &DemoArgs) -> Result<(Nodes, Exit), Failure> {
+async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Exit), Failure> {
     let logs = args.dir.as_deref().map_or_else(|| Ok(builtin::logs()), logs::read)?;
-    let mut nodes = Nodes::start(args.transport.as_deref()).await?;
+    let ros = match args.transport.as_deref() {
+        Some(transport) => [("ro-1", transport), ("ro-2", transport)],
+        None => [("ro-shm", "shm"), ("ro-tcp", "tcp")],
+    };
+    let mut nodes = LocalCluster::start(&std::env::temp_dir(), "demo", &ros).await?;
     match exercise(out, args, &logs, &nodes).await {
         Ok(exit) => Ok((nodes, exit)),
         // A node that ended is the reason for whatever else went wrong.
-        Err(failure) => Err(nodes.check_alive().err().unwrap_or(failure)),
+        Err(failure) => Err(nodes.check_alive().err().map_or(failure, Failure::from)),
     }
 }
 
-async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &Nodes) -> Result<Exit, Failure> {
-    let client =
-        cluster::connect(nodes.addresses(), Identity::default(), DEADLINE, ReadFrom::Replicas).await?;
+async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &LocalCluster) -> Result<Exit, Failure> {
+    let addresses = nodes.members().iter().map(|member| member.node.address().to_owned()).collect();
+    let client = cluster::connect(addresses, Identity::default(), DEADLINE, ReadFrom::Replicas).await?;
     let import = import::import(out, &client, logs).await;
     if args.hold {
-        out.emit(&nodes.json(), || {
-            let named = |node: &nodes::Node| format!("{} {}", node.name, node.address);
-            let nodes: Vec<_> = nodes.all().map(named).collect();
+        out.emit(&addresses_json(nodes), || {
+            let named = |Member { node, .. }: &Member| format!("{} {}", node.name(), node.address());
+            let nodes: Vec<_> = nodes.members().iter().map(named).collect();
             format!("the cluster is up: {}", nodes.join(", "))
         })?;
     }
-    let rw = nodes.rw.connect().await?;
+    let rw = connect(nodes.rw()).await?;
     let mut ros = Vec::new();
-    for ro in &nodes.ros {
-        ros.push(ro.connect().await?);
+    for ro in nodes.ros() {
+        ros.push(connect(ro).await?);
     }
     let ledger = Ledger::new(WRITERS);
     let mut report = Report::new(args, nodes, import);
@@ -125,6 +130,16 @@ async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &Nodes) -> R
     }
     verify(&mut report, &rw, &ros, &ledger, logs).await?;
     Ok(out.outcome(report.exit(), &report, || report.people(out)))
+}
+
+fn addresses_json(nodes: &LocalCluster) -> Value {
+    let addresses = |Member { node, listeners, .. }: &Member| json!({ "native": node.address(), "pg": listeners.pg, "http": listeners.http });
+    json!({ "rw": addresses(nodes.rw()), "ros": nodes.ros().iter().map(addresses).collect::<Vec<_>>() })
+}
+
+async fn connect(Member { node, .. }: &Member) -> Result<Connection, Failure> {
+    let of = Failure::of(format!("node {} at {}", node.name(), node.address()));
+    Connection::open(node.address(), CONNECT_TIMEOUT).await.map_err(of)
 }
 
 async fn counters(ros: &[Connection]) -> Result<Counters, Failure> {

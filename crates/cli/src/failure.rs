@@ -3,6 +3,7 @@ use std::path::{Path, PathBuf};
 
 use headwater_archive::ArchiveError;
 use headwater_client::ClientError;
+use headwater_harness::cluster::LaunchError;
 use headwater_protocol::{Error, ErrorKind};
 use headwater_wal::OpenError;
 use thiserror::Error;
@@ -48,6 +49,16 @@ pub(crate) enum Failure {
     /// Anything else; the text says it all.
     #[error("{0}")]
     Failed(String),
+}
+
+impl From<LaunchError> for Failure {
+    fn from(error: LaunchError) -> Failure {
+        match error {
+            LaunchError::File { op, path, source } => Failure::File { op, path, source },
+            LaunchError::Status { node, source } => Failure::of(node)(source),
+            other => Failure::Failed(other.to_string()),
+        }
+    }
 }
 
 impl Failure {

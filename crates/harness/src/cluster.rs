@@ -1,56 +1,29 @@
 //! Nodes as processes: started, killed, paused, stopped, started again on the same data and address.
 
+mod error;
+mod local;
 mod node;
+mod ports;
+mod programs;
+mod wait;
 
-use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use headwater_client::{ClientError, Options};
+use headwater_client::Options;
+use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{Epoch, Error};
 use tempfile::TempDir;
 
-pub use self::node::{Node, find_program, free_port, program, rdma_addresses};
+pub use self::error::LaunchError;
+pub use self::local::{LocalCluster, Member};
+pub use self::node::{Node, rdma_addresses};
+pub use self::ports::free_port;
+pub use self::programs::{find_program, program};
+pub(crate) use self::wait::POLL_INTERVAL;
+pub use self::wait::{PATIENCE, assert_behind, connect, eventually};
 use crate::history::{Client, History};
 use crate::load::Load;
 use crate::proxy::Proxy;
-
-/// How long a condition may take to come true before a test gives it up: far longer than it ever should.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a condition is looked at.
-pub(crate) const LOOK: Duration = Duration::from_millis(5);
-
-/// Waits until `look` gives something. Panics, saying `what` did not happen, after [`PATIENCE`].
-pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        tokio::time::sleep(LOOK).await;
-    }
-}
-
-/// Asks until the node refuses because it is not far enough ([`Error::ReplicaBehind`]). Panics if it answers anything else:
-/// a read that cannot be as strong as asked is never served weaker. That its word comes too late on a busy machine is no fault.
-pub async fn assert_behind<T: Debug, F: Future<Output = Result<T, ClientError>>>(mut ask: impl FnMut() -> F) {
-    let began = Instant::now();
-    loop {
-        match ask().await {
-            Err(ClientError::Refused(Error::ReplicaBehind { .. })) => return,
-            Err(ClientError::Timeout { .. }) if began.elapsed() < PATIENCE => {}
-            other => panic!("neither stale nor weaker: {other:?}"),
-        }
-    }
-}
-
-/// A client that has met its nodes. Tries on while none of them answers in time.
-pub async fn connect(options: Options) -> headwater_client::Client {
-    let connected = || async { headwater_client::Client::connect(options.clone()).await.ok() };
-    eventually("a node that serves can be reached", connected).await
-}
 
 /// One RW and its ROs.
 ///

@@ -7,7 +7,7 @@ use headwater_client::{ClientError, Promoted, Promotion, PromotionError};
 use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, Role};
 
-use crate::cluster::{LOOK, PATIENCE, eventually};
+use crate::cluster::{PATIENCE, POLL_INTERVAL, eventually};
 use crate::history::Client;
 
 /// Who reigns after a promotion.
@@ -54,7 +54,7 @@ pub async fn promote(client: &Client, promotion: &Promotion) -> Next {
         if let Some(rw) = next.find(is_wanted) {
             return Next { name: rw.name, epoch: rw.epoch, told: None };
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -76,7 +76,7 @@ pub async fn assert_not_promoted(
             return;
         }
         assert!(began.elapsed() < PATIENCE, "not for this reason: {refused}");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use headwater_client::ClientError;
 use headwater_protocol::{Consistency, Entry, Error, Seqno, ShardName};
 
-use crate::cluster::LOOK;
+use crate::cluster::POLL_INTERVAL;
 use crate::history::Connection;
 
 /// Every shard with its entries, ascending.
@@ -62,7 +62,7 @@ async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
     loop {
         match ask().await {
             Err(ClientError::Refused(Error::ReplicaBehind { .. })) if began.elapsed() < deadline => {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             result => return result,
         }

@@ -4,13 +4,13 @@ use headwater_protocol::status::NodeStatus;
 use serde::Serialize;
 
 use super::DemoArgs;
-use super::nodes::Nodes;
 use crate::counters::{Counters, Served};
 use crate::exit::Exit;
 use crate::import;
 use crate::output::{Output, Verdict};
 use crate::units;
 use headwater_harness::bench::load::{Measured, Summary};
+use headwater_harness::cluster::{LocalCluster, Member};
 
 /// How a demo went.
 #[derive(Serialize)]
@@ -89,13 +89,13 @@ pub(crate) struct Verified {
 
 #[derive(Serialize)]
 struct NodeReport {
-    name: &'static str,
+    name: String,
     address: String,
 }
 
 impl Report {
     /// With what is known before the workload.
-    pub(crate) fn new(args: &DemoArgs, nodes: &Nodes, import: import::Report) -> Report {
+    pub(crate) fn new(args: &DemoArgs, nodes: &LocalCluster, import: import::Report) -> Report {
         let errors = import.unfinished().count() as u64;
         let first_error = import.unfinished().find_map(|shard| shard.error.clone());
         Report {
@@ -118,8 +118,12 @@ impl Report {
             first_error,
             verified: Verified::default(),
             nodes: nodes
-                .all()
-                .map(|node| NodeReport { name: node.name, address: node.address.clone() })
+                .members()
+                .iter()
+                .map(|Member { node, .. }| NodeReport {
+                    name: node.name().into(),
+                    address: node.address().into(),
+                })
                 .collect(),
             import,
         }

@@ -1,15 +1,13 @@
-//! One node as a process, and where its program and its port come from.
+//! One node as a process.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -20,22 +18,19 @@ use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_security::Identity;
-use rustix::net::sockopt::set_socket_reuseaddr;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use super::{LOOK, PATIENCE, connect, eventually};
+use super::error::LaunchError;
+use super::ports::free_port;
+use super::programs::find_program;
+use super::wait::{PATIENCE, POLL_INTERVAL, connect, eventually};
 use crate::history::{Client, Connection, History};
 
 /// Lines of a node's log that a failed test shows.
 const LOG_LINES_SHOWN: usize = 60;
-
-/// Ports are taken from below the range from which the kernel picks those of outgoing connections: a node that is started
-/// again must find its port free.
-const PORTS: std::ops::Range<u16> = 10_000..32_000;
 
 /// The addresses of two RDMA devices, where the tests may use some: the RW's and the ROs'. `RDMA_ADDRESSES` names them, as
 /// `scripts/soft-roce` sets it.
@@ -43,42 +38,6 @@ pub fn rdma_addresses() -> Option<(String, String)> {
     let all = std::env::var("RDMA_ADDRESSES").ok()?;
     let (rw, ros) = all.split_once(',').expect("RDMA_ADDRESSES has two addresses, or more");
     Some((rw.into(), ros.split(',').next().expect("a first part").into()))
-}
-
-/// A built program: it lies beside this one, or, as tests are in `target/<profile>/deps`, a folder above. None where it is missing.
-pub fn find_program(name: &str) -> Option<PathBuf> {
-    let here = std::env::current_exe().ok()?;
-    let mut paths = here.ancestors().skip(1).take(2).map(|folder| folder.join(name));
-    paths.find(|path| path.is_file())
-}
-
-/// The same. Panics where it is missing, with what to do.
-pub fn program(name: &str) -> PathBuf {
-    find_program(name).unwrap_or_else(|| panic!("{name} is missing: run `cargo build --workspace` first"))
-}
-
-/// A port of this host that nobody listens on, and that no other caller gets.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let count = PORTS.end - PORTS.start;
-    // Another test's process is likely to begin elsewhere.
-    let first = (std::process::id() as u16).wrapping_mul(127) % count;
-    for _ in 0..count {
-        let port = PORTS.start + (first + NEXT.fetch_add(1, Ordering::Relaxed) % count) % count;
-        if is_free(port) {
-            return port;
-        }
-    }
-    panic!("no port is free in {PORTS:?}");
-}
-
-/// Nothing listens to find that out: a process that another thread starts has the socket, too, until it runs its own program, and would keep others
-/// from listening there.
-fn is_free(port: u16) -> bool {
-    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-    let socket = socket.expect("there can be a socket");
-    set_socket_reuseaddr(&socket, true).is_ok()
-        && bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 /// One node's process, running or not.
@@ -91,7 +50,7 @@ pub struct Node {
     program: &'static str,
     dir: PathBuf,
     address: String,
-    flags: BTreeMap<&'static str, String>,
+    flags: BTreeMap<&'static str, OsString>,
     variables: BTreeMap<&'static str, OsString>,
     open_files: Option<u32>,
     process: Option<Child>,
@@ -120,7 +79,7 @@ impl Node {
 
     /// A node that another host runs, at `address`.
     pub fn elsewhere(address: &str) -> Node {
-        let mut node = Node::new("", Path::new(""), address);
+        let mut node = Node::with_defaults("", Path::new(""), address);
         node.address = address.into();
         node
     }
@@ -132,39 +91,52 @@ impl Node {
         self.address = address.into();
     }
 
-    /// It keeps its log in `dir/<name>`: a small ring and small segments, so that tests get to their ends; a short lease, so that they get
-    /// there quickly.
+    /// A node for tests: a fixed address, and a small ring and segments so that they wrap and roll over.
+    /// The lease is the default one; a shorter lease expires spuriously on a busy machine.
     fn new(program: &'static str, dir: &Path, name: &str) -> Node {
+        let mut node = Node::with_defaults(program, dir, name);
         let address = format!("127.0.0.1:{}", free_port());
+        node.set("listen", &address)
+            // Another test's node may be at the port that it would take.
+            .set("pg-listen", "off")
+            .set("http-listen", "off")
+            .set("ring-bytes", "256KiB")
+            .set("entry-bytes-max", "16KiB")
+            .set("segment-bytes", "64KiB");
+        node.address = address;
+        node
+    }
+
+    /// A node with default settings and its data in `dir/<name>`. It listens on ephemeral ports, so its
+    /// address is known only after [`Node::read_address`].
+    pub(super) fn with_defaults(program: &'static str, dir: &Path, name: &str) -> Node {
         let mut node = Node {
             name: name.into(),
             program,
             dir: dir.into(),
-            address: address.clone(),
+            address: String::new(),
             flags: BTreeMap::new(),
             variables: BTreeMap::new(),
             open_files: None,
             process: None,
             history: Arc::default(),
         };
-        let ready_file = node.ready_file();
-        node.set("listen", address)
-            // Another test's node may be at the port that it would take.
-            .set("pg-listen", "off")
-            .set("http-listen", "off")
-            .set("name", name)
-            .set("ready-file", ready_file.display())
-            .set("data-dir", dir.join(name).display())
-            .set("ring-bytes", "256KiB")
-            .set("entry-bytes-max", "16KiB")
-            .set("segment-bytes", "64KiB")
-            .set("lease", "100ms");
+        node.flags.insert("ready-file", node.ready_file().into());
+        node.flags.insert("data-dir", dir.join(name).into());
+        node.set("listen", "127.0.0.1:0").set("name", name);
         node
+    }
+
+    /// Takes the address of a serving node from its ready file.
+    pub(super) fn read_address(&mut self) -> Result<(), LaunchError> {
+        let file = self.ready_file();
+        self.address = fs::read_to_string(&file).map_err(LaunchError::file("read", &file))?.trim().into();
+        Ok(())
     }
 
     /// Sets a flag, for the next start.
     pub fn set(&mut self, flag: &'static str, value: impl ToString) -> &mut Node {
-        self.flags.insert(flag, value.to_string());
+        self.flags.insert(flag, value.to_string().into());
         self
     }
 
@@ -240,16 +212,28 @@ impl Node {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 
+    pub(super) fn log_tail(&self, lines_max: usize) -> String {
+        let log = self.log();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(lines_max)..].join("\n")
+    }
+
     /// Starts the process and waits for nothing.
     pub fn spawn(&mut self) {
+        self.try_spawn().unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    pub(super) fn try_spawn(&mut self) -> Result<(), LaunchError> {
         assert!(self.process.is_none(), "{} runs already", self.name);
         let _ = fs::remove_file(self.ready_file());
         let log = File::options().create(true).append(true).mode(0o644).open(self.log_file());
-        let mut command = Command::new(program(self.program));
+        let log = log.map_err(LaunchError::file("create", &self.log_file()))?;
+        let program = find_program(self.program).ok_or(LaunchError::Missing(self.program))?;
+        let mut command = Command::new(&program);
         if let Some(open_files) = self.open_files {
             command = Command::new("sh");
             command.args(["-c", &format!("ulimit -n {open_files} && exec \"$0\" \"$@\"")]);
-            command.arg(program(self.program));
+            command.arg(&program);
         }
         for (flag, value) in &self.flags {
             command.arg(format!("--{flag}")).arg(value);
@@ -261,10 +245,11 @@ impl Node {
             }
         }
         command.envs(&self.variables);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("a log file can be made"));
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         // A Ctrl-C in the terminal is for this process, which then ends its nodes.
         command.process_group(0);
-        self.process = Some(command.spawn().expect("a built program can be started"));
+        self.process = Some(command.spawn().map_err(LaunchError::file("start", &program))?);
+        Ok(())
     }
 
     /// Starts it and waits until it serves.
@@ -288,12 +273,12 @@ impl Node {
             if began.elapsed() > PATIENCE {
                 return Err(format!("{} does not serve within {PATIENCE:?}", self.name));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn ended(&mut self) -> Option<ExitStatus> {
+    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         self.process.as_mut()?.try_wait().expect("the process is a child")
     }
 
@@ -325,7 +310,7 @@ impl Node {
         let began = Instant::now();
         while !self.is_stopped() {
             assert!(began.elapsed() < PATIENCE, "{} does not stop", self.name);
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -347,6 +332,18 @@ impl Node {
     /// Asks it to stop in order, and does not wait for it.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
+    }
+
+    /// Shuts it down gracefully, and kills it after `timeout`.
+    pub(super) fn stop(&mut self, timeout: Duration) {
+        if self.is_running() {
+            self.terminate();
+        }
+        let began = Instant::now();
+        while self.is_running() && began.elapsed() < timeout {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        self.kill();
     }
 
     /// Waits until it has ended.
@@ -475,10 +472,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let shown = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
-            eprintln!("--- the end of the log of {}\n{}", self.name, shown.join("\n"));
+            eprintln!("--- the end of the log of {}\n{}", self.name, self.log_tail(LOG_LINES_SHOWN));
         }
     }
 }

@@ -1,0 +1,107 @@
+//! A cluster with default settings, for the demo and for benchmarks.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use headwater_protocol::status::Doors;
+use tempfile::TempDir;
+
+use super::error::LaunchError;
+use super::node::Node;
+use super::wait::POLL_INTERVAL;
+
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
+/// A node that has not shut down by then is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One RW and its ROs on ephemeral loopback ports. It records no history, and returns errors where
+/// [`Cluster`](super::Cluster) panics. Dropping it stops the nodes, ROs first, and removes their files.
+pub struct LocalCluster {
+    /// The RW first.
+    members: Vec<Member>,
+    dir: TempDir,
+}
+
+/// A running node of a [`LocalCluster`].
+#[non_exhaustive]
+pub struct Member {
+    /// Its process.
+    pub node: Node,
+    /// Its PostgreSQL and HTTP addresses.
+    pub listeners: Doors,
+}
+
+impl LocalCluster {
+    /// Starts the cluster `name` in a new directory under `parent`, with an RO for each `(name, transport)`,
+    /// and waits until all are attached.
+    pub async fn start(parent: &Path, name: &str, ros: &[(&str, &str)]) -> Result<LocalCluster, LaunchError> {
+        let dir = tempfile::Builder::new().prefix(&format!("headwater-{name}-")).tempdir_in(parent);
+        let dir = dir.map_err(LaunchError::file("create a directory in", parent))?;
+        let mut cluster = LocalCluster { members: Vec::new(), dir };
+        let rw = Node::with_defaults("rw-node", cluster.dir.path(), "rw");
+        cluster.members.push(Member::start(rw, name).await?);
+        for (ro_name, transport) in ros {
+            let mut ro = Node::with_defaults("ro-node", cluster.dir.path(), ro_name);
+            ro.set("rw", cluster.rw().node.address()).set("transport", transport);
+            cluster.members.push(Member::start(ro, name).await?);
+        }
+        Ok(cluster)
+    }
+
+    /// Every node, the RW first.
+    pub fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// The RW.
+    pub fn rw(&self) -> &Member {
+        &self.members[0]
+    }
+
+    /// The ROs, in the order given.
+    pub fn ros(&self) -> &[Member] {
+        &self.members[1..]
+    }
+
+    /// Fails if a node has exited.
+    pub fn check_alive(&mut self) -> Result<(), LaunchError> {
+        self.members.iter_mut().try_for_each(|Member { node, .. }| match node.ended() {
+            Some(status) => Err(failed(node, format!("{} exited unexpectedly, {status}", node.name()))),
+            None => Ok(()),
+        })
+    }
+}
+
+impl Drop for LocalCluster {
+    fn drop(&mut self) {
+        self.members.iter_mut().rev().for_each(|member| member.node.stop(STOP_TIMEOUT));
+    }
+}
+
+impl Member {
+    async fn start(mut node: Node, cluster: &str) -> Result<Member, LaunchError> {
+        node.set("cluster", cluster).try_spawn()?;
+        node.serves().await.map_err(|why| failed(&node, why))?;
+        node.read_address()?;
+        let started = Instant::now();
+        loop {
+            let status = async { node.open(ATTACH_TIMEOUT).await?.status(ATTACH_TIMEOUT).await }.await;
+            let status = status.map_err(|source| LaunchError::Status {
+                node: format!("node {} at {}", node.name(), node.address()),
+                source,
+            })?;
+            match status.upstream.filter(|upstream| !upstream.connected) {
+                None => return Ok(Member { node, listeners: status.doors }),
+                Some(upstream) if started.elapsed() > ATTACH_TIMEOUT => {
+                    let why = format!("{} does not attach to its RW: {}", node.name(), upstream.why);
+                    return Err(failed(&node, why));
+                }
+                Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
+
+fn failed(node: &Node, why: String) -> LaunchError {
+    LaunchError::Node { why, log: node.log_tail(10) }
+}
