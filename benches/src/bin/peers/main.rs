@@ -91,9 +91,9 @@ impl Kind {
             Ok::<_, Failure>(System::Postgresql(Postgresql::start(dir, isolation, standby).await?))
         };
         Ok(match self {
-            Kind::HeadwaterShm => System::Headwater(headwater(Transport::Shm)?),
-            Kind::HeadwaterTcp => System::Headwater(headwater(Transport::Tcp)?),
-            Kind::HeadwaterPg => System::Postgresql(Postgresql::door(headwater(Transport::Shm)?)),
+            Kind::HeadwaterShm => System::Headwater(headwater(Transport::Shm).await?),
+            Kind::HeadwaterTcp => System::Headwater(headwater(Transport::Tcp).await?),
+            Kind::HeadwaterPg => System::Postgresql(Postgresql::door(headwater(Transport::Shm).await?)),
             Kind::PgReadCommitted => postgresql(Isolation::ReadCommitted, Standby::None).await?,
             Kind::PgSerializable => postgresql(Isolation::Serializable, Standby::None).await?,
             Kind::PgStandby => postgresql(Isolation::ReadCommitted, Standby::RemoteApply).await?,

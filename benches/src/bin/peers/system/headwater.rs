@@ -1,14 +1,10 @@
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_client::Cas;
-use headwater_harness::cluster::find_program;
+use headwater_harness::cluster::{LocalCluster, Member};
 use headwater_protocol::{Consistency, Seqno, ShardName};
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
 use super::{Failure, Reads};
 
@@ -22,71 +18,36 @@ pub(crate) enum Transport {
 }
 
 /// An RW and two ROs, with default settings.
-pub(crate) struct Headwater {
-    process: Child,
-    /// It ends when nobody listens to it any more.
-    _out: BufReader<ChildStdout>,
-    nodes: Value,
-}
+pub(crate) struct Headwater(LocalCluster);
 
 impl Headwater {
-    pub(crate) fn start(dir: &Path, transport: Transport) -> Result<Headwater, Failure> {
-        let program =
-            find_program("headwater").ok_or("headwater is not built: cargo build --release --bins")?;
+    pub(crate) async fn start(dir: &Path, transport: Transport) -> Result<Headwater, Failure> {
         let transport = match transport {
             Transport::Shm => "shm",
             Transport::Tcp => "tcp",
         };
-        let mut command = Command::new(program);
-        command.args(["demo", "--hold", "--seconds", "0", "--json", "--transport", transport]);
-        let mut process = command
-            .env("TMPDIR", dir)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|e| format!("Headwater: {e}"))?;
-        let mut out = BufReader::new(process.stdout.take().ok_or("Headwater has no output")?);
-        // The nodes' addresses come before anything else.
-        let mut line = String::new();
-        out.read_line(&mut line).map_err(|e| format!("Headwater: {e}"))?;
-        let nodes =
-            serde_json::from_str(&line).map_err(|e| format!("Headwater does not start: {line:?}, {e}"))?;
-        let headwater = Headwater { process, _out: out, nodes };
-        headwater.address("/rw/native").map(|_| headwater)
-    }
-
-    fn address(&self, of: &str) -> Result<String, Failure> {
-        let address = self.nodes.pointer(of).and_then(Value::as_str);
-        address.map(str::to_owned).ok_or_else(|| format!("Headwater has no {of}: {}", self.nodes))
+        let cluster = LocalCluster::start(dir, "peers", &[("ro-1", transport), ("ro-2", transport)]).await;
+        cluster.map(Headwater).map_err(|e| format!("Headwater: {e}"))
     }
 
     /// Where PostgreSQL's clients reach the RW.
     pub(crate) fn pg(&self) -> Result<String, Failure> {
-        self.address("/rw/pg")
+        self.0.rw().listeners.pg.clone().ok_or_else(|| "Headwater has no PostgreSQL listener".into())
     }
 
-    /// The processes of the nodes, the RW first.
     pub(crate) async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
-        let open = async |address: String| {
-            headwater_client::Connection::open(&address, DEADLINE).await.map_err(|e| e.to_string())
+        let open = async |member: &Member| {
+            headwater_client::Connection::open(member.node.address(), DEADLINE)
+                .await
+                .map_err(|e| e.to_string())
         };
-        let rw = open(self.address("/rw/native")?).await?;
+        let rw = open(self.0.rw()).await?;
         let reader = match reads {
             Reads::Primary => rw.clone(),
-            Reads::Replica | Reads::Eventual => open(self.address("/ros/0/native")?).await?,
+            Reads::Replica | Reads::Eventual => open(&self.0.ros()[0]).await?,
         };
         let consistency = if reads == Reads::Eventual { Consistency::Eventual } else { Consistency::Strong };
         Ok(Connection { rw, reader, consistency })
-    }
-}
-
-impl Drop for Headwater {
-    fn drop(&mut self) {
-        // In order, so that its nodes go too.
-        if let Some(pid) = Pid::from_raw(self.process.id().cast_signed()) {
-            let _ = kill_process(pid, Signal::TERM);
-        }
-        let _ = self.process.wait();
     }
 }
 
