@@ -1,4 +1,4 @@
-//! Simulated clusters, from seeds that nobody has tried yet.
+//! Simulated clusters, from fixed seeds. `scripts/soak` runs fresh ones.
 
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
@@ -15,7 +15,7 @@ fn simulate(args: &[&str]) -> (bool, String) {
 #[test]
 fn clusters_keep_their_promises() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "40".into());
-    let (is_right, said) = simulate(&["--seeds", &seeds, "--turns", "3"]);
+    let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3"]);
     println!("{said}");
     assert!(is_right, "{said}");
 }
@@ -23,8 +23,7 @@ fn clusters_keep_their_promises() {
 /// What a seed does once it does again, to the last call.
 #[test]
 fn a_seed_replays_exactly() {
-    let seed = std::process::id().to_string();
-    let run = || simulate(&["--seed", &seed, "--turns", "2"]).1;
+    let run = || simulate(&["--seed", "1000", "--turns", "2"]).1;
     let first = run();
     assert!(first.contains("digest"), "{first}");
     assert_eq!(first, run());

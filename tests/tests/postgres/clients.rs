@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use headwater_security::{Role, User};
-use headwater_tests::cluster::{Node, find_program, free_port};
+use headwater_tests::cluster::{Node, free_port};
 
 use crate::{cluster, door};
 
@@ -17,8 +17,8 @@ fn script(name: &str) -> PathBuf {
 
 /// Where `scripts/install-deps --postgres` puts the drivers: in the folder that everything is built in.
 fn drivers() -> PathBuf {
-    let program = find_program("rw-node").expect("it is built");
-    let drivers = program.ancestors().nth(2).unwrap().join("postgres-clients");
+    let test = std::env::current_exe().unwrap();
+    let drivers = test.ancestors().nth(3).unwrap().join("postgres-clients");
     assert!(drivers.exists(), "the drivers are missing: run `scripts/install-deps --postgres`");
     drivers
 }

@@ -1,0 +1,10 @@
+//! Encoding and decoding of every protocol type.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod common;
+
+mod frames;
+mod outgoing;
+mod replication;
+mod words;

@@ -1,0 +1,7 @@
+//! The state machine, through its public API.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod checkpoint;
+mod concurrent;
+mod contract;

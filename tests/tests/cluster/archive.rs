@@ -1,0 +1,374 @@
+//! Checkpoints and log in an archive: what was restored is what there was, and ROs begin from there.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use headwater_client::Promotion;
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::history::Client;
+use headwater_tests::promotion::{hand_over, promote};
+use headwater_tests::snapshot::{Snapshot, snapshot};
+use serde_json::Value;
+
+const SHARDS: u64 = 7;
+
+/// A cluster of equals that keeps an archive, with checkpoints as often as tests need them.
+/// `kept`: what the log on disk may grow by while it waits for the archive.
+async fn start(archive: &Path, kept: &str, transports: &[&str]) -> Cluster {
+    fs::create_dir(archive).unwrap();
+    let flags = [
+        ("archive", archive.to_str().unwrap()),
+        ("archive-every", "50ms"),
+        ("checkpoint-bytes", "200KiB"),
+        ("log-keep-bytes", kept),
+    ];
+    Cluster::start_of_equals(&flags, transports).await
+}
+
+/// Writes, and remembers what there was after each write.
+struct Writer {
+    client: Client,
+    state: Snapshot,
+    written: u64,
+    /// Where the last write ended.
+    end: Lsn,
+    /// The state after the write that ended at that LSN and was acknowledged by that time, ms since 1970; only some of them.
+    states: Vec<(Lsn, u64, Snapshot)>,
+}
+
+impl Writer {
+    async fn new(cluster: &Cluster) -> Writer {
+        Writer {
+            client: cluster.client().await,
+            state: BTreeMap::new(),
+            written: 0,
+            end: Lsn::ZERO,
+            states: Vec::new(),
+        }
+    }
+
+    /// The sooner it is written, the more of it comes between two looks at whether it is time for a checkpoint: a slow writer sees the log's bound.
+    async fn write_slowly_while(&mut self, what: &str, is_so: impl Fn() -> bool) {
+        let patience = Instant::now() + PATIENCE;
+        while is_so() {
+            assert!(Instant::now() < patience, "{what}");
+            self.write(1).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    async fn write(&mut self, writes: u64) {
+        for _ in 0..writes {
+            self.written += 1;
+            let shard = ShardName::new(&format!("s{}", self.written % SHARDS)).unwrap();
+            let data = vec![self.written as u8; 1000];
+            let (seqno, mut lsn) = self.client.append(&shard, data.clone().into()).await.unwrap();
+            let entries = self.state.entry(shard.clone()).or_default();
+            entries.push(Entry { seqno, data: data.into() });
+            if self.written.is_multiple_of(50) {
+                let cut = Seqno::new(seqno.get() - 2).unwrap();
+                lsn = self.client.truncate(&shard, cut).await.unwrap().lsn;
+                entries.retain(|entry| entry.seqno >= cut);
+            }
+            self.end = lsn;
+            if self.written.is_multiple_of(97) {
+                self.states.push((lsn, now_ms(), self.state.clone()));
+                // The next write is of another millisecond.
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        }
+    }
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
+}
+
+/// Runs `headwater restore`; gives its exit code and what it says.
+async fn restore(args: &[&str]) -> (i32, Value) {
+    let mut command = std::process::Command::new(program("headwater"));
+    command.args(["--json", "restore"]).args(args);
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap_or_default())
+}
+
+/// An RW in `dir` that is restored from the archive there, with these flags, and what it shows.
+async fn restored(dir: &Path, name: &str, until: &[&str]) -> (Node, Snapshot) {
+    let (archive, to) = (dir.join("archive"), dir.join(name));
+    let args = [&[archive.to_str().unwrap(), "--to", to.to_str().unwrap()], until].concat();
+    let (code, said) = restore(&args).await;
+    assert_eq!(code, 0, "{until:?}: {said}");
+    let mut rw = Node::rw(dir, name);
+    rw.start().await;
+    let state = snapshot(&rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    (rw, state)
+}
+
+async fn archived(node: &Node, lsn: Lsn) {
+    node.until("it is in the archive", |status| status.positions.archived >= Some(lsn)).await;
+}
+
+async fn has_checkpoints(archive: &Path, count: usize) {
+    let look = || async {
+        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+        (list["checkpoints"].as_array()?.len() >= count).then_some(())
+    };
+    eventually("there are checkpoints in the archive", look).await;
+}
+
+/// As of any LSN or time there is what had been acknowledged by then, also across crashes and promotions; and it is a cluster that works.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_there_was_can_be_had_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "8MiB", &["shm", "tcp"]).await;
+    let mut writer = Writer::new(&cluster).await;
+    writer.write(400).await;
+    has_checkpoints(&archive, 1).await;
+    cluster.crash_rw().await;
+    writer.write(300).await;
+    hand_over(&writer.client, "ro1").await;
+    writer.write(300).await;
+    let end = writer.end;
+    archived(&cluster.ros[1], end).await;
+    has_checkpoints(&archive, 2).await;
+
+    let all: Vec<_> = writer.states.iter().enumerate().collect();
+    for (i, (lsn, time_ms, expected)) in all.into_iter().step_by(2) {
+        let (by_lsn, by_time) = (format!("lsn-{i}"), format!("time-{i}"));
+        let time = UNIX_EPOCH + Duration::from_millis(*time_ms);
+        let time = humantime::format_rfc3339_millis(time).to_string();
+        for (name, until) in [(&by_lsn, ["--lsn", &lsn.to_string()]), (&by_time, ["--time", &time])] {
+            let (_rw, state) = restored(dir.path(), name, &until).await;
+            assert!(state == *expected, "{until:?}");
+        }
+    }
+
+    // Whole, with every node of the old cluster gone or not: it is another cluster.
+    let (rw, state) = restored(dir.path(), "whole", &[]).await;
+    assert!(state == writer.state);
+    let mut ro = Node::ro(dir.path(), "new", rw.address(), "auto");
+    ro.start().await;
+    ro.attached().await;
+    let shard = ShardName::new("s1").unwrap();
+    let written = rw.client(PATIENCE).await.append(&shard, "after".into()).await.unwrap();
+    let head = ro.connect().await.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(head.entry.unwrap().seqno, written.0);
+    let mut old = cluster.ros.remove(0);
+    old.kill();
+    old.join(rw.address());
+    old.spawn();
+    old.logged("another cluster of the same name").await;
+
+    // Nothing is written over, and nothing is made up.
+    let to = rw.data_dir();
+    let (again, _) = restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap()]).await;
+    assert_ne!(again, 0);
+    let far = dir.path().join("far");
+    let beyond = (end.get() + (1 << 40)).to_string();
+    let (code, _) =
+        restore(&[archive.to_str().unwrap(), "--to", far.to_str().unwrap(), "--lsn", &beyond]).await;
+    assert_eq!(code, 1);
+    let (code, _) = restore(&[
+        archive.to_str().unwrap(),
+        "--to",
+        far.to_str().unwrap(),
+        "--time",
+        "2001-01-01T00:00:00Z",
+    ])
+    .await;
+    assert_eq!(code, 5);
+}
+
+/// What an RW wrote that was passed over, and that its successor does not have, is not restored.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_promotion_lost_is_not_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "8MiB", &["shm"]).await;
+    let mut writer = Writer::new(&cluster).await;
+    writer.write(100).await;
+    cluster.rw.on_an_ros_disk(writer.end).await;
+    cluster.ros[0].kill();
+    let lost = ShardName::new("lost").unwrap();
+    let (_, lsn) = cluster.rw.client(PATIENCE).await.append(&lost, vec![1; 9000].into()).await.unwrap();
+    archived(&cluster.rw, lsn).await;
+    cluster.rw.pause();
+    cluster.ros[0].start().await;
+    cluster.history().waive("the promotion loses what only the RW before had");
+    let forced = Promotion { force: true, ..Promotion::default() };
+    promote(&cluster.ros[0].client(PATIENCE).await, &forced).await;
+    writer.client = cluster.ros[0].client(PATIENCE).await;
+    writer.write(100).await;
+    assert!(!writer.state.contains_key(&lost));
+    let end = cluster.ros[0].status().await.positions.visible.unwrap();
+    archived(&cluster.ros[0], end).await;
+    cluster.rw.resume();
+    cluster.rw.attached().await;
+    let (_rw, state) = restored(dir.path(), "to", &[]).await;
+    assert!(state == writer.state);
+}
+
+/// An RO that has nothing, and one that the log has left behind, get their checkpoint from the archive.
+#[tokio::test(flavor = "multi_thread")]
+async fn ros_begin_from_the_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64KiB", &["tcp"]).await;
+    let mut writer = Writer::new(&cluster).await;
+    cluster.ros[0].kill();
+    writer.write(900).await;
+    let first_segment = cluster.rw.data_dir().join(format!("{:020}.wal", 0));
+    writer.write_slowly_while("the log's beginning is kept", || first_segment.exists()).await;
+    let list = || async {
+        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+        let newest = list["checkpoints"][0]["from"].as_u64()?;
+        (newest > 400_000).then_some(())
+    };
+    eventually("there is a late checkpoint in the archive", list).await;
+    let transports = [("late", false), ("new", true)];
+    for (name, is_new) in transports {
+        let mut ro = if is_new {
+            let mut ro = cluster.ro(name, cluster.rw.address(), "tcp");
+            ro.set("archive", archive.display());
+            ro
+        } else {
+            cluster.ros.remove(0)
+        };
+        ro.start().await;
+        ro.attached().await;
+        ro.until("it has all", |status: &NodeStatus| status.positions.applied >= Some(writer.end)).await;
+        let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        assert!(theirs == writer.state, "{name}");
+        let log = ro.log();
+        assert!(log.contains("fetching a checkpoint from the archive"), "{name}");
+        assert!(!log.contains("fetching a checkpoint from the RW"), "{name}");
+    }
+}
+
+/// While the archive cannot be written the log is recycled all the same, within its bound; the gap ends with the next checkpoint.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_that_was_away_is_taken_up_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let cluster = start(&archive, "64KiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    writer.write(100).await;
+    archived(&cluster.rw, writer.end).await;
+    // A file where the folder was: nothing can be written there, whoever one is.
+    let aside = dir.path().join("aside");
+    fs::rename(&archive, &aside).unwrap();
+    fs::write(&archive, "").unwrap();
+    writer.write(900).await;
+    cluster.rw.logged("the log does not get into the archive").await;
+    let log_files = || {
+        let files = fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
+        files.filter(|path| path.extension().is_some_and(|e| e == "wal")).count()
+    };
+    // Two checkpoints' log, what is kept, and the space ahead.
+    writer.write_slowly_while("the log does not stay bounded", || log_files() >= 20).await;
+    fs::remove_file(&archive).unwrap();
+    fs::rename(&aside, &archive).unwrap();
+    writer.write(300).await;
+    archived(&cluster.rw, writer.end).await;
+    let end = cluster.rw.status().await.positions.visible.unwrap();
+    let whole = || async {
+        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+        (list["end"].as_u64()? >= end.get()).then_some(())
+    };
+    eventually("the archive holds the log's end behind a checkpoint", whole).await;
+    let (_rw, state) = restored(dir.path(), "to", &[]).await;
+    assert!(state == writer.state);
+}
+
+/// The next RW goes on where the archived log ended, though a checkpoint beyond that was archived already.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_that_was_quicker_than_the_log_leaves_no_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "8MiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    writer.write(100).await;
+    archived(&cluster.rw, writer.states[0].0).await;
+    cluster.rw.kill();
+    // Less than an object's bytes is written from here on: the log does not get there by itself.
+    cluster.rw.set("archive-every", "1h");
+    cluster.rw.start().await;
+    writer.write(300).await;
+    let (lsn, _, expected) = writer.states[2].clone();
+    // A checkpoint begins where the log is when there was enough of it, so that it may take some more.
+    let beyond = async |writer: &mut Writer| {
+        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+        let is_there = list["checkpoints"][0]["from"].as_u64().is_some_and(|from| from > lsn.get());
+        if !is_there {
+            writer.write(10).await;
+        }
+        is_there
+    };
+    let patience = Instant::now() + PATIENCE;
+    while !beyond(&mut writer).await {
+        assert!(Instant::now() < patience, "no checkpoint from beyond the archived log");
+    }
+    cluster.rw.kill();
+    cluster.rw.set("archive-every", "50ms");
+    cluster.rw.start().await;
+    archived(&cluster.rw, writer.end).await;
+    let (_rw, state) = restored(dir.path(), "to", &["--lsn", &lsn.to_string()]).await;
+    assert!(state == expected);
+}
+
+/// E4: a checkpoint begins before the place from which the next RW went on, and holds what that one does not have: no RO begins with it.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_ro_begins_with_what_a_promotion_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "8MiB", &["shm"]).await;
+    // So much that a checkpoint takes a while.
+    let client = cluster.rw.client(PATIENCE).await;
+    for shard in 0..1000 {
+        let shard = ShardName::new(&format!("much-{shard}")).unwrap();
+        client.append(&shard, vec![7; 15_000].into()).await.unwrap();
+    }
+    let mut writer = Writer::new(&cluster).await;
+    writer.client = client;
+    let checkpoints = |rw: &Node| {
+        let files =
+            fs::read_dir(rw.data_dir()).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+        files.filter(|name| name.contains("checkpoint")).collect::<Vec<_>>()
+    };
+    let begun = loop {
+        writer.write(1).await;
+        let mut names = checkpoints(&cluster.rw).into_iter();
+        if let Some(begun) = names.find(|name| name.ends_with(".creating")) {
+            break begun;
+        }
+    };
+    cluster.ros[0].kill();
+    let whole = begun.strip_suffix(".creating").unwrap();
+    while checkpoints(&cluster.rw).iter().all(|name| name != whole) {
+        writer.write(1).await;
+    }
+    let from: u64 = whole.split('.').next().unwrap().parse().unwrap();
+    let there = || async {
+        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+        let mut there = list["checkpoints"].as_array()?.iter();
+        there.any(|checkpoint| checkpoint["from"].as_u64() == Some(from)).then_some(())
+    };
+    eventually("that checkpoint is in the archive", there).await;
+    cluster.rw.kill();
+    cluster.ros[0].start().await;
+    cluster.history().waive("the promotion loses what only the RW before had");
+    let forced = Promotion { force: true, ..Promotion::default() };
+    promote(&cluster.ros[0].client(PATIENCE).await, &forced).await;
+    let mut new = cluster.ro("new", cluster.ros[0].address(), "tcp");
+    new.set("archive", archive.display());
+    new.start().await;
+    new.attached().await;
+    let ours = snapshot(&cluster.ros[0].connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let theirs = snapshot(&new.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    assert!(ours == theirs);
+}

@@ -1,0 +1,282 @@
+//! Promotion without anybody's doing: etcd says who reigns. These tests need `etcd` in PATH: `scripts/install-deps --etcd`.
+
+use std::time::Duration;
+
+use headwater_client::ClientError;
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, Epoch, Error, Lsn, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port};
+use headwater_tests::etcd::Etcd;
+use headwater_tests::history::Client;
+use headwater_tests::load::Load;
+use headwater_tests::promotion::hand_over;
+use headwater_tests::snapshot::snapshot;
+
+/// For tests that wait until a right to reign has run out.
+const SHORT_TTL: &str = "5s";
+
+async fn cluster(etcd: &Etcd, ttl: &str, commit: &str) -> Cluster {
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", ttl), ("commit", commit)];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    for transport in ["shm", "tcp"] {
+        add_ro(&mut cluster, transport, &flags).await;
+    }
+    cluster
+}
+
+async fn add_ro(cluster: &mut Cluster, transport: &str, flags: &[(&'static str, &str)]) {
+    let name = format!("ro{}", cluster.ros.len());
+    let mut ro = cluster.ro(&name, cluster.rw.address(), transport);
+    for (flag, value) in flags {
+        ro.set(flag, value);
+    }
+    ro.start().await;
+    ro.attached().await;
+    cluster.ros.push(ro);
+}
+
+async fn load(cluster: &Cluster) -> Load {
+    let mut load = cluster.load(3);
+    let all: Vec<_> = cluster.nodes().collect();
+    for _ in 0..3 {
+        load.writer_of(&all, 300).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    load
+}
+
+/// Writes it; again where nobody can say whether it was written, as the RW's right to reign may run out while a busy machine holds it up.
+async fn append(client: &Client, data: &'static str) -> Lsn {
+    let shard = ShardName::new("s").unwrap();
+    eventually("it is written", async || Some(client.append(&shard, data.into()).await.ok()?.1)).await
+}
+
+/// Waits until one node reigns, an epoch after `epoch`, and all that run follow it. Gives its name and epoch.
+async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
+    let look = || async {
+        let (mut rw, mut follow) = (None, Vec::new());
+        for node in nodes {
+            let connection = node.open(PATIENCE).await.ok()?;
+            let status = connection.status(PATIENCE).await.ok()?;
+            match status.role {
+                Role::Rw if status.epoch > epoch => rw = Some((status.name, status.epoch)),
+                Role::Rw => return None,
+                Role::Ro => {
+                    status.upstream.filter(|rw| rw.connected && rw.lease_ms > 0)?;
+                    follow.push(status.epoch);
+                }
+            }
+        }
+        rw.filter(|(_, epoch)| follow.iter().all(|follows| follows == epoch))
+    };
+    eventually("one node reigns and all others follow it", look).await
+}
+
+async fn assert_equal(cluster: &Cluster) {
+    // An RW may lose its right meanwhile on a busy machine: then all is read anew.
+    let read = async || {
+        let mut before = None;
+        for node in cluster.nodes() {
+            let theirs = snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.ok()?;
+            assert!(before.get_or_insert_with(|| theirs.clone()) == &theirs, "{} differs", node.address());
+        }
+        Some(())
+    };
+    eventually("all nodes can be read", read).await;
+}
+
+/// E3, E4: killed or paused, the RW is replaced, and comes back as an RO; nothing acknowledged is lost, no strong read is stale on any node,
+/// the one that was paused least of all.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_rw_is_replaced_and_comes_back_as_an_ro() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, SHORT_TTL, "received 1").await;
+    let load = load(&cluster).await;
+    load.writes(50).await;
+    cluster.rw.kill();
+    let ros: Vec<_> = cluster.ros.iter().collect();
+    let (first, epoch) = settled(&ros, Epoch::new(1)).await;
+    load.writes(50).await;
+    cluster.rw.start().await;
+    let all: Vec<_> = cluster.nodes().collect();
+    settled(&all, Epoch::new(1)).await;
+
+    let paused = cluster.ros.iter().find(|ro| ro.name() == first).unwrap();
+    load.writes(50).await;
+    paused.pause();
+    let others: Vec<_> = cluster.nodes().filter(|node| node.name() != first).collect();
+    settled(&others, epoch).await;
+    load.writes(50).await;
+    paused.resume();
+    settled(&all, epoch).await;
+    load.writes(50).await;
+    load.stop().await.assert_linearizable();
+    assert_equal(&cluster).await;
+}
+
+/// Without etcd nobody takes over, and the RW acknowledges nothing more before somebody could; when it is back, it goes on, with or
+/// without what it knew. One that only stands still is no better than none.
+#[tokio::test(flavor = "multi_thread")]
+async fn etcd_may_go_and_come_back_empty_or_late() {
+    let mut etcd = Etcd::start().await;
+    let cluster = cluster(&etcd, SHORT_TTL, "local").await;
+    let (client, shard) = (cluster.client().await, ShardName::new("s").unwrap());
+    append(&client, "one").await;
+    for fault in ["killed", "emptied", "stopped"] {
+        match fault {
+            "killed" => etcd.kill(),
+            "emptied" => etcd.lose_everything(),
+            _ => etcd.pause(),
+        }
+        let refused = || async {
+            for node in cluster.nodes() {
+                let connection = node.open(PATIENCE).await.ok()?;
+                match connection.head(&shard, Consistency::Strong, Duration::from_millis(300)).await {
+                    Err(ClientError::Refused(Error::ReplicaBehind { .. }) | ClientError::Timeout { .. }) => {}
+                    _ => return None,
+                }
+            }
+            Some(())
+        };
+        eventually("no node reads strongly any more", refused).await;
+        let weak =
+            cluster.ros[0].connect().await.head(&shard, Consistency::Eventual, PATIENCE).await.unwrap();
+        assert!(weak.entry.is_some());
+        match fault {
+            "stopped" => etcd.resume(),
+            _ => etcd.restart().await,
+        }
+        append(&client, "more").await;
+        let all: Vec<_> = cluster.nodes().collect();
+        settled(&all, Epoch::NONE).await;
+        assert_equal(&cluster).await;
+    }
+}
+
+/// An RW that has never had another node comes back, whether or not anything was written.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_that_is_alone_comes_back() {
+    let etcd = Etcd::start().await;
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", SHORT_TTL)];
+    for writes in [false, true] {
+        let name = format!("writes-{writes}");
+        let flags = [&flags[..], &[("cluster", &*name)]].concat();
+        let mut cluster = Cluster::start(&flags, &[]).await;
+        if writes {
+            append(&cluster.client().await, "one").await;
+        }
+        cluster.rw.kill();
+        cluster.rw.start().await;
+        cluster.rw.until("it reigns again", |status| status.role == Role::Rw).await;
+        append(&cluster.client().await, "more").await;
+    }
+}
+
+/// Where nobody reigns for a while, a node that has lost its disk does not begin another cluster over the one that there is.
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_founds_a_cluster_over_another_one() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, SHORT_TTL, "local").await;
+    append(&cluster.client().await, "one").await;
+    cluster.rw.kill();
+    cluster.ros.iter_mut().for_each(Node::kill);
+    let empty = cluster.dir.path().join("empty").display().to_string();
+    cluster.rw.set("data-dir", empty).spawn();
+    assert!(!cluster.rw.exited().await.success());
+    assert!(cluster.rw.log().contains("another node reigns this cluster already, or did"));
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    let ros: Vec<_> = cluster.ros.iter().collect();
+    settled(&ros, Epoch::new(1)).await;
+}
+
+/// Node by node a cluster comes to use etcd, its ROs first. Nothing keeps an RW from acknowledging that etcd does not know.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_that_does_not_use_etcd_is_not_deposed() {
+    let etcd = Etcd::start().await;
+    let mut cluster = Cluster::start(&[("lease", "2s")], &[]).await;
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", SHORT_TTL)];
+    add_ro(&mut cluster, "shm", &flags).await;
+    cluster.ros[0].logged("etcd does not know").await;
+    let status = cluster.rw.status().await;
+    assert_eq!((status.role, status.epoch), (Role::Rw, Epoch::new(1)));
+    append(&cluster.client().await, "one").await;
+    cluster.rw.terminate();
+    cluster.rw.exited().await;
+    for (flag, value) in flags {
+        cluster.rw.set(flag, value);
+    }
+    cluster.rw.start().await;
+    let all: Vec<_> = cluster.nodes().collect();
+    settled(&all, Epoch::new(1)).await;
+    assert_equal(&cluster).await;
+}
+
+/// By hand as well: the right to reign goes with it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switchover_takes_the_right_to_reign_along() {
+    let etcd = Etcd::start().await;
+    // The RW gives its right up, so that nobody waits for it to run out; and it must not while a busy machine holds the RW up.
+    let cluster = cluster(&etcd, "60s", "local").await;
+    let load = load(&cluster).await;
+    let mut epoch = Epoch::new(1);
+    for to in ["ro1", "rw"] {
+        load.writes(50).await;
+        assert_eq!(hand_over(&cluster.client().await, to).await.name, to);
+        let all: Vec<_> = cluster.nodes().collect();
+        let (rw, reigns) = settled(&all, epoch).await;
+        assert_eq!(rw, to);
+        epoch = reigns;
+    }
+    load.stop().await.assert_linearizable();
+    assert_equal(&cluster).await;
+}
+
+/// etcd does not know who is gone, but those who are left do, also of one that joined while one of them was away.
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_takes_over_without_an_ro_that_may_alone_have_a_write() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, SHORT_TTL, "received 1").await;
+    let (client, shard) = (cluster.client().await, ShardName::new("s").unwrap());
+    append(&client, "one").await;
+    cluster.ros[0].kill();
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", SHORT_TTL), ("commit", "received 1")];
+    add_ro(&mut cluster, "shm", &flags).await;
+    cluster.rw.until("it counts", |status| status.replicas.iter().all(|ro| ro.uncounted.is_empty())).await;
+    cluster.ros[1].pause();
+    let two = append(&client, "two").await;
+    cluster.rw.on_an_ros_disk(two).await;
+    cluster.rw.kill();
+    cluster.ros[2].kill();
+    cluster.ros[1].resume();
+    cluster.ros[0].start().await;
+    let missing = format!("ro2 at {}", cluster.ros[2].address());
+    let refuses = async || {
+        let log = cluster.ros[..2].iter().map(Node::log).collect::<String>();
+        log.lines().any(|line| line.contains("cannot reign now") && line.contains(&missing)).then_some(())
+    };
+    eventually("one of them finds that it may lack a write", refuses).await;
+    for ro in &cluster.ros[..2] {
+        assert_eq!(ro.status().await.role, Role::Ro);
+    }
+
+    cluster.ros[2].start().await;
+    let ros: Vec<_> = cluster.ros.iter().collect();
+    settled(&ros, Epoch::new(1)).await;
+    assert_eq!(client.head(&shard, Consistency::Strong).await.unwrap().entry.unwrap().data, "two");
+}
+
+/// As behind a translation of addresses that leads nobody back.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_takes_over_that_does_not_reach_itself_where_others_do() {
+    let etcd = Etcd::start().await;
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "2s")];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    let advertised = format!("127.0.0.1:{}", free_port());
+    add_ro(&mut cluster, "tcp", &[&flags[..], &[("advertise", &advertised)]].concat()).await;
+    cluster.rw.kill();
+    cluster.ros[0].until("it reigns", |status| status.role == Role::Rw).await;
+}

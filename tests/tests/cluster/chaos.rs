@@ -1,0 +1,26 @@
+//! `headwater chaos`: whatever befalls a cluster, what its clients were told holds.
+
+use std::process::Command;
+
+use headwater_tests::cluster::program;
+use serde_json::Value;
+
+#[test]
+fn chaos_loses_nothing_and_shows_nothing_stale() {
+    let mut chaos = Command::new(program("headwater"));
+    let output = chaos.args(["chaos", "--seconds", "20", "--seed", "8", "--json"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let report: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
+    assert_eq!(output.status.code(), Some(0), "{report:#}");
+    for wrong in ["lost_writes", "stale_strong_reads", "diverged", "other_violations"] {
+        assert_eq!(report[wrong], 0, "{wrong}: {report:#}");
+    }
+    assert_eq!((&report["seed"], &report["stuck"]), (&8.into(), &Value::Null));
+    let operations = &report["operations"];
+    // How much gets done in that time is the machine's business.
+    for kind in ["committed", "mismatched", "strong_reads"] {
+        assert!(operations[kind].as_u64() > Some(0), "{kind}: {report:#}");
+    }
+    assert!(!report["faults"].as_object().unwrap().is_empty(), "{report:#}");
+    assert!(report["without_writes_ms_max"].as_u64() > Some(0), "somebody reigned throughout: {report:#}");
+}

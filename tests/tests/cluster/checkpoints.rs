@@ -1,0 +1,228 @@
+//! Checkpoints of RW and ROs under load: what they make needless is given back, and what they hold is enough to go on from.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_behind, eventually};
+use headwater_tests::load::Load;
+use headwater_tests::promotion::hand_over;
+use headwater_tests::proxy::Mode;
+use headwater_tests::snapshot::snapshot;
+
+const SOON: Duration = Duration::from_millis(300);
+
+/// Checkpoints as often as tests need them.
+const OFTEN: [(&str, &str); 2] = [("checkpoint-bytes", "300KiB"), ("log-keep-bytes", "128KiB")];
+
+fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    // The node may not have made it yet.
+    let files = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|e| e == extension)).collect();
+    files.sort();
+    files
+}
+
+/// The number in a file's name.
+fn lsn(path: &Path) -> u64 {
+    path.file_stem().unwrap().to_str().unwrap().parse().unwrap()
+}
+
+/// Waits until a node's log begins after `lsn`.
+async fn recycled(node: &Node, lsn_at_least: u64) {
+    let look = || {
+        let first = files(&node.data_dir(), "wal").first().map(|path| lsn(path));
+        std::future::ready(first.filter(|first| *first > lsn_at_least))
+    };
+    eventually("the log's beginning is given back", look).await;
+}
+
+/// Waits until a node has two checkpoints at most, and of its log no segment that ends before what both the older one and the ROs
+/// need: `log-keep-bytes` at most before it.
+async fn kept_is_what_is_needed(node: &Node) {
+    let look = || {
+        let checkpoints = files(&node.data_dir(), "checkpoint");
+        let second_segment = files(&node.data_dir(), "wal").get(1).map(|path| lsn(path));
+        let is_all = checkpoints.len() <= 2
+            && checkpoints.first().is_some_and(|older| {
+                second_segment.is_none_or(|second| second > lsn(older).saturating_sub(128 << 10))
+            });
+        std::future::ready(is_all.then_some(()))
+    };
+    eventually("no checkpoint and no segment is kept that nobody needs", look).await;
+}
+
+async fn assert_equal(cluster: &Cluster) {
+    let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    for ro in &cluster.ros {
+        let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        assert!(ours == theirs, "{} differs from the RW", ro.address());
+    }
+}
+
+async fn start(transports: &[&str]) -> (Cluster, Load) {
+    let mut cluster = Cluster::start(&OFTEN, &[]).await;
+    for transport in transports {
+        let name = format!("ro{}", cluster.ros.len());
+        let mut ro = cluster.ro(&name, cluster.rw.address(), transport);
+        for (flag, value) in OFTEN {
+            ro.set(flag, value);
+        }
+        ro.start().await;
+        ro.attached().await;
+        cluster.ros.push(ro);
+    }
+    let mut load = cluster.load(3);
+    for _ in 0..3 {
+        load.writer(&cluster.rw, 2000).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    (cluster, load)
+}
+
+/// S3, W7, R5: killed at any moment, nodes start from a checkpoint and what followed it, and nothing is missing or stale.
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_start_from_their_checkpoints_with_nothing_missing() {
+    let (mut cluster, load) = start(&["shm", "tcp"]).await;
+    for round in 1..=3 {
+        let before = lsn(&files(&cluster.rw.data_dir(), "wal")[0]);
+        recycled(&cluster.rw, before).await;
+        recycled(&cluster.ros[0], 0).await;
+        cluster.rw.kill();
+        cluster.ros[round % 2].kill();
+        cluster.rw.start().await;
+        cluster.ros[round % 2].start().await;
+        cluster.all_attached().await;
+        load.writes(30).await;
+    }
+    load.stop().await.assert_linearizable();
+    assert_equal(&cluster).await;
+    for node in cluster.nodes() {
+        kept_is_what_is_needed(node).await;
+    }
+}
+
+/// S4: an RO further back than the log is rebuilt from a checkpoint, refuses strong reads until then, and is equal after.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_the_log_has_left_behind_is_rebuilt() {
+    for data_dir in [None, Some("none")] {
+        let (mut cluster, load) = start(&["shm", "tcp"]).await;
+        load.writes(30).await;
+        let late = &mut cluster.ros[1];
+        late.kill();
+        let behind = lsn(files(&late.data_dir(), "wal").last().unwrap()) + (64 << 10);
+        recycled(&cluster.rw, behind).await;
+        let late = &mut cluster.ros[1];
+        if let Some(data_dir) = data_dir {
+            late.set("data-dir", data_dir);
+        }
+        late.start().await;
+        late.attached().await;
+        late.logged("rebuilt from a checkpoint").await;
+        load.writes(30).await;
+        // And one that has nothing at all.
+        let new = cluster.ro("new", cluster.rw.address(), "tcp");
+        cluster.ros.push(new);
+        cluster.ros[2].start().await;
+        cluster.ros[2].attached().await;
+        load.writes(30).await;
+        load.stop().await.assert_linearizable();
+        assert_equal(&cluster).await;
+        // What was rebuilt is enough to reign from.
+        if data_dir.is_none() {
+            let client = cluster.ros[1].client(PATIENCE).await;
+            hand_over(&client, "ro1").await;
+            let (shard, data) = (ShardName::new("load/0").unwrap(), "after");
+            client.append(&shard, data.into()).await.unwrap();
+            for ro in [&cluster.ros[0], &cluster.ros[2]] {
+                ro.until("it follows", |s| {
+                    s.upstream.as_ref().is_some_and(|u| u.connected && u.lease_ms > 0)
+                })
+                .await;
+                let head = ro.connect().await.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
+                assert_eq!(&head.entry.unwrap().data[..], data.as_bytes());
+            }
+        }
+    }
+}
+
+/// Also where nobody writes: the record with which a checkpoint ends is not in the log of an RW that began with it itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_that_an_rw_began_with_is_enough_for_others() {
+    let (mut cluster, load) = start(&[]).await;
+    recycled(&cluster.rw, 0).await;
+    load.stop().await;
+    let mut first = cluster.ro("first", cluster.rw.address(), "shm");
+    first.start().await;
+    first.attached().await;
+    first.logged("rebuilt from a checkpoint").await;
+    hand_over(&first.client(PATIENCE).await, "first").await;
+    let mut second = cluster.ro("second", first.address(), "tcp");
+    second.start().await;
+    second.attached().await;
+    cluster.ros = vec![first, second];
+    assert_equal(&cluster).await;
+}
+
+/// An RO whose checkpoint comes in pieces takes it up where it was, and reads weakly meanwhile as before.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_is_fetched_on_from_where_it_was_cut() {
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&OFTEN).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    // More than sockets hold.
+    let mut lsn_of_last = None;
+    for shard in 0..3000 {
+        let shard = ShardName::new(&format!("s{shard}")).unwrap();
+        lsn_of_last = Some(client.append(&shard, vec![7; 8000].into()).await.unwrap().1);
+    }
+    // Of a newer one it would begin anew. That is due when the log has grown by as much as the newest has bytes.
+    let no_more_is_due = || {
+        let newest = files(&cluster.rw.data_dir(), "checkpoint").pop()?;
+        let grown = lsn_of_last?.get().saturating_sub(lsn(&newest));
+        (grown < newest.metadata().ok()?.len()).then_some(())
+    };
+    eventually("the last checkpoint is there", || std::future::ready(no_more_is_due())).await;
+    recycled(&cluster.rw, 0).await;
+    proxy.set(Mode::HeldAfter(4 << 20));
+    let mut ro = cluster.ro("ro0", proxy.address(), "tcp");
+    ro.spawn();
+    let partial = || files(&ro.data_dir(), "partial").first().map(|path| path.metadata().unwrap().len());
+    eventually("some of it is there", || std::future::ready(partial().filter(|bytes| *bytes > 1 << 20)))
+        .await;
+    proxy.set(Mode::Cut);
+    ro.ready().await;
+    let connection = ro.connect().await;
+    let shard = ShardName::new("s1").unwrap();
+    assert_behind(|| connection.head(&shard, Consistency::Strong, SOON)).await;
+    proxy.set(Mode::Open);
+    ro.attached().await;
+    let again = ro.log().lines().rfind(|line| line.contains("fetching a checkpoint")).unwrap().to_owned();
+    assert!(!again.contains(" at=0 "), "{again}");
+    let caught_up = |status: &NodeStatus| status.positions.applied >= lsn_of_last;
+    ro.until("it has everything", caught_up).await;
+    cluster.ros.push(ro);
+    assert_equal(&cluster).await;
+}
+
+/// A checkpoint whose bytes are not what they were is passed over: the one before it and the log since have the same.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_checkpoint_is_passed_over() {
+    let (mut cluster, load) = start(&["shm"]).await;
+    let two = || std::future::ready((files(&cluster.rw.data_dir(), "checkpoint").len() == 2).then_some(()));
+    eventually("there are two checkpoints", two).await;
+    load.writes(10).await;
+    load.stop().await.assert_linearizable();
+    cluster.rw.kill();
+    let newest = files(&cluster.rw.data_dir(), "checkpoint").pop().unwrap();
+    let file = File::options().write(true).open(&newest).unwrap();
+    file.write_all_at(&[0xa5; 8], newest.metadata().unwrap().len() / 2).unwrap();
+    cluster.rw.start().await;
+    cluster.rw.logged("a checkpoint is damaged, and is set aside").await;
+    cluster.all_attached().await;
+    assert_equal(&cluster).await;
+}

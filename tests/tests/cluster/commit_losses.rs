@@ -1,0 +1,312 @@
+//! What each commit mode can lose in which failure: the table in `docs/failures.md`, a test for each column and in it a case for each row.
+//!
+//! Each case forces the worst that its mode allows: the last write is acknowledged as soon as it is where the mode asks for it, and it is
+//! nowhere else. "Lost" in a case means that it is gone afterwards, and nothing older is. The cases of a test run at the same time, as they mostly
+//! wait.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use headwater_client::{Cas, ClientError, Promotion, PromotionError};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::promotion::{assert_not_promoted, promote};
+use headwater_tests::proxy::{Mode, Proxy};
+
+const LOCAL: &str = "local";
+const RECEIVED: &str = "received 1";
+const FLUSHED: &str = "flushed 1";
+const APPLIED: &str = "applied 1";
+
+/// What is there afterwards, of a write that was on every disk and the last one.
+const KEPT: &[&str] = &["older", "last"];
+const LOST: &[&str] = &["older"];
+const IS_LOST: &str = "this mode loses an acknowledged write in this failure";
+
+/// So long that a busy machine does not end a link: an RO whose disk hangs could not make a new one.
+const LEASE: (&str, &str) = ("lease", "1s");
+/// For a write that is to end as unknown.
+const SHORT: Duration = Duration::from_millis(800);
+
+fn shard() -> ShardName {
+    ShardName::new("s").unwrap()
+}
+
+/// Writes the next of [`KEPT`]. A mismatch is an answer that these tests do not get.
+async fn write(node: &Node, data: &'static str, deadline: Duration) -> Result<Lsn, ClientError> {
+    let before = (data == KEPT[1]).then_some(Seqno::ZERO);
+    match node.connect().await.compare_and_set(&shard(), before, data.into(), deadline).await? {
+        Cas::Committed(_, lsn) => Ok(lsn),
+        mismatch => panic!("nobody else writes: {mismatch:?}"),
+    }
+}
+
+/// What a node reads strongly, as soon as it may.
+async fn left(node: &Node) -> Vec<String> {
+    let scan = node.client(PATIENCE).await.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong).await;
+    scan.unwrap().entries.iter().map(|entry| String::from_utf8_lossy(&entry.data).into_owned()).collect()
+}
+
+/// An RW and two ROs, which reach it through a network of their own.
+struct Scene {
+    cluster: Cluster,
+    network: Proxy,
+    /// The first RO's.
+    disk: FaultyHost,
+}
+
+impl Scene {
+    /// One write is on all three disks.
+    async fn begin(mode: &str) -> Scene {
+        let (mut cluster, network) = Cluster::start_behind_proxy(&[("commit", mode), LEASE]).await;
+        let mut first = cluster.ro("ro0", network.address(), "tcp");
+        let disk = FaultyHost::of(&mut first, cluster.dir.path());
+        first.start().await;
+        cluster.ros.push(first);
+        cluster.add_ro_of(network.address(), "tcp").await;
+        for ro in &cluster.ros {
+            // Who promotes one of them must know of both.
+            ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
+        }
+        let lsn = write(&cluster.rw, "older", PATIENCE).await.unwrap();
+        let is_everywhere = |status: &NodeStatus| {
+            status.replicas.len() == 2 && status.replicas.iter().all(|ro| ro.persisted >= lsn)
+        };
+        cluster.rw.until("it is on all disks", is_everywhere).await;
+        Scene { cluster, network, disk }
+    }
+
+    /// The last write is on the RW's disk; beside that nowhere with `local`, and else in the first RO's memory; with `flushed` on its disk.
+    async fn with_a_last_write(mode: &str) -> Scene {
+        let scene = Scene::begin(mode).await;
+        let [first, second] = &scene.cluster.ros[..] else { panic!("two ROs") };
+        scene.network.set(if mode == LOCAL { Mode::Held } else { Mode::HeldOf(second.pid()) });
+        scene.disk.set_disk_hangs(mode != FLUSHED);
+        let lsn = write(&scene.cluster.rw, "last", PATIENCE).await.unwrap();
+        assert_eq!(first.status().await.positions.received >= Some(lsn), mode != LOCAL, "{mode}");
+        assert!(second.status().await.positions.received < Some(lsn), "{mode}");
+        scene
+    }
+
+    /// The RW's host is gone, with its disk, and nobody answers for it. `expected` says whether that loses the last write.
+    fn lose_rw(mut self, expected: &[&str]) -> Cluster {
+        if expected == LOST {
+            self.cluster.history().waive(IS_LOST);
+        }
+        self.cluster.rw.kill();
+        fs::remove_dir_all(self.cluster.rw.data_dir()).unwrap();
+        self.disk.set_disk_hangs(false);
+        self.cluster
+    }
+}
+
+async fn left_after_a_promotion(cluster: &Cluster) -> Vec<String> {
+    let promoted = promote(&cluster.client().await, &Promotion::default()).await;
+    left(cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_crashes_and_starts_again() {
+    let case = async |mode| {
+        let Scene { mut cluster, network, disk } = Scene::with_a_last_write(mode).await;
+        cluster.rw.kill();
+        network.set(Mode::Open);
+        disk.set_disk_hangs(false);
+        cluster.rw.start().await;
+        cluster.all_attached().await;
+        assert_eq!(left(&cluster.rw).await, KEPT, "{mode}");
+    };
+    case(LOCAL).await;
+    case(RECEIVED).await;
+    case(FLUSHED).await;
+    case(APPLIED).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_is_lost_for_good_and_an_ro_is_promoted() {
+    let case = async |mode, expected: &[&str]| {
+        let cluster = Scene::with_a_last_write(mode).await.lose_rw(expected);
+        assert_eq!(left_after_a_promotion(&cluster).await, expected, "{mode}");
+    };
+    case(LOCAL, LOST).await;
+    case(RECEIVED, KEPT).await;
+    case(FLUSHED, KEPT).await;
+    case(APPLIED, KEPT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_crash_together_and_start_again() {
+    let case = async |mode| {
+        let Scene { mut cluster, network, disk } = Scene::with_a_last_write(mode).await;
+        cluster.rw.kill();
+        cluster.ros.iter_mut().for_each(Node::kill);
+        network.set(Mode::Open);
+        disk.set_disk_hangs(false);
+        cluster.rw.start().await;
+        for ro in &mut cluster.ros {
+            ro.start().await;
+        }
+        cluster.all_attached().await;
+        assert_eq!(left(&cluster.rw).await, KEPT, "{mode}");
+    };
+    case(LOCAL).await;
+    case(RECEIVED).await;
+    case(FLUSHED).await;
+    case(APPLIED).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rws_disk_is_lost_and_the_ros_crash() {
+    let case = async |mode, expected: &[&str]| {
+        let mut scene = Scene::with_a_last_write(mode).await;
+        scene.cluster.ros.iter_mut().for_each(Node::kill);
+        let mut cluster = scene.lose_rw(expected);
+        for ro in &mut cluster.ros {
+            ro.start().await;
+        }
+        assert_eq!(left_after_a_promotion(&cluster).await, expected, "{mode}");
+    };
+    case(LOCAL, LOST).await;
+    case(RECEIVED, LOST).await;
+    case(FLUSHED, KEPT).await;
+    case(APPLIED, LOST).await;
+}
+
+/// `stay` ROs stay with the RW that is passed over. What it acknowledges then is lost.
+async fn passed_over(mode: &'static str, stay: usize, acknowledges: bool) {
+    let Scene { cluster, network, .. } = Scene::begin(mode).await;
+    if acknowledges {
+        cluster.history().waive(IS_LOST);
+    }
+    let (with_it, without_it) = cluster.ros.split_at(stay);
+    // Nothing that could tell it of the next one comes through.
+    network.set(Mode::Held);
+    cluster.rw.pause();
+    with_it.iter().for_each(Node::pause);
+    let forced = Promotion { force: true, ..Promotion::default() };
+    let promoted = promote(&without_it[0].client(PATIENCE).await, &forced).await;
+    let is_fenced = promoted.told.as_ref().is_none_or(|told| told.fenced != acknowledges);
+    assert!(is_fenced, "{mode}, {stay} with it: {promoted:?}");
+
+    without_it.iter().for_each(Node::pause);
+    cluster.rw.resume();
+    if let [ro] = with_it {
+        ro.resume();
+        network.set(Mode::HeldOf(without_it[0].pid()));
+        ro.attached().await;
+    }
+    let last = write(&cluster.rw, "last", if acknowledges { PATIENCE } else { SHORT }).await;
+    match last {
+        Ok(_) => assert!(acknowledges, "{mode}, {stay} with it"),
+        Err(error) => assert!(!acknowledges && error.kind() == ErrorKind::Indeterminate, "{mode}: {error}"),
+    }
+
+    without_it.iter().for_each(Node::resume);
+    network.set(Mode::Open);
+    cluster.settled(promoted.epoch).await;
+    for node in cluster.nodes() {
+        assert_eq!(left(node).await, LOST, "{mode}, {stay} with it: {}", node.name());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_is_passed_over_while_it_lives_and_goes_on() {
+    passed_over(LOCAL, 0, true).await;
+    passed_over(RECEIVED, 0, false).await;
+    passed_over(FLUSHED, 0, false).await;
+    passed_over(APPLIED, 0, false).await;
+    passed_over(RECEIVED, 1, true).await;
+    passed_over(FLUSHED, 1, true).await;
+    passed_over(APPLIED, 1, true).await;
+}
+
+/// An RW and an RO, which has one write and is away; and another RO, which joined meanwhile.
+async fn with_an_ro_that_joined_while_the_other_was_away() -> Cluster {
+    let mut cluster = Cluster::start(&[("commit", RECEIVED)], &["shm"]).await;
+    let lsn = write(&cluster.rw, "older", PATIENCE).await.unwrap();
+    cluster.rw.on_an_ros_disk(lsn).await;
+    cluster.ros[0].kill();
+    let mut ro = Node::ro(cluster.dir.path(), "ro1", cluster.rw.address(), "shm");
+    ro.start().await;
+    let away = format!("1 of these must hear of it: ro0 at {}", cluster.ros[0].address());
+    let waits = |status: &NodeStatus| status.replicas.iter().any(|ro| ro.uncounted.contains(&away));
+    cluster.rw.until("it waits for the one that is away", waits).await;
+    cluster.ros.push(ro);
+    cluster
+}
+
+async fn both_count(cluster: &Cluster) {
+    let count = |status: &NodeStatus| {
+        status.replicas.len() == 2 && status.replicas.iter().all(|ro| ro.uncounted.is_empty())
+    };
+    cluster.rw.until("commits may rest on both", count).await;
+}
+
+/// It would be promoted without the one that it does not know of: so nothing is acknowledged that only that one has.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_was_away_when_an_ro_joined_is_promoted_and_lacks_nothing() {
+    let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;
+    let unknown = write(&cluster.rw, "last", SHORT).await.unwrap_err();
+    assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
+    cluster.rw.kill();
+    cluster.ros[1].kill();
+    cluster.ros[0].start().await;
+    assert_eq!(left_after_a_promotion(&cluster).await, LOST, "it was not acknowledged");
+}
+
+/// From then on, it is missed by whoever was away, too.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_has_heard_of_an_ro_that_joined_is_not_promoted_without_it() {
+    let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;
+    cluster.ros[0].start().await;
+    both_count(&cluster).await;
+    cluster.ros[0].kill();
+    let last = write(&cluster.rw, "last", PATIENCE).await.unwrap();
+    cluster.rw.on_an_ros_disk(last).await;
+    cluster.rw.kill();
+    cluster.ros[1].kill();
+    cluster.ros[0].start().await;
+    let client = cluster.ros[0].client(PATIENCE).await;
+    let missed = format!("ro1 at {}", cluster.ros[1].address());
+    let misses_it = |refused: &PromotionError| refused.to_string().contains(&missed);
+    assert_not_promoted(&client, &Promotion::default(), misses_it).await;
+    cluster.ros[1].start().await;
+    assert_eq!(left_after_a_promotion(&cluster).await, KEPT);
+}
+
+fn forget(cluster: &Cluster, node: &str, deadline: &str) -> (bool, String) {
+    let mut command = Command::new(program("headwater"));
+    command.args(["--nodes", cluster.rw.address(), "--deadline", deadline, "forget", node]);
+    let output = command.output().unwrap();
+    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// One that never comes back holds nobody up for ever; and only what others have, too, is given up with it.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_is_gone_for_good_is_forgotten_once_another_has_what_it_had() {
+    let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;
+    let (done, why) = forget(&cluster, "ro1", "60s");
+    assert!(!done && why.contains("ro1 is attached"), "{why}");
+    cluster.ros[1].kill();
+    cluster.rw.until("nobody is attached", |status| status.replicas.is_empty()).await;
+    let says_why = async || {
+        let (done, why) = forget(&cluster, "ro0", "1s");
+        assert!(!done, "{why}");
+        why.contains("may have writes that no other RO has").then_some(())
+    };
+    eventually("it is refused for what may be lost", says_why).await;
+
+    cluster.ros[1].start().await;
+    let (done, why) = forget(&cluster, "ro0", "60s");
+    assert!(done, "{why}");
+    write(&cluster.rw, "last", PATIENCE).await.unwrap();
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    cluster.ros[1].attached().await;
+    assert_eq!(left(&cluster.rw).await, KEPT, "and it is not remembered after a restart");
+    cluster.rw.kill();
+    assert_eq!(left_after_a_promotion(&cluster).await, KEPT, "nobody is missed");
+}

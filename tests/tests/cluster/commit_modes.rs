@@ -1,0 +1,299 @@
+//! What a write waits for: the RW's disk, and as many ROs as its commit mode asks for. Until then nobody sees it (W8).
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use headwater_client::{Cas, ClientError};
+use headwater_protocol::status::{NodeStatus, Positions};
+use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::history::Client;
+
+/// For writes that are to end as unknown.
+const SHORT: Duration = Duration::from_millis(400);
+/// An RO that is not rung for, or does not ring, is noticed a quarter of this later: far beyond what these tests wait.
+const LONG_LEASE: (&str, &str) = ("lease", "60s");
+/// Less than that quarter, and ample for a write.
+const PROMPT: Duration = Duration::from_secs(12);
+
+fn shard(name: &str) -> ShardName {
+    ShardName::new(name).unwrap()
+}
+
+fn seqno(n: u64) -> Seqno {
+    Seqno::new(n).unwrap()
+}
+
+async fn write(client: &Client, name: &str, n: u64) -> Result<Lsn, ClientError> {
+    let data = Bytes::from(format!("{name}/{n}"));
+    match client.compare_and_set(&shard(name), n.checked_sub(1).map(seqno), data).await? {
+        Cas::Committed(at, lsn) => {
+            assert_eq!(at, seqno(n));
+            Ok(lsn)
+        }
+        mismatch => panic!("nobody else writes {name}: {mismatch:?}"),
+    }
+}
+
+/// The write ends as unknown, and says what it waits for; unless that word comes too late on a busy machine.
+async fn unknown(client: &Client, name: &str, n: u64, what: &str) {
+    let error = write(client, name, n).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
+    match &error {
+        ClientError::Refused(Error::Unknown(why)) => assert!(why.contains(what), "{why}"),
+        other => assert!(matches!(other, ClientError::Timeout { .. }), "{other}"),
+    }
+}
+
+/// What the node itself shows.
+async fn head(node: &Node, name: &str, consistency: Consistency) -> Option<u64> {
+    let head = node.connect().await.head(&shard(name), consistency, PATIENCE).await.unwrap();
+    head.entry.map(|entry| entry.seqno.get())
+}
+
+async fn until_head(node: &Node, name: &str, n: u64) {
+    let what = format!("{} shows {name} {n}", node.address());
+    let look = || async { (head(node, name, Consistency::Eventual).await == Some(n)).then_some(()) };
+    eventually(&what, look).await;
+}
+
+async fn a_write_is_answered_when_an_ro_has_it(transport: &str) {
+    let cluster = Cluster::start(&[LONG_LEASE, ("commit", "received 1")], &[transport]).await;
+    let client = cluster.rw.client(PROMPT).await;
+    assert_eq!(cluster.rw.status().await.commit, Some(CommitMode::Received(1)));
+    for n in 0..30 {
+        let lsn = write(&client, "a", n).await.unwrap();
+        let received = cluster.ros[0].status().await.positions.received;
+        assert!(received >= Some(lsn), "answered at {lsn}, the RO has {received:?}");
+        assert_eq!(head(&cluster.rw, "a", Consistency::Strong).await, Some(n));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn received_1_over_shm() {
+    a_write_is_answered_when_an_ro_has_it("shm").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn received_1_over_tcp() {
+    a_write_is_answered_when_an_ro_has_it("tcp").await;
+}
+
+async fn an_ro_shows_a_write_as_soon_as_it_is_answered(transport: &str) {
+    let cluster = Cluster::start(&[LONG_LEASE], &[transport]).await;
+    let client = cluster.rw.client(PROMPT).await.with_commit(CommitMode::Applied(1));
+    let ro = cluster.ros[0].connect().await;
+    let shard = shard("a");
+    for n in 0..100 {
+        write(&client, "a", n).await.unwrap();
+        let seen = ro.head(&shard, Consistency::Eventual, PATIENCE).await.unwrap();
+        assert_eq!(seen.entry.map(|entry| entry.seqno), Some(seqno(n)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applied_1_over_shm() {
+    an_ro_shows_a_write_as_soon_as_it_is_answered("shm").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applied_1_over_tcp() {
+    an_ro_shows_a_write_as_soon_as_it_is_answered("tcp").await;
+}
+
+/// One of two ROs is stopped: what has to wait for it is seen on no node, and on all once it goes on.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_waits_for_an_ro_that_is_stopped_is_visible_nowhere() {
+    let cluster = Cluster::start(&[LONG_LEASE, ("commit", "received 2")], &["shm", "shm"]).await;
+    let client = cluster.rw.client(SHORT).await;
+    let long = cluster.rw.client(PATIENCE).await;
+    write(&long, "a", 0).await.unwrap();
+    until_head(&cluster.ros[1], "a", 0).await;
+    cluster.ros[0].pause();
+    unknown(&client, "a", 1, "2 ROs").await;
+    // A weaker write waits behind it, and so does what rests on either (W4).
+    unknown(&client.with_commit(CommitMode::Local), "a", 2, "flushed").await;
+    let rw = cluster.rw.connect().await;
+    let resting = rw.compare_and_set(&shard("a"), Some(seqno(0)), Bytes::new(), SHORT).await.unwrap_err();
+    let is_no_answer = |error: &ClientError| {
+        matches!(error, ClientError::Refused(Error::Overloaded(_)) | ClientError::Timeout { .. })
+    };
+    assert!(is_no_answer(&resting), "{resting}");
+    let waits_for_ros_alone = |status: &NodeStatus| {
+        let Positions { appended, flushed, visible, .. } = status.positions;
+        flushed == appended && visible < flushed
+    };
+    let positions =
+        cluster.rw.until("all is flushed, and not all visible", waits_for_ros_alone).await.positions;
+    for node in [&cluster.rw, &cluster.ros[1]] {
+        for consistency in [Consistency::Strong, Consistency::Eventual] {
+            assert_eq!(head(node, "a", consistency).await, Some(0), "{}", node.address());
+        }
+    }
+    let has_all = |status: &NodeStatus| status.positions.received == positions.appended;
+    let theirs = cluster.ros[1].until("it has received all", has_all).await.positions;
+    assert_eq!(theirs.applied, positions.visible);
+
+    cluster.ros[0].resume();
+    for node in cluster.nodes() {
+        until_head(node, "a", 2).await;
+    }
+    write(&long, "a", 3).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_comes_back_brings_what_waited_for_it() {
+    let mut cluster = Cluster::start(&[("commit", "received 1")], &["tcp"]).await;
+    let client = cluster.rw.client(SHORT).await;
+    let long = cluster.rw.client(PATIENCE).await;
+    write(&long, "a", 0).await.unwrap();
+    for round in 0..3 {
+        cluster.ros[0].kill();
+        cluster.rw.until("the RO is gone", |status| status.replicas.is_empty()).await;
+        unknown(&client, "a", 2 * round + 1, "one RO").await;
+        assert_eq!(head(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round));
+        // This one is still waited for when the RO comes.
+        let waiting = tokio::spawn({
+            let long = long.clone();
+            async move { write(&long, "a", 2 * round + 2).await }
+        });
+        cluster
+            .rw
+            .until("it is in the log", |status| status.positions.appended > status.positions.visible)
+            .await;
+        cluster.ros[0].start().await;
+        waiting.await.unwrap().unwrap();
+        assert_eq!(head(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round + 2));
+        until_head(&cluster.ros[0], "a", 2 * round + 2).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_too_few_ros_a_write_is_refused_where_the_rw_is_told_to() {
+    let flags = [("commit", "received 1"), ("commit-when-short", "refuse")];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    let before = cluster.rw.status().await.positions.appended;
+    let refused = ClientError::Refused(Error::TooFewReplicas { attached: 0, needed: 1 });
+    let began = Instant::now();
+    assert_eq!(write(&client, "a", 0).await.unwrap_err(), refused);
+    assert!(began.elapsed() < PATIENCE / 2, "at once");
+    assert_eq!(client.truncate(&shard("a"), seqno(0)).await.unwrap_err(), refused);
+    assert_eq!(cluster.rw.status().await.positions.appended, before, "nothing is in the log");
+    write(&client.with_commit(CommitMode::Local), "a", 0).await.unwrap();
+    cluster.add_ro("shm").await;
+    write(&client, "a", 1).await.unwrap();
+    let refused = ClientError::Refused(Error::TooFewReplicas { attached: 1, needed: 3 });
+    assert_eq!(write(&client.with_commit(CommitMode::Applied(3)), "a", 2).await.unwrap_err(), refused);
+    cluster.ros[0].kill();
+    cluster.rw.until("the RO is gone", |status| status.replicas.is_empty()).await;
+    assert!(matches!(write(&client, "a", 2).await, Err(ClientError::Refused(Error::TooFewReplicas { .. }))));
+}
+
+/// A client that asks for what cannot be had holds up the others until its deadline, and no longer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    // It keeps nothing on disk.
+    let rw = cluster.rw.address().to_owned();
+    let mut ro = cluster.ro("ro", &rw, "shm");
+    ro.set("data-dir", "none").start().await;
+    ro.attached().await;
+    cluster.ros.push(ro);
+    let (client, long) = (cluster.rw.client(SHORT).await, cluster.rw.client(PATIENCE).await);
+    let before = cluster.rw.status().await.positions.appended;
+    let began = Instant::now();
+    let strong = tokio::spawn({
+        let client = client.with_commit(CommitMode::Flushed(1));
+        async move { unknown(&client, "strong", 0, "by one RO").await }
+    });
+    cluster.rw.until("it is in the log", |s| s.positions.appended > before).await;
+    write(&long, "weak", 0).await.unwrap();
+    // The node is told a little less than the client's deadline.
+    assert!(began.elapsed() >= SHORT * 3 / 4, "it waited for the other");
+    strong.await.unwrap();
+    assert_eq!(head(&cluster.rw, "strong", Consistency::Strong).await, Some(0));
+    assert_eq!(head(&cluster.ros[0], "strong", Consistency::Strong).await, Some(0));
+    // Whoever connected for it is gone; it is seen to all the same.
+    let before = cluster.rw.status().await.positions.appended;
+    let gone = cluster.rw.client(SHORT).await.with_commit(CommitMode::Received(2));
+    let write = tokio::spawn(async move { gone.compare_and_set(&shard("gone"), None, Bytes::new()).await });
+    cluster.rw.until("it is in the log", |s| s.positions.appended > before).await;
+    write.abort();
+    until_head(&cluster.rw, "gone", 0).await;
+}
+
+/// Under load, with an RO that is stopped again and again: no node ever shows more than the RO has received.
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_sees_more_than_as_many_ros_have() {
+    let cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
+    let mut load = cluster.load(3);
+    for _ in 0..3 {
+        load.writer(&cluster.rw, 300).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    let (rw, mut ros) = (cluster.rw.connect().await, Vec::new());
+    for ro in &cluster.ros {
+        ros.push(ro.connect().await);
+    }
+    for round in 0..6 {
+        let paused = round % 2;
+        for _ in 0..20 {
+            // The RW first: what it shows now, the ROs have had.
+            let visible = rw.status(PATIENCE).await.unwrap().positions.visible;
+            for ro in &ros {
+                let received = ro.status(PATIENCE).await.unwrap().positions.received;
+                assert!(received >= visible, "visible at {visible:?}, an RO has {received:?}");
+            }
+        }
+        cluster.ros[paused].pause();
+        cluster.rw.until("writes wait", |s| s.positions.flushed > s.positions.visible).await;
+        // The other shows no more either, though it has all of it.
+        let applied = ros[1 - paused].status(PATIENCE).await.unwrap().positions.applied;
+        cluster.rw.until("it shows what the other shows", |s| s.positions.visible >= applied).await;
+        cluster.ros[paused].resume();
+        load.work(21, 10).await;
+    }
+    let counts = load.stop().await.assert_linearizable();
+    assert!(counts.committed > 120 && counts.strong_reads > 50, "{counts:?}");
+}
+
+/// What the ROs that it waits for do not come for does not keep the RW from stopping; the next start finds it in the log.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_stops_though_writes_wait_for_ros() {
+    let mut cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
+    cluster.ros[1].kill();
+    let client = cluster.rw.client(SHORT).await;
+    unknown(&client, "a", 0, "2 ROs").await;
+    cluster.rw.terminate();
+    assert!(cluster.rw.exited().await.success());
+    let log = cluster.rw.log();
+    assert!(log.contains("its last writes still wait for ROs"));
+    assert!(!log.contains("in time; its link is closed"), "it waited for what the RO may not apply");
+    cluster.rw.start().await;
+    // Nobody has seen it yet, and nobody does before both have it.
+    let unseen = cluster.rw.connect().await.head(&shard("a"), Consistency::Eventual, PATIENCE).await;
+    assert!(matches!(unseen, Err(ClientError::Refused(Error::ReplicaBehind { .. }))), "{unseen:?}");
+    cluster.ros[1].start().await;
+    let shown = || async {
+        let read = cluster.rw.connect().await.head(&shard("a"), Consistency::Eventual, PATIENCE).await;
+        read.ok()?.entry
+    };
+    eventually("it is shown once both have it", shown).await;
+}
+
+/// `flushed 1`: an RO's own disk has it, in parallel with the RW's.
+#[tokio::test(flavor = "multi_thread")]
+async fn flushed_is_answered_when_an_ro_has_it_on_disk() {
+    for transport in ["shm", "tcp"] {
+        let cluster = Cluster::start(&[LONG_LEASE, ("commit", "flushed 1")], &[transport]).await;
+        let client = cluster.rw.client(PATIENCE).await;
+        for n in 0..20 {
+            let lsn = write(&client, "a", n).await.unwrap();
+            let status = cluster.rw.status().await;
+            assert!(status.replicas[0].persisted >= lsn, "{status:?}");
+        }
+    }
+}

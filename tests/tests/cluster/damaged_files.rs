@@ -1,0 +1,122 @@
+//! A data directory that is gone, and its small files, each cut, changed or gone: a node says which, or does without. (Segments and checkpoints:
+//! `disk.rs`, `histories.rs`, `checkpoints.rs`.)
+
+use std::fs;
+
+use headwater_client::Promotion;
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::promotion::{self, promote};
+use headwater_wal::DataDir;
+
+/// All that there are beside the log.
+const SMALL_FILES: [&str; 6] = ["node", "pledge", "members", "commit", "log.origin", "lock"];
+
+fn shard() -> ShardName {
+    ShardName::new("s").unwrap()
+}
+
+async fn assert_head(node: &Node, data: &str) {
+    let head = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, data, "{}", node.name());
+}
+
+/// Two nodes, of which the first has lost its disk, and has joined the other one anew. That one's log does not go back to the beginning any more,
+/// so it was given a checkpoint.
+async fn with_a_new_disk() -> Cluster {
+    let often = [("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "64KiB")];
+    let mut cluster = Cluster::start_of_equals(&often, &["shm"]).await;
+    cluster.client().await.append(&shard(), "first".into()).await.unwrap();
+    cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
+    cluster.rw.kill();
+    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    let client = cluster.client().await;
+    promote(&client, &Promotion::default()).await;
+    let first_segment = cluster.ros[0].data_dir().join(format!("{:020}.wal", 0));
+    let filler = ShardName::new("filler").unwrap();
+    let is_gone = async || {
+        client.append(&filler, vec![0; 10_000].into()).await.unwrap();
+        (!first_segment.exists()).then_some(())
+    };
+    eventually("the log's beginning is given back", is_gone).await;
+    cluster.rw.join(cluster.ros[0].address());
+    cluster.rw.start().await;
+    cluster.rw.attached().await;
+    cluster
+}
+
+async fn hand_over(cluster: &Cluster, to: &str) {
+    cluster.settled(promotion::hand_over(&cluster.client().await, to).await.epoch).await;
+    cluster.client().await.append(&shard(), to.to_owned().into()).await.unwrap();
+}
+
+/// It does not take itself for another RW, as whom the others knew it at its address. And who begins with the checkpoint that its own log begins
+/// with can follow it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_lost_its_disk_reigns_again_and_is_followed() {
+    let mut cluster = with_a_new_disk().await;
+    hand_over(&cluster, "rw").await;
+    let epoch = cluster.rw.status().await.epoch;
+    cluster.add_ro("tcp").await;
+    // As often as it looks after the others.
+    cluster.ros[0].kill();
+    cluster.ros[0].start().await;
+    for node in cluster.nodes() {
+        assert_head(node, "rw").await;
+    }
+    assert_eq!(cluster.rw.status().await.epoch, epoch);
+    assert!(!cluster.rw.log().contains("stands down"));
+}
+
+/// As it does if it ends after its history has parted from the RW's, and before it has anything of that one's log.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_log_was_set_aside_begins_no_cluster() {
+    let mut cluster = Cluster::start_of_equals(&[], &["shm"]).await;
+    cluster.client().await.append(&shard(), "first".into()).await.unwrap();
+    cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
+    cluster.rw.kill();
+    DataDir::open(&cluster.rw.data_dir()).unwrap().set_aside("diverged").unwrap().unwrap();
+    cluster.rw.start().await;
+    assert_eq!(cluster.rw.status().await.role, Role::Ro);
+    promote(&cluster.client().await, &Promotion::default()).await;
+    cluster.rw.attached().await;
+    for node in cluster.nodes() {
+        assert_head(node, "first").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_names_a_small_file_that_is_damaged_or_does_without_it() {
+    let mut cluster = with_a_new_disk().await;
+    // The same node as the RW, and as an RO.
+    for reigns in ["rw", "ro0"] {
+        hand_over(&cluster, reigns).await;
+        let node = &mut cluster.rw;
+        for name in SMALL_FILES {
+            let file = node.data_dir().join(name);
+            let sound = fs::read(&file).unwrap();
+            let changed: Vec<u8> = sound.iter().map(|byte| byte ^ 0xa5).collect();
+            for left in [Some(&sound[..sound.len() / 2]), Some(&changed), None] {
+                node.kill();
+                match left {
+                    Some(bytes) => fs::write(&file, bytes).unwrap(),
+                    None => fs::remove_file(&file).unwrap(),
+                }
+                let before = node.log().len();
+                node.spawn();
+                let serves = node.serves().await.is_ok();
+                let said = node.log().split_off(before);
+                // What is only a note is made again; who it is it must know.
+                assert!(left.is_some() || serves == (name != "node"), "{name}: {said}");
+                assert!(serves || said.contains(&format!("{} is damaged", file.display())), "{name}: {said}");
+                fs::write(&file, &sound).unwrap();
+            }
+        }
+        node.kill();
+        node.start().await;
+        for node in cluster.nodes() {
+            assert_head(node, reigns).await;
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Hosts that fail a node: a disk that does not take a flush, once (W5), and a time of day that jumps.
+
+use std::pin::pin;
+use std::process::Command;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_client::Cas;
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, ErrorKind, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::snapshot::snapshot;
+use serde_json::Value;
+
+/// What a node ends with whose disk has failed it.
+const EXIT_DISK_FAILED: Option<i32> = Some(74);
+/// For what is to end as unknown.
+const SHORT: Duration = Duration::from_millis(800);
+const DAY: i64 = 24 * 60 * 60;
+
+/// Starts every node again, each on a host of its own.
+async fn on_faulty_hosts(cluster: &mut Cluster) -> Vec<FaultyHost> {
+    let mut hosts = Vec::new();
+    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
+        node.kill();
+        hosts.push(FaultyHost::of(node, cluster.dir.path()));
+        node.start().await;
+    }
+    cluster.all_attached().await;
+    hosts
+}
+
+async fn assert_equal(cluster: &Cluster) {
+    let mut before = None;
+    for node in cluster.nodes() {
+        let theirs = snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        assert!(before.get_or_insert_with(|| theirs.clone()) == &theirs, "{} differs", node.name());
+    }
+}
+
+/// The next flush would succeed, and would say nothing about what the first one lost: so there is none. Nor is what waited for the first shown
+/// to anybody.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_failed_to_flush_once_ends_and_comes_back_with_everything() {
+    let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let hosts = on_faulty_hosts(&mut cluster).await;
+    let shard = ShardName::new("s").unwrap();
+    let client = cluster.rw.client(PATIENCE).await;
+    let (_, flushed) = client.append(&shard, "flushed".into()).await.unwrap();
+    for ro in &cluster.ros {
+        ro.until("it has applied it", |status| status.positions.applied >= Some(flushed)).await;
+    }
+
+    hosts[0].fail_one_flush();
+    let unknown = client.append(&shard, "not flushed".into()).await.unwrap_err();
+    assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
+    assert_eq!(cluster.rw.exited().await.code(), EXIT_DISK_FAILED);
+    for ro in &cluster.ros {
+        let seen = ro.connect().await.head(&shard, Consistency::Eventual, PATIENCE).await.unwrap();
+        assert_eq!(seen.entry.unwrap().data, "flushed", "{}", ro.name());
+    }
+    cluster.rw.start().await;
+    cluster.all_attached().await;
+    assert_equal(&cluster).await;
+
+    // An RO's disk is the RO's business.
+    hosts[1].fail_one_flush();
+    let client = cluster.rw.client(PATIENCE).await;
+    client.append(&shard, Bytes::from("flushed by the RW")).await.unwrap();
+    assert_eq!(cluster.ros[0].exited().await.code(), EXIT_DISK_FAILED);
+    client.append(&shard, "without the RO".into()).await.unwrap();
+    cluster.ros[0].start().await;
+    cluster.all_attached().await;
+    assert_equal(&cluster).await;
+}
+
+/// So what was acknowledged is where its commit mode says, also where the host's memory is lost with the process, which no test can do to it.
+#[tokio::test(flavor = "multi_thread")]
+async fn while_a_disk_that_a_commit_waits_for_hangs_nothing_is_acknowledged_or_seen() {
+    let mut cluster = Cluster::start(&[("commit", "flushed 1")], &["shm"]).await;
+    let hosts = on_faulty_hosts(&mut cluster).await;
+    for (host, shard) in hosts.iter().zip(["rw", "ro"]) {
+        let shard = ShardName::new(shard).unwrap();
+        host.set_disk_hangs(true);
+        let client = cluster.rw.client(SHORT).await;
+        let unknown = client.compare_and_set(&shard, None, "x".into()).await.unwrap_err();
+        assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
+        for node in cluster.nodes() {
+            let seen = node.connect().await.head(&shard, Consistency::Eventual, PATIENCE).await.unwrap();
+            assert_eq!(seen.entry.map(|entry| entry.data), None, "{}", node.name());
+        }
+        host.set_disk_hangs(false);
+        eventually("it is seen", async || {
+            let seen = cluster.rw.connect().await.head(&shard, Consistency::Eventual, PATIENCE).await;
+            seen.ok()?.entry
+        })
+        .await;
+        cluster.all_attached().await;
+    }
+}
+
+/// Who writes alone flushes it himself where the disk was quick so far; what he has asked before is answered first.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_read_does_not_wait_for_the_disk_that_a_write_behind_it_waits_for() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    let hosts = on_faulty_hosts(&mut cluster).await;
+    let (connection, shard) = (cluster.rw.connect().await, ShardName::new("s").unwrap());
+    let mut head = None;
+    let committed = |cas| match cas {
+        Cas::Committed(seqno, _) => Some(seqno),
+        other => panic!("{other:?}"),
+    };
+    for _ in 0..10 {
+        for _ in 0..3 {
+            let written = connection.compare_and_set(&shard, head, Bytes::new(), PATIENCE).await;
+            head = committed(written.unwrap());
+        }
+        hosts[0].set_disk_hangs(true);
+        let read = connection.head(&shard, Consistency::Strong, PATIENCE);
+        let mut write = pin!(connection.compare_and_set(&shard, head, Bytes::new(), PATIENCE));
+        // Both are sent at once.
+        let seen = tokio::select! {
+            biased;
+            seen = read => seen.unwrap(),
+            written = &mut write => panic!("{written:?} with a disk that hangs"),
+        };
+        assert_eq!(seen.entry.map(|entry| entry.seqno), head);
+        hosts[0].set_disk_hangs(false);
+        head = committed(write.await.unwrap());
+    }
+}
+
+/// Each record's epoch and time.
+fn times(node: &Node) -> Vec<(u64, u64)> {
+    let mut dump = Command::new(program("headwater"));
+    let output = dump.args(["wal", "dump", "--json"]).arg(node.data_dir()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let records = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    records
+        .map(|record| {
+            let record = record.unwrap();
+            (record["epoch"].as_u64().unwrap(), record["time_ms"].as_u64().unwrap())
+        })
+        .collect()
+}
+
+/// Records and log lines carry the time of day; nothing else goes by it. And a record's time never falls within an epoch, so that a time can be
+/// found in the log.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_time_of_day_may_jump() {
+    // So long that only a clock that jumped could end a link.
+    let mut cluster = Cluster::start(&[("lease", "1s")], &["shm", "tcp"]).await;
+    let hosts = on_faulty_hosts(&mut cluster).await;
+    // Its epoch begins a day ahead of the first record.
+    hosts[0].set_clock_off_by(DAY);
+    cluster.crash_rw().await;
+    hosts[0].set_clock_off_by(0);
+    let links = || cluster.ros.iter().map(|ro| ro.log().matches("attached to the RW rw=").count()).sum();
+    let (epoch, links_before): (_, usize) = (cluster.rw.status().await.epoch, links());
+    let mut load = cluster.load(2);
+    for _ in 0..2 {
+        load.writer(&cluster.rw, 100).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    // The last but one is before 1970.
+    for off_by in [-DAY, 400 * DAY, -100 * 365 * DAY, 0] {
+        for host in &hosts {
+            host.set_clock_off_by(off_by);
+            load.writes(10).await;
+        }
+    }
+    load.work(0, 51).await;
+    load.stop().await.assert_linearizable();
+    assert_eq!((cluster.rw.status().await.epoch, links()), (epoch, links_before), "nobody noticed");
+    assert_equal(&cluster).await;
+
+    let times = times(&cluster.rw);
+    for pair in times.windows(2) {
+        assert!(pair[0].0 < pair[1].0 || pair[0].1 <= pair[1].1, "{pair:?}");
+    }
+    let of_epoch = |epoch: u64| times.iter().filter(move |(of, _)| *of == epoch).map(|(_, time)| *time);
+    let jumped = of_epoch(epoch.get()).max().unwrap() - of_epoch(epoch.get()).min().unwrap();
+    assert!(jumped > 300 * 1000 * DAY as u64, "the log has seen the jumps: {jumped} ms");
+
+    // A lease does not last longer where the time is set back.
+    cluster.rw.pause();
+    for (ro, host) in cluster.ros.iter().zip(&hosts[1..]) {
+        host.set_clock_off_by(-DAY);
+        let is_over = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| rw.lease_ms == 0);
+        ro.until("its lease runs out", is_over).await;
+    }
+}

@@ -1,0 +1,489 @@
+//! An RW's right to reign, by its ROs: where writes wait for ROs, an RW that they have left answers nothing that may be stale (E3), and a
+//! promotion asks so many of them that no acknowledged write is lost (E4).
+
+use std::time::{Duration, Instant};
+
+use headwater_client::{Cas, ClientError, Promotion, PromotionError, Truncated};
+use headwater_protocol::order::{Order, Pledge};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind, Seqno, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_behind, eventually};
+use headwater_tests::history::{Client, Connection};
+use headwater_tests::promotion::{assert_not_promoted, promote};
+
+/// For reads of ROs that wait in vain, and for writes that are to end as unknown.
+const SHORT: Duration = Duration::from_millis(800);
+
+fn shard() -> ShardName {
+    ShardName::new("s").unwrap()
+}
+
+fn seqno(n: u64) -> Seqno {
+    Seqno::new(n).unwrap()
+}
+
+async fn head(
+    node: &Connection,
+    consistency: Consistency,
+    deadline: Duration,
+) -> Result<Option<u64>, ClientError> {
+    let head = node.head(&shard(), consistency, deadline).await?;
+    Ok(head.entry.map(|entry| entry.seqno.get()))
+}
+
+/// The node itself reads that strongly, as soon as it may.
+async fn assert_head(node: &Node, n: u64) {
+    let head = node.client(PATIENCE).await.head(&shard(), Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.map(|entry| entry.seqno), Some(seqno(n)), "{}", node.name());
+}
+
+async fn compare_and_set(
+    node: &Connection,
+    expected: Option<u64>,
+    deadline: Duration,
+) -> Result<Cas, ClientError> {
+    node.compare_and_set(&shard(), expected.map(seqno), "old".into(), deadline).await
+}
+
+async fn truncate(node: &Connection, cut: u64) -> Result<Truncated, ClientError> {
+    node.truncate(&shard(), seqno(cut), PATIENCE).await
+}
+
+/// The RW is stopped, another is promoted and takes a write. Whatever the one before is asked when it goes on, while nobody has told it, it
+/// answers nothing that is not so any more.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_rw_that_nobody_has_told_answers_nothing_stale() {
+    let flags = [("commit", "received 2"), ("lease", "300ms")];
+    let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    let client = cluster.client().await;
+    client.append(&shard(), "zero".into()).await.unwrap();
+    assert_head(&cluster.rw, 0).await;
+    let before = cluster.rw.connect().await;
+
+    cluster.rw.pause();
+    // Nobody has to insist: so many pledge themselves that the RW need not be gone.
+    let promoted = promote(&client, &Promotion::default()).await;
+    assert!(promoted.told.as_ref().is_none_or(|told| told.fenced && !told.whole), "{promoted:?}");
+    client.append(&shard(), "one".into()).await.unwrap();
+    let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
+    // It would tell it.
+    next.pause();
+    cluster.rw.resume();
+
+    // It may find out from its members meanwhile, and stand down: then it says that, or hangs up.
+    let stands_down = |error: &ClientError| {
+        matches!(
+            error,
+            ClientError::Refused(Error::Stopping)
+                | ClientError::ConnectionLost { .. }
+                | ClientError::Unreachable { .. }
+        )
+    };
+    for consistency in [Consistency::Strong, Consistency::Bounded(Duration::from_millis(1))] {
+        let refused = head(&before, consistency, PATIENCE).await.unwrap_err();
+        let is_right = matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. }));
+        assert!(is_right || stands_down(&refused), "{refused}");
+    }
+    for (stale, refused) in [
+        ("a mismatch", compare_and_set(&before, None, PATIENCE).await.unwrap_err()),
+        ("nothing removed", truncate(&before, 0).await.unwrap_err()),
+        ("a cut above the head", truncate(&before, 1).await.unwrap_err()),
+    ] {
+        let is_right = matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. }));
+        assert!(is_right || stands_down(&refused), "{stale}: {refused}");
+    }
+    // What it may say.
+    for weak in [Consistency::Eventual, Consistency::Bounded(Duration::from_secs(3600))] {
+        match head(&before, weak, PATIENCE).await {
+            Ok(shown) => assert_eq!(shown, Some(0)),
+            Err(error) => assert!(stands_down(&error), "{error}"),
+        }
+    }
+    let lost = compare_and_set(&before, Some(0), SHORT).await.unwrap_err();
+    assert!(lost.kind() == ErrorKind::Indeterminate || stands_down(&lost), "{lost}");
+
+    next.resume();
+    cluster.settled(promoted.epoch).await;
+    for node in cluster.nodes() {
+        assert_head(node, 1).await;
+    }
+}
+
+/// A write that its ROs have not got, and will not take any more, does not keep it from following until the client's deadline.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_waits_for_ros_does_not_hold_up_a_deposed_rw() {
+    let flags = [("commit", "received 2")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.ros.iter_mut().for_each(Node::kill);
+    let before = cluster.rw.connect().await;
+    let an_hour = Duration::from_secs(3600);
+    let write =
+        tokio::spawn(
+            async move { before.compare_and_set(&shard(), Some(seqno(0)), "old".into(), an_hour).await },
+        );
+    let waits = |status: &NodeStatus| status.positions.flushed > status.positions.visible;
+    cluster.rw.until("the write waits", waits).await;
+    cluster.rw.pause();
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    let promoted = promote(&cluster.client().await, &Promotion::default()).await;
+    let log = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap().log();
+    let (_, called) = log.split_once("told to reign").unwrap();
+    let (called, _) = called.split_once("log opened").unwrap();
+    assert!(!called.contains("trying on"), "it went on asking whom to follow:\n{called}");
+    cluster.rw.resume();
+    cluster.settled(promoted.epoch).await;
+    assert_eq!(write.await.unwrap().unwrap_err().kind(), ErrorKind::Indeterminate);
+}
+
+/// What an RW finds in its log when it starts is lost if the cluster goes on without it, unless as many ROs have it as its commits wait for.
+/// Until then no RO shows it either, whatever little it is asked for.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_does_not_show_what_too_few_have() {
+    let flags = [("commit", "received 2")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.ros[1].kill();
+    cluster.ros[2].kill();
+    let unknown = compare_and_set(&cluster.rw.connect().await, Some(0), SHORT).await.unwrap_err();
+    assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
+    cluster.rw.until("it is in its log", |rw| rw.positions.flushed > rw.positions.visible).await;
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    let end = cluster.rw.status().await.positions.appended;
+    cluster.ros[0].until("it has the log", |status| status.positions.received >= end).await;
+    let left = cluster.ros[0].connect().await;
+    assert_eq!(head(&left, Consistency::Eventual, PATIENCE).await, Ok(Some(0)));
+    cluster.ros[1].start().await;
+    let shown = async || (head(&left, Consistency::Eventual, PATIENCE).await == Ok(Some(1))).then_some(());
+    eventually("it is shown once two have it", shown).await;
+}
+
+/// One RO is cut off together with the RW before, and has pledged itself to nothing. That one cannot let it read strongly.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_stays_with_a_deposed_rw_reads_nothing_stale() {
+    let flags = [("commit", "received 2"), ("lease", "300ms")];
+    let cluster = Cluster::start_of_equals(&flags, &["shm", "shm", "shm", "shm"]).await;
+    let client = cluster.client().await;
+    client.append(&shard(), "zero".into()).await.unwrap();
+    let left = &cluster.ros[3];
+    left.until("it has the write", |status| status.entries == 1).await;
+    let connection = left.connect().await;
+    cluster.rw.pause();
+    left.pause();
+    let promoted = promote(&client, &Promotion::default()).await;
+    assert!(promoted.told.as_ref().is_none_or(|told| told.pledged == 3 && told.fenced), "{promoted:?}");
+    client.append(&shard(), "one".into()).await.unwrap();
+    let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
+    next.pause();
+    cluster.rw.resume();
+    left.resume();
+
+    assert_behind(|| head(&connection, Consistency::Strong, SHORT)).await;
+    assert_eq!(head(&connection, Consistency::Eventual, PATIENCE).await, Ok(Some(0)));
+
+    next.resume();
+    cluster.settled(promoted.epoch).await;
+    for node in cluster.nodes() {
+        assert_head(node, 1).await;
+    }
+}
+
+/// Under load, stopped and resumed at whatever moment of a promotion: as often as the nodes have turns.
+#[tokio::test(flavor = "multi_thread")]
+async fn whenever_a_deposed_rw_goes_on_the_history_is_linearizable() {
+    let flags = [("commit", "received 2")];
+    let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    let mut load = cluster.load(3);
+    let all: Vec<_> = cluster.nodes().collect();
+    for _ in 0..3 {
+        load.writer_of(&all, 100).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    let client = cluster.client().await;
+    let mut rw = 0;
+    // Before the others are asked, while they are, and while the next waits; then twice when it has reigned for a while.
+    for resumed_after_ms in [Some(30), Some(1100), Some(1250), None, None] {
+        load.writes(40).await;
+        all[rw].pause();
+        let promotion = tokio::spawn({
+            let client = client.clone();
+            async move { client.promote(&Promotion::default()).await }
+        });
+        let promoted = match resumed_after_ms {
+            Some(ms) => {
+                tokio::time::sleep(Duration::from_millis(ms)).await;
+                all[rw].resume();
+                promotion.await.unwrap()
+            }
+            None => {
+                let promoted = promotion.await.unwrap();
+                load.writes(40).await;
+                all[rw].resume();
+                promoted
+            }
+        };
+        // One that came to nothing for that the RW before went on in the middle of it is tried again.
+        let epoch = match promoted {
+            Ok(promoted) => promoted.epoch,
+            Err(_) => promote(&client, &Promotion::default()).await.epoch,
+        };
+        rw = cluster.settled(epoch).await;
+    }
+    load.work(40, 101).await;
+    let counts = load.stop().await.assert_linearizable();
+    assert!(counts.committed > 200 && counts.strong_reads > 100, "{counts:?}");
+}
+
+/// Nobody writes, and the lease is over again and again.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_rw_keeps_its_right() {
+    for (mode, transports) in [("received 1", vec!["shm"]), ("flushed 2", vec!["shm", "tcp", "tcp"])] {
+        let cluster = Cluster::start_of_equals(&[("commit", mode), ("lease", "2s")], &transports).await;
+        cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+        let rw = cluster.rw.connect().await;
+        let mut ros = Vec::new();
+        for ro in &cluster.ros {
+            ros.push(ro.connect().await);
+        }
+        let who_has_none = async || {
+            match head(&rw, Consistency::Strong, PATIENCE).await {
+                Ok(Some(0)) => {}
+                Err(ClientError::Refused(Error::ReplicaBehind { .. })) => return Some("the RW".to_owned()),
+                other => panic!("{mode}: {other:?}"),
+            }
+            for ro in &ros {
+                let status = ro.status(PATIENCE).await.unwrap();
+                if status.upstream.unwrap().lease_ms == 0 {
+                    return Some(status.name);
+                }
+            }
+            None
+        };
+        let began = Instant::now();
+        let mut all_have_it_since = began;
+        while all_have_it_since.elapsed() < Duration::from_secs(6) {
+            // A busy machine may hold up everybody for longer than a lease, but not again and again.
+            if let Some(name) = who_has_none().await {
+                assert!(began.elapsed() < PATIENCE, "{mode}: {name} has no right to read strongly");
+                all_have_it_since = Instant::now();
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_enough_ros_nothing_is_read_strongly_until_they_are_back() {
+    let flags = [("commit", "received 2")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.ros[1].until("it has the write", |status| status.entries == 1).await;
+    let (rw, ro) = (cluster.rw.connect().await, cluster.ros[1].connect().await);
+    for _ in 0..2 {
+        cluster.ros[0].kill();
+        let refused = || async {
+            match head(&rw, Consistency::Strong, PATIENCE).await {
+                Ok(Some(0)) => None,
+                Err(ClientError::Refused(Error::ReplicaBehind { .. })) => Some(()),
+                other => panic!("{other:?}"),
+            }
+        };
+        eventually("the RW has lost its right", refused).await;
+        let mismatch = compare_and_set(&rw, None, PATIENCE).await.unwrap_err();
+        assert!(matches!(mismatch, ClientError::Refused(Error::ReplicaBehind { .. })), "{mismatch}");
+        assert_behind(|| head(&ro, Consistency::Strong, SHORT)).await;
+        for node in [&rw, &ro] {
+            assert_eq!(head(node, Consistency::Eventual, PATIENCE).await, Ok(Some(0)));
+        }
+        cluster.ros[0].start().await;
+        cluster.ros[0].attached().await;
+        for node in cluster.nodes() {
+            assert_head(node, 0).await;
+        }
+        let client = cluster.rw.client(PATIENCE).await;
+        let mismatch = client.compare_and_set(&shard(), None, "old".into()).await.unwrap();
+        assert!(matches!(mismatch, Cas::Mismatch { .. }), "{mismatch:?}");
+    }
+}
+
+/// It could not be promoted, and is asked for no pledge: nothing may rest on it.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_keeps_no_log_does_not_count() {
+    let mut cluster = Cluster::start(&[("commit", "received 1")], &[]).await;
+    let rw = cluster.rw.address().to_owned();
+    let mut ro = cluster.ro("ro", &rw, "shm");
+    ro.set("data-dir", "none").start().await;
+    cluster.rw.until("it is attached", |status| status.replicas.len() == 1).await;
+    let rw = cluster.rw.connect().await;
+    let unknown = compare_and_set(&rw, None, SHORT).await.unwrap_err();
+    assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
+    let refused = head(&rw, Consistency::Strong, PATIENCE).await.unwrap_err();
+    assert!(matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. })), "{refused}");
+    cluster.add_ro("tcp").await;
+    assert_head(&cluster.rw, 0).await;
+    ro.attached().await;
+    assert_head(&ro, 0).await;
+}
+
+/// Nobody is promoted: of so many nodes beside the RW so many must pledge themselves, and would, but for this one.
+async fn assert_misses(client: &Client, needed: usize, members: usize, missed: &Node) {
+    let missed = [format!("{} at {}", missed.name(), missed.address())];
+    let is_that = |refused: &PromotionError| match refused {
+        PromotionError::TooFewPledges { pledged, needed: n, members: m, missing, .. } => {
+            (*pledged, *n, *m, &missing[..]) == (needed - 1, needed, members, &missed[..])
+        }
+        _ => false,
+    };
+    assert_not_promoted(client, &Promotion::default(), is_that).await;
+}
+
+/// The RW is lost, and with it an RO that alone may have what was acknowledged last.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_would_lose_an_acknowledged_write_is_not_promoted() {
+    let flags = [("commit", "received 1")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    let client = cluster.client().await;
+    client.append(&shard(), "zero".into()).await.unwrap();
+    for ro in &cluster.ros {
+        ro.until("it has the write", |status| status.entries == 1).await;
+    }
+    cluster.ros[0].pause();
+    cluster.ros[1].pause();
+    let (_, one) = client.append(&shard(), "one".into()).await.unwrap();
+    cluster.rw.on_an_ros_disk(one).await;
+    cluster.rw.kill();
+    cluster.ros[2].kill();
+    cluster.ros[0].resume();
+    cluster.ros[1].resume();
+    let client = cluster.ros[0].client(PATIENCE).await;
+    assert_misses(&client, 3, 3, &cluster.ros[2]).await;
+    assert_eq!(cluster.ros[0].status().await.pledged, Epoch::NONE, "nobody was asked");
+
+    // They know it still after a restart.
+    cluster.ros[0].kill();
+    cluster.ros[0].start().await;
+    assert_eq!(cluster.ros[0].status().await.commit, Some(CommitMode::Received(1)));
+    assert_misses(&client, 3, 3, &cluster.ros[2]).await;
+
+    cluster.ros[2].start().await;
+    let promoted = promote(&client, &Promotion::default()).await;
+    assert_eq!(promoted.name, "ro2");
+    assert!(promoted.told.as_ref().is_none_or(|told| told.fenced), "{promoted:?}");
+    cluster.rw.start().await;
+    cluster.settled(promoted.epoch).await;
+    for node in cluster.nodes() {
+        assert_head(node, 1).await;
+    }
+}
+
+/// The same, and somebody insists.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_insists_has_whoever_is_there_promoted() {
+    let flags = [("commit", "received 1")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    let client = cluster.client().await;
+    client.append(&shard(), "zero".into()).await.unwrap();
+    cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
+    cluster.rw.kill();
+    cluster.ros[1].kill();
+    assert_misses(&client, 2, 2, &cluster.ros[1]).await;
+    let promoted = promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    assert_eq!(promoted.name, "ro0");
+    assert!(promoted.told.as_ref().is_none_or(|told| !told.fenced), "{promoted:?}");
+    cluster.ros[1].start().await;
+    client.append(&shard(), "one".into()).await.unwrap();
+}
+
+/// One of three cannot write its pledge down: the other two are let go again, and follow the RW as before when it goes on.
+#[tokio::test(flavor = "multi_thread")]
+async fn ros_that_pledged_themselves_in_vain_follow_on() {
+    let flags = [("commit", "received 1")];
+    let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
+    let client = cluster.client().await;
+    client.append(&shard(), "zero".into()).await.unwrap();
+    // Where the file is to be written.
+    std::fs::create_dir(cluster.ros[2].data_dir().join("pledge.creating")).unwrap();
+    cluster.rw.pause();
+    assert_misses(&client, 3, 3, &cluster.ros[2]).await;
+    cluster.rw.resume();
+    cluster.settled(Epoch::new(1)).await;
+    for ro in &cluster.ros[..2] {
+        assert!(ro.log().contains("released from a pledge"), "{} was asked", ro.name());
+    }
+    client.append(&shard(), "one".into()).await.unwrap();
+    for node in cluster.nodes() {
+        assert_head(node, 1).await;
+    }
+}
+
+async fn order(node: &Node, order: Order) -> Result<(), ClientError> {
+    node.connect().await.order(&order, PATIENCE).await.map(drop)
+}
+
+fn pledge(epoch: u64, by: u128) -> Pledge {
+    let by = serde_json::from_value(serde_json::Value::String(format!("{by:032x}"))).unwrap();
+    Pledge { epoch: Epoch::new(epoch), by }
+}
+
+/// Each order of a try that is given up, in whatever order they come.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pledge_is_released_by_its_own_try_only_and_not_made_again() {
+    let mut cluster = Cluster::start_of_equals(&[("commit", "received 1")], &["shm", "tcp"]).await;
+    let ro = &cluster.ros[0];
+    let pledged = || async { ro.status().await.pledged };
+    let (mine, theirs, later) = (pledge(2, 1), pledge(2, 2), pledge(3, 3));
+    order(ro, Order::Pledge(mine)).await.unwrap();
+    assert_eq!(pledged().await, mine.epoch);
+    order(ro, Order::Release(theirs)).await.unwrap();
+    assert_eq!(pledged().await, mine.epoch, "only the same try gives it up");
+    ro.logged("reigns epoch 1, and this node follows none before 2").await;
+    cluster.rw.logged("an RO has pledged itself to a later epoch").await;
+
+    // Two tries, of which the first is given up first.
+    order(ro, Order::Pledge(later)).await.unwrap();
+    order(ro, Order::Release(mine)).await.unwrap();
+    assert_eq!(pledged().await, later.epoch);
+    order(ro, Order::Release(later)).await.unwrap();
+    assert_eq!(pledged().await, Epoch::NONE);
+    ro.attached().await;
+    // It was held up on its way.
+    let late = order(ro, Order::Pledge(later)).await.unwrap_err();
+    assert!(matches!(late, ClientError::Refused(Error::InvalidArgument(_))), "{late}");
+    ro.attached().await;
+
+    // What was pledged before a restart only another try can end: the RW hands over.
+    order(ro, Order::Pledge(pledge(4, 4))).await.unwrap();
+    let ro = &mut cluster.ros[0];
+    ro.kill();
+    ro.start().await;
+    order(ro, Order::Release(pledge(4, 4))).await.unwrap_err();
+    assert_eq!(ro.status().await.pledged, Epoch::new(4));
+    let handed_over = Promotion { in_order: true, ..Promotion::default() };
+    let promoted = promote(&cluster.client().await, &handed_over).await;
+    assert!(promoted.epoch > Epoch::new(4), "{promoted:?}");
+    cluster.settled(promoted.epoch).await;
+}
+
+/// A client that knows the RW before only goes on with the next one by itself, for what is refused there.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_a_deposed_rw_goes_on_with_the_next() {
+    let cluster = Cluster::start_of_equals(&[("commit", "received 2")], &["shm", "tcp", "shm"]).await;
+    let (client, other) = (cluster.client().await, cluster.client().await);
+    client.append(&shard(), "zero".into()).await.unwrap();
+    cluster.rw.pause();
+    let promoted = promote(&other, &Promotion::default()).await;
+    other.append(&shard(), "one".into()).await.unwrap();
+    let stale = tokio::spawn({
+        let client = client.clone();
+        async move { client.compare_and_set(&shard(), None, "x".into()).await }
+    });
+    cluster.rw.resume();
+    let mismatch = stale.await.unwrap().unwrap();
+    assert!(matches!(mismatch, Cas::Mismatch { head: Some(head), .. } if head.get() == 1), "{mismatch:?}");
+    cluster.settled(promoted.epoch).await;
+}

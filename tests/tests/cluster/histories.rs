@@ -1,0 +1,233 @@
+//! Nodes whose histories part: each is found out exactly, and mended without anybody's doing (E1, E2).
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use headwater_client::{Cas, Promotion};
+use headwater_protocol::status::{NodeStatus, Role};
+use headwater_protocol::{Consistency, Lsn, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::promotion::promote;
+use headwater_tests::proxy::Mode;
+use headwater_tests::snapshot::snapshot;
+
+/// Bytes of a segment file before its first log byte.
+const HEADER_BYTES: u64 = 4096;
+
+fn shard(name: &str) -> ShardName {
+    ShardName::new(name).unwrap()
+}
+
+fn newest_segment(data_dir: &Path) -> PathBuf {
+    let files = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().path());
+    let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "wal"));
+    let used = segments
+        .filter(|path| fs::read(path).unwrap()[HEADER_BYTES as usize..].iter().any(|byte| *byte != 0));
+    used.max().unwrap()
+}
+
+/// As a disk does that lied about its flushes, or a node that does not flush: what lies from `lsn` on is gone.
+fn forget_from(node: &Node, lsn: Lsn) {
+    let segment = newest_segment(&node.data_dir());
+    let first: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    let at = HEADER_BYTES + (lsn.get() - first);
+    let bytes = fs::metadata(&segment).unwrap().len() - at;
+    let file = File::options().write(true).open(&segment).unwrap();
+    file.write_all_at(&vec![0; bytes as usize], at).unwrap();
+}
+
+async fn assert_equal(cluster: &Cluster) {
+    let mut before = None;
+    for node in cluster.nodes() {
+        let theirs = snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        assert!(before.get_or_insert_with(|| theirs.clone()) == &theirs, "{} differs", node.address());
+    }
+}
+
+fn set_aside(node: &Node, what: &str) -> bool {
+    node.data_dir().join(format!("{what}-1")).is_dir()
+}
+
+/// PostgreSQL's hazard of 2010: a standby ahead of a restarted master. What it applied is no part of the master's history, to the record, and
+/// it does not stream on as if nothing were.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_ahead_of_a_restarted_rw_is_found_out_and_rebuilt_with_its_files_kept() {
+    let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    let (_, kept) = client.append(&shard("kept"), "one".into()).await.unwrap();
+    let (_, lost) = client.append(&shard("lost"), "two".into()).await.unwrap();
+    for ro in &cluster.ros {
+        ro.until("it has applied both", |status| status.positions.applied >= Some(lost)).await;
+    }
+    cluster.rw.kill();
+    forget_from(&cluster.rw, kept);
+    cluster.history().waive("the RW's disk forgot an acknowledged write");
+    cluster.rw.start().await;
+    cluster.rw.client(PATIENCE).await.append(&shard("other"), "three".into()).await.unwrap();
+    for ro in &cluster.ros {
+        ro.logged(&format!("the RO's last record ends at LSN {lost}")).await;
+        ro.attached().await;
+        assert!(set_aside(ro, "diverged"), "what it had is kept for people");
+    }
+    assert_equal(&cluster).await;
+    let gone =
+        cluster.ros[0].connect().await.head(&shard("lost"), Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(gone.entry, None);
+}
+
+/// S3: what an RO had received and the RW lost was never applied; it is dropped, and nothing is rebuilt.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_received_and_not_flushed_is_dropped_where_the_next_rw_does_not_have_it() {
+    let mut cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    let (_, kept) = client.append(&shard("kept"), "one".into()).await.unwrap();
+    // Received by one, so visible to nobody.
+    cluster.ros[1].pause();
+    let waiting = tokio::spawn({
+        let client = client.clone();
+        async move { client.append(&shard("waits"), "two".into()).await }
+    });
+    cluster.ros[0].until("it has received it", |status| status.positions.received > Some(kept)).await;
+    let applied = cluster.ros[0].status().await.positions.applied;
+    assert!(applied <= Some(kept), "{applied:?}");
+    // Also after the RO starts again from its own disk.
+    let received = cluster.ros[0].status().await.positions.received;
+    cluster.rw.on_an_ros_disk(received.unwrap()).await;
+    cluster.ros[0].kill();
+    cluster.ros[0].start().await;
+    let status = cluster.ros[0].status().await;
+    assert!(status.positions.applied <= Some(kept) && status.positions.received == received, "{status:?}");
+    cluster.rw.kill();
+    waiting.abort();
+    forget_from(&cluster.rw, kept);
+    cluster.ros[1].resume();
+    cluster.rw.start().await;
+    cluster.all_attached().await;
+    assert!(!set_aside(&cluster.ros[0], "diverged"));
+    cluster.rw.client(PATIENCE).await.append(&shard("other"), "three".into()).await.unwrap();
+    assert_equal(&cluster).await;
+    let gone =
+        cluster.ros[0].connect().await.head(&shard("waits"), Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(gone.entry, None, "it was acknowledged to nobody, and nobody has it");
+}
+
+/// E2, E4: an RO that received what the RW lost has also received what was acknowledged because it did. It keeps that, also for the moment in which the RW
+/// has started again and not shipped it anew: that moment may be the RW's last.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_received_what_the_rw_lost_keeps_what_was_acknowledged_before() {
+    // So long that the first RO's link outlives its silence until the other has been heard.
+    let flags = [("commit", "received 2"), ("lease", "1s")];
+    let (mut cluster, network) = Cluster::start_behind_proxy(&flags).await;
+    cluster.rw.terminate();
+    cluster.rw.exited().await;
+    let disk = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    cluster.rw.start().await;
+    let mut first = Node::ro(cluster.dir.path(), "ro0", network.address(), "tcp");
+    first.start().await;
+    cluster.ros.push(first);
+    cluster.add_ro("shm").await;
+    let [ro, other] = &cluster.ros[..] else { panic!("two ROs") };
+    ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
+
+    // The other holds up the commit of the first, the disk that of the second; so that the first can be acknowledged and the RO not hear of it.
+    other.pause();
+    let begun = ro.status().await.positions.received;
+    let connection = cluster.rw.connect().await;
+    let write = |name, bytes| {
+        let (connection, data) = (connection.clone(), vec![1; bytes].into());
+        tokio::spawn(async move { connection.compare_and_set(&shard(name), None, data, PATIENCE).await })
+    };
+    // More than passes by the network later.
+    let acknowledged = write("acknowledged", 16_000);
+    ro.until("it has received the first", |status| status.positions.received > begun).await;
+    let first = ro.status().await.positions.received;
+    cluster.rw.until("it is flushed", |status| status.positions.flushed >= first).await;
+    disk.set_disk_hangs(true);
+    let lost = write("lost", 1);
+    ro.until("it has received the second", |status| status.positions.received > first).await;
+    network.set(Mode::HeldOf(ro.pid()));
+    other.resume();
+    let Cas::Committed(_, lsn) = acknowledged.await.unwrap().unwrap() else { panic!("nobody else writes") };
+    assert_eq!(Some(lsn), first);
+    assert!(ro.status().await.positions.applied < first);
+
+    cluster.rw.kill();
+    lost.abort();
+    cluster.ros[1].kill();
+    disk.set_disk_hangs(false);
+    network.set(Mode::HeldAfter(8_000));
+    cluster.rw.start().await;
+    let epoch = cluster.rw.status().await.epoch;
+    let ro = &cluster.ros[0];
+    let follows = |status: &NodeStatus| {
+        status.epoch == epoch && status.upstream.as_ref().is_some_and(|rw| rw.connected)
+    };
+    ro.until("it follows the RW again", follows).await;
+    cluster.rw.kill();
+    let promoted = promote(&ro.client(PATIENCE).await, &Promotion::default()).await;
+    let has_it = promoted.told.as_ref().is_none_or(|told| told.from >= lsn);
+    assert!(has_it, "{promoted:?} lacks what was acknowledged at {lsn}");
+}
+
+/// E4: with RW and ROs all crashed, and the RW's disk lost, what an RO had received and not been told to be flushed is not lost: it may have been
+/// acknowledged.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
+    let mut cluster = Cluster::start(&[("commit", "flushed 1")], &["shm"]).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    let (_, acknowledged) = client.append(&shard("s"), "one".into()).await.unwrap();
+    cluster.rw.kill();
+    cluster.ros[0].kill();
+    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    cluster.ros[0].start().await;
+    let status = cluster.ros[0].status().await;
+    assert!(status.positions.received >= Some(acknowledged), "{status:?}");
+    let client = cluster.ros[0].client(PATIENCE).await;
+    promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    let reigns = || async { (cluster.ros[0].status().await.role == Role::Rw).then_some(()) };
+    eventually("it reigns", reigns).await;
+    let head =
+        cluster.ros[0].connect().await.head(&shard("s"), Consistency::Eventual, PATIENCE).await.unwrap();
+    assert_eq!(&head.entry.unwrap().data[..], b"one");
+}
+
+/// Torn, flipped, missing or another cluster's: an RO with a log that cannot be read begins anew from its RW, and keeps what it had.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_whose_files_are_damaged_begins_anew() {
+    let mut cluster = Cluster::start(&[], &["shm"]).await;
+    let client = cluster.rw.client(PATIENCE).await;
+    for n in 0..200 {
+        client.append(&shard(&format!("s{}", n % 7)), vec![1; 1000].into()).await.unwrap();
+    }
+    let (_, last) = client.append(&shard("s"), "last".into()).await.unwrap();
+    cluster.ros[0].until("it has everything", |status| status.positions.applied >= Some(last)).await;
+    for damage in ["flipped", "short", "missing", "header"] {
+        let ro = &mut cluster.ros[0];
+        ro.terminate();
+        ro.exited().await;
+        let first = ro.data_dir().join(format!("{:020}.wal", 0));
+        let file = File::options().write(true).open(&first).unwrap();
+        match damage {
+            "flipped" => file.write_all_at(&[0xa5; 16], HEADER_BYTES + 5000).unwrap(),
+            "short" => file.set_len(HEADER_BYTES + 5000).unwrap(),
+            "missing" => fs::remove_file(&first).unwrap(),
+            _ => file.write_all_at(&[0xa5; 16], 100).unwrap(),
+        }
+        ro.start().await;
+        ro.attached().await;
+        ro.until("it has everything again", |status| status.positions.applied >= Some(last)).await;
+        assert_equal(&cluster).await;
+    }
+    assert!(cluster.ros[0].data_dir().join("damaged-4").is_dir());
+}
+
+/// Who turns flushing off is told so wherever he looks.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_does_not_flush_says_so_loudly() {
+    let cluster = Cluster::start(&[("fsync", "off")], &[]).await;
+    assert!(cluster.rw.log().contains("UNSAFE: fsync is off"));
+    assert!(cluster.rw.status().await.fsync_off);
+    cluster.rw.client(PATIENCE).await.append(&shard("s"), "one".into()).await.unwrap();
+}

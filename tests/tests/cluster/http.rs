@@ -1,0 +1,130 @@
+//! The HTTP port: what a node tells there of itself, and to whom.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use bytes::{Bytes, BytesMut};
+use headwater_protocol::ShardName;
+use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Asks for a page with that header more; gives status and body.
+async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(node).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n{header}\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+async fn http_address(node: &Node) -> String {
+    node.status().await.doors.http.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_tells_its_numbers_and_is_ready_as_long_as_it_may_read_strongly() {
+    // So long that the RO is ready throughout, also on a busy machine.
+    let flags = [("http-listen", "127.0.0.1:0"), ("lease", "10s")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let shard = ShardName::new("a").unwrap();
+    cluster.client().await.compare_and_set(&shard, None, Bytes::from("x")).await.unwrap();
+    let (rw, ro) = (http_address(&cluster.rw).await, http_address(&cluster.ros[0]).await);
+
+    for node in [&rw, &ro] {
+        assert_eq!(get(node, "/readyz", "").await, (200, "ready\n".into()));
+        assert_eq!(get(node, "/livez", "").await, (200, "alive\n".into()));
+    }
+    let (_, metrics) = get(&rw, "/metrics", "").await;
+    let counts =
+        format!("headwater_replica_counts{{replica=\"ro0\",address=\"{}\"}} 1", cluster.ros[0].address());
+    for line in [
+        "headwater_shards 1",
+        "headwater_request_duration_seconds_count{request=\"write\"} 1",
+        "headwater_commit_stage_duration_seconds_count{stage=\"append\"} 1",
+        &counts,
+        "headwater_errors_total{error=\"overloaded\"} 0",
+    ] {
+        assert!(metrics.lines().any(|other| other == line), "{line} is not in\n{metrics}");
+    }
+
+    cluster.rw.kill();
+    let why = eventually("the RO is not ready any more", async || {
+        let (status, why) = get(&ro, "/readyz", "").await;
+        (status == 503).then_some(why)
+    });
+    let why = why.await;
+    assert!(why.starts_with("not ready: ") && why.lines().count() == 1, "{why}");
+    assert_eq!(get(&ro, "/livez", "").await.0, 200);
+    let (_, metrics) = get(&ro, "/metrics", "").await;
+    assert!(metrics.lines().any(|line| line == "headwater_upstream_connected 0"), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_does_not_know_a_secret_learns_only_whether_the_node_is_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let secret = dir.path().join("secret");
+    std::fs::write(&secret, "0123456789abcdef").unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    let address = format!("127.0.0.1:{}", free_port());
+    rw.set("http-listen", &address).set("secret-file", secret.display());
+    rw.start().await;
+
+    for (header, status) in [
+        ("", 401),
+        ("Authorization: Bearer node:fedcba9876543210\r\n", 401),
+        ("Authorization: Bearer node:0123456789abcdef\r\n", 200),
+        // node:0123456789abcdef
+        ("Authorization: Basic bm9kZTowMTIzNDU2Nzg5YWJjZGVm\r\n", 200),
+    ] {
+        assert_eq!(get(&address, "/metrics", header).await.0, status, "{header}");
+    }
+    for path in ["/livez", "/readyz"] {
+        assert_eq!(get(&address, path, "").await.0, 200, "{path}");
+    }
+    rw.terminate();
+    assert!(rw.exited().await.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_watches_sees_all_nodes_and_does_not_hold_up_a_stop() {
+    let mut cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
+    let mut stream = TcpStream::connect(http_address(&cluster.ros[0]).await).await.unwrap();
+    stream.write_all(b"GET /events HTTP/1.1\r\nHost: here\r\n\r\n").await.unwrap();
+    let mut seen = BytesMut::new();
+    for name in ["\"name\":\"rw\"", "\"name\":\"ro0\""] {
+        while !String::from_utf8_lossy(&seen).contains(name) {
+            assert!(stream.read_buf(&mut seen).await.unwrap() > 0, "{seen:?}");
+        }
+    }
+    cluster.ros[0].terminate();
+    assert!(cluster.ros[0].exited().await.success());
+}
+
+/// Runs `promtool` with that on its standard input.
+fn promtool(args: &[&str], input: &str) {
+    let mut promtool = Command::new("promtool")
+        .args(args)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus"))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("this test needs `promtool` in PATH: run `scripts/install-deps --prometheus` (Debian's package prometheus)");
+    promtool.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = promtool.wait_with_output().unwrap();
+    assert!(output.status.success(), "{args:?}: {output:?}\n{input}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prometheus_takes_the_metrics_and_the_alerts() {
+    let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
+    for node in cluster.nodes() {
+        let (_, metrics) = get(&http_address(node).await, "/metrics", "").await;
+        promtool(&["check", "metrics"], &metrics);
+    }
+    promtool(&["check", "rules", "alerts.yml"], "");
+    promtool(&["test", "rules", "alerts.test.yml"], "");
+}

@@ -1,0 +1,50 @@
+//! Clients of all kinds on nodes that hear late: nothing is asserted but that what they were told is linearizable.
+//!
+//! `tests/mutants` has faults that this finds.
+
+use headwater_protocol::{Consistency, ShardName};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
+use headwater_tests::proxy::Mode;
+
+/// W3, W4, R1, R3, S3: again and again the network holds up what an RO should hear: a timestamp on its way back; then everything; then only the log,
+/// which comes at last in pieces, as it is more than the ring holds. Its clients read on, and writers of a shard get in each other's way.
+#[tokio::test(flavor = "multi_thread")]
+async fn however_late_an_ro_hears_the_history_is_linearizable() {
+    let flags = [("lease", "30s"), ("page-entries", "4"), ("ring-bytes", "64KiB")];
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&flags).await;
+    cluster.add_ro_of(proxy.address(), "tcp").await;
+    // Of the link's two connections the log comes by the first, timestamps by the second.
+    let log = proxy.accepted() - 2;
+    cluster.add_ro("shm").await;
+    let mut load = cluster.load(2);
+    for _ in 0..4 {
+        load.writer(&cluster.rw, 4000).await;
+    }
+    for node in [&cluster.rw, &cluster.ros[0], &cluster.ros[0], &cluster.ros[0], &cluster.ros[1]] {
+        load.reader(node).await;
+    }
+    load.reader_of(&cluster.ros[0], Consistency::Eventual).await;
+    let (ro, shard) = (cluster.ros[0].connect().await, ShardName::new("load/0").unwrap());
+    for _ in 0..12 {
+        load.writes(20).await;
+        proxy.set(Mode::HeldFromUpstream(log + 1));
+        load.writes(10).await;
+        proxy.set(Mode::Held);
+        load.writes(20).await;
+        // Who asks now must not be served by the timestamp that is on its way, but wait for the log.
+        let late = ro.head(&shard, Consistency::Strong, PATIENCE);
+        let later = async {
+            // Answered after the read was taken, as both go by one connection.
+            ro.status(PATIENCE).await.unwrap();
+            proxy.set(Mode::HeldFromUpstream(log));
+            load.writes(40).await;
+            proxy.set(Mode::Open);
+        };
+        tokio::join!(late, later).0.unwrap();
+        let before = cluster.ros[0].status().await.strong_reads;
+        let reads = async || (cluster.ros[0].status().await.strong_reads > before + 10).then_some(());
+        eventually("its readers get on", reads).await;
+    }
+    let counts = load.stop().await.assert_linearizable();
+    assert!(counts.committed > 900 && counts.mismatched > 50 && counts.strong_reads > 100, "{counts:?}");
+}

@@ -1,0 +1,30 @@
+//! Clusters of real processes, one module per topic.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod ablations;
+mod archive;
+mod automatic_failover;
+mod bad_input;
+mod chaos;
+mod checkpoints;
+mod cli;
+mod commit_losses;
+mod commit_modes;
+mod contract;
+mod damaged_files;
+mod disk;
+mod durability;
+mod faults;
+mod faulty_host;
+mod fencing;
+mod freshness;
+mod histories;
+mod http;
+mod linearizable;
+mod overload;
+mod page;
+mod promotion;
+mod rdma;
+mod security;
+mod stop;

@@ -1,0 +1,75 @@
+//! The status page, looked at in a browser: `scripts/pictures` installs one, and puts the pictures into `docs/`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use headwater_protocol::Consistency;
+use headwater_tests::browser::Browser;
+use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::proxy::{Mode, Proxy};
+
+async fn page(node: &Node) -> Browser {
+    Browser::open(&format!("http://{}/", node.status().await.doors.http.unwrap()))
+}
+
+/// Waits until the page says so in its largest letters.
+async fn until_headline(browser: &mut Browser, says: &str) {
+    browser.until(&format!("byId('headline').textContent === {says:?}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_says_what_is_wrong_and_where() {
+    let pictures =
+        PathBuf::from(std::env::var("PICTURES").unwrap_or_else(|_| env!("CARGO_TARGET_TMPDIR").into()));
+    let flags = [("http-listen", "127.0.0.1:0"), ("cluster", "orders")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
+    let network = Proxy::start(cluster.rw.address()).await;
+    let mut far = cluster.ro("ro1", network.address(), "tcp");
+    for (flag, value) in flags {
+        far.set(flag, value);
+    }
+    far.start().await;
+    far.attached().await;
+
+    let mut load = cluster.load(8);
+    load.pace(Duration::from_millis(2));
+    for _ in 0..4 {
+        load.writer(&cluster.rw, 200).await;
+    }
+    for node in [&cluster.ros[0], &far] {
+        load.reader(node).await;
+        load.reader_of(node, Consistency::Eventual).await;
+    }
+
+    let mut browser = page(&cluster.ros[0]).await;
+    browser.show(1120, 900, false);
+    until_headline(&mut browser, "All is well").await;
+    browser.until("views.length > 12 && document.querySelectorAll('.node').length === 3").await;
+    browser.picture(&pictures.join("page-well.png"));
+    browser.show(360, 800, true);
+    assert_eq!(browser.eval("document.documentElement.scrollWidth <= innerWidth"), true, "it fits a phone");
+    browser.picture(&pictures.join("page-phone.png"));
+    browser.show(1120, 900, false);
+
+    network.set(Mode::SlowFromUpstream(25_000));
+    until_headline(&mut browser, "ro1 is behind").await;
+    browser.until("views.at(-1).nodes.get('ro1').upstream.lag_ms > 4000").await;
+    browser.picture(&pictures.join("page-behind.png"));
+    network.set(Mode::Open);
+    until_headline(&mut browser, "All is well").await;
+
+    cluster.rw.kill();
+    until_headline(&mut browser, "No node takes writes").await;
+    browser.until("views.at(-1).at - began.get('no rw') > 3000").await;
+    assert_eq!(browser.eval("document.querySelectorAll('.rw.gone').length"), 1);
+    browser.picture(&pictures.join("page-no-rw.png"));
+    assert_eq!(browser.complaints(), [""; 0]);
+
+    // The page is of this node.
+    cluster.ros[0].pause();
+    until_headline(&mut browser, "This page hears nothing from its node").await;
+    cluster.ros[0].resume();
+    until_headline(&mut browser, "No node takes writes").await;
+    load.stop().await;
+}

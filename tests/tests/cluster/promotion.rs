@@ -1,0 +1,238 @@
+//! Another node becomes the RW: handed over to, or promoted because the RW is lost.
+
+use headwater_client::{Promotion, PromotionError};
+use headwater_protocol::order::{Order, Pledge};
+use headwater_protocol::status::{NodeStatus, Role};
+use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::load::Load;
+use headwater_tests::promotion::{assert_not_promoted, hand_over, promote};
+use headwater_tests::proxy::Mode;
+use headwater_tests::snapshot::snapshot;
+
+/// All nodes hold the same, byte for byte, by strong reads of each.
+async fn assert_equal(cluster: &Cluster) {
+    let mut before = None;
+    for node in cluster.nodes() {
+        let theirs = snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let before = before.get_or_insert_with(|| theirs.clone());
+        let shape = |of: &headwater_tests::snapshot::Snapshot| {
+            of.iter()
+                .map(|(shard, of)| (shard.clone(), of[0].seqno, of[of.len() - 1].seqno))
+                .collect::<Vec<_>>()
+        };
+        assert!(*before == theirs, "{} differs: {:?} {:?}", node.address(), shape(before), shape(&theirs));
+    }
+}
+
+async fn load(cluster: &Cluster, bytes: usize) -> Load {
+    let mut load = cluster.load(3);
+    for _ in 0..3 {
+        load.writer_of(&all(cluster), bytes).await;
+    }
+    for node in cluster.nodes() {
+        load.reader(node).await;
+    }
+    load
+}
+
+fn all(cluster: &Cluster) -> Vec<&Node> {
+    cluster.nodes().collect()
+}
+
+/// Its configuration does not say who reigned last, but its log does: whoever promotes must look whether that one is gone.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_started_again_knows_who_reigned_last() {
+    let mut cluster = Cluster::start(&[], &["shm"]).await;
+    let client = cluster.client().await;
+    cluster.settled(hand_over(&client, "ro0").await.epoch).await;
+    let (_, lsn) = client.append(&ShardName::new("s").unwrap(), "one".into()).await.unwrap();
+    cluster.ros[0].on_an_ros_disk(lsn).await;
+    cluster.rw.kill();
+    cluster.ros[0].kill();
+    cluster.rw.start().await;
+    let upstream = cluster.rw.status().await.upstream.unwrap();
+    assert_eq!(upstream.address, cluster.ros[0].address());
+}
+
+/// Under load, back and forth: nothing is lost, no strong read is stale, and the RW before follows by itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switchover_loses_nothing_and_the_rw_before_comes_back_as_an_ro() {
+    let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let load = load(&cluster, 300).await;
+    let (mut epoch, mut in_order) = (Epoch::new(1), 0);
+    for to in ["ro0", "ro1", "rw"] {
+        load.writes(50).await;
+        let promoted = hand_over(&cluster.client().await, to).await;
+        assert!(promoted.name == to && promoted.epoch > epoch, "{promoted:?} after epoch {epoch}");
+        assert!(promoted.told.as_ref().is_none_or(|told| told.whole), "{promoted:?}");
+        in_order += usize::from(promoted.told.is_some());
+        epoch = promoted.epoch;
+        load.writes(50).await;
+        let rw = cluster.settled(epoch).await;
+        assert_eq!(cluster.nodes().nth(rw).unwrap().status().await.name, to);
+    }
+    assert!(in_order > 0, "each time it took force");
+    load.stop().await.assert_linearizable();
+    assert_equal(&cluster).await;
+}
+
+/// Whoever promotes reaches both, but its only RO does not reach the RW: what it lacks was acknowledged, so the RW stays.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_that_nobody_follows_is_not_taken_down() {
+    let (mut cluster, network) = Cluster::start_behind_proxy(&[]).await;
+    cluster.add_ro_of(network.address(), "tcp").await;
+    network.set(Mode::Cut);
+    let is_alone = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| !rw.connected);
+    cluster.ros[0].until("it is alone", is_alone).await;
+    let client = cluster.client().await;
+    let shard = ShardName::new("s").unwrap();
+    client.append(&shard, "one".into()).await.unwrap();
+    let nobody_follows = |refused: &PromotionError| matches!(refused, PromotionError::NobodyFollows { .. });
+    assert_not_promoted(&client, &Promotion::default(), nobody_follows).await;
+    client.append(&shard, "two".into()).await.unwrap();
+
+    network.set(Mode::Open);
+    let promoted = promote(&client, &Promotion::default()).await;
+    assert!(promoted.told.as_ref().is_none_or(|told| told.whole), "{promoted:?}");
+    let head = cluster.ros[0].client(PATIENCE).await.head(&shard, Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "two");
+}
+
+/// Somebody began a promotion and went away, so that the only RO follows no RW of an epoch before. What it lacks is not given up, and the cure is told.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_that_nobody_may_follow_is_not_taken_down() {
+    let mut cluster = Cluster::start(&[], &["shm"]).await;
+    let client = cluster.client().await;
+    let shard = ShardName::new("s").unwrap();
+    client.append(&shard, "one".into()).await.unwrap();
+    let pledge = Pledge { epoch: Epoch::new(100), ..Pledge::default() };
+    cluster.ros[0].connect().await.order(&Order::Pledge(pledge), PATIENCE).await.unwrap();
+    client.append(&shard, "two".into()).await.unwrap();
+
+    let may_not = |refused: &PromotionError| matches!(refused, PromotionError::NobodyMayFollow { .. });
+    for to in [None, Some("ro0".to_owned())] {
+        assert_not_promoted(&client, &Promotion { to, ..Promotion::default() }, may_not).await;
+    }
+    cluster.rw.terminate();
+    cluster.rw.exited().await;
+    cluster.rw.start().await;
+    cluster.rw.until("it is an RO", |status| status.role == Role::Ro).await;
+    let promoted = promote(&client, &Promotion { to: Some("rw".into()), ..Promotion::default() }).await;
+    assert!(promoted.name == "rw" && promoted.epoch > pledge.epoch, "{promoted:?}");
+    cluster.settled(promoted.epoch).await;
+    let head = cluster.ros[0].client(PATIENCE).await.head(&shard, Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "two");
+}
+
+/// E4: what the furthest has received is kept; the one that was lost comes back as an RO, also where its log went on.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_furthest_ro_takes_over_from_an_rw_that_was_killed() {
+    let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let progress = load(&cluster, 300).await;
+    progress.writes(100).await;
+    cluster.history().waive("what the RW alone had is lost with it: its commits wait for no RO");
+    // One falls behind for good.
+    cluster.ros[1].pause();
+    progress.writes(100).await;
+    cluster.rw.kill();
+    cluster.ros[1].resume();
+    let promoted = promote(&cluster.client().await, &Promotion::default()).await;
+    assert!(promoted.told.as_ref().is_none_or(|told| !told.whole), "{promoted:?}");
+    progress.writes(50).await;
+    cluster.rw.start().await;
+    cluster.settled(promoted.epoch).await;
+    progress.writes(50).await;
+    progress.stop().await;
+    assert_equal(&cluster).await;
+}
+
+/// What had come to an RO before the RW was lost is there, also where it had not taken it yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_shipped_is_not_lost_with_the_rw() {
+    let mut cluster = Cluster::start(&[], &["shm"]).await;
+    let (client, shard) = (cluster.rw.client(PATIENCE).await, ShardName::new("s").unwrap());
+    client.append(&shard, "first".into()).await.unwrap();
+    let ro = &cluster.ros[0];
+    ro.attached().await;
+    ro.pause();
+    let (_, last) = client.append(&shard, "last".into()).await.unwrap();
+    cluster.rw.until("it is shipped", |rw| rw.replicas.iter().all(|ro| ro.shipped >= last)).await;
+    cluster.rw.kill();
+    ro.resume();
+    promote(&cluster.client().await, &Promotion::default()).await;
+    let head = ro.client(PATIENCE).await.head(&shard, Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "last");
+}
+
+/// An RW that only seems to be gone is not passed over unless somebody insists; when it goes on, it stands down by itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_rw_that_goes_on_stands_down() {
+    let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let head = cluster.rw.client(PATIENCE).await;
+    let shard = headwater_protocol::ShardName::new("s").unwrap();
+    let (_, lsn) = head.append(&shard, "one".into()).await.unwrap();
+    for ro in &cluster.ros {
+        ro.until("it has the write", |status| status.positions.applied >= Some(lsn)).await;
+    }
+    let client = cluster.client().await;
+    cluster.rw.pause();
+    let may_be_alive = |refused: &PromotionError| matches!(refused, PromotionError::MayBeAlive { .. });
+    assert_not_promoted(&client, &Promotion::default(), may_be_alive).await;
+    let promoted = promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    client.append(&shard, "two".into()).await.unwrap();
+    cluster.rw.resume();
+    let rw = cluster.settled(promoted.epoch).await;
+    assert_ne!(rw, 0);
+    assert_equal(&cluster).await;
+}
+
+/// With the RW gone an RO starts from its own disk, says where it stands, and can be promoted (E5).
+#[tokio::test(flavor = "multi_thread")]
+async fn after_the_end_of_all_one_node_is_enough_to_go_on() {
+    let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let shard = headwater_protocol::ShardName::new("s").unwrap();
+    // What an RO has only received may be gone when it is killed.
+    let client = cluster.rw.client(PATIENCE).await.with_commit(CommitMode::Flushed(2));
+    let written = client.append(&shard, "one".into()).await.unwrap();
+    cluster.rw.kill();
+    cluster.ros.iter_mut().for_each(Node::kill);
+    let ro = &mut cluster.ros[1];
+    ro.start().await;
+    let status = ro.status().await;
+    assert!(status.positions.received >= Some(written.1), "{status:?}");
+    let client = ro.client(PATIENCE).await;
+    let promoted = promote(&client, &Promotion::default()).await;
+    client.append(&shard, "two".into()).await.unwrap();
+    cluster.ros[0].start().await;
+    cluster.rw.start().await;
+    let rw = cluster.settled(promoted.epoch).await;
+    assert_eq!(rw, 2);
+    assert_equal(&cluster).await;
+}
+
+/// E2: an RW that nobody tells of its successor begins epochs of its own, and none of them comes after the successor's.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_that_did_not_hear_of_its_successor_follows_it_however_often_it_was_started() {
+    let mut cluster = Cluster::start_of_equals(&[("commit", "received 1")], &["shm", "tcp"]).await;
+    let shard = headwater_protocol::ShardName::new("s").unwrap();
+    cluster.client().await.append(&shard, "one".into()).await.unwrap();
+    cluster.rw.kill();
+    let client = cluster.client().await;
+    let promoted = promote(&client, &Promotion::default()).await;
+    client.append(&shard, "two".into()).await.unwrap();
+    cluster.ros.iter_mut().for_each(Node::kill);
+    for _ in 0..3 {
+        cluster.rw.kill();
+        cluster.rw.start().await;
+    }
+    let alone = cluster.rw.status().await.epoch;
+    assert!(alone > Epoch::new(3) && alone < promoted.epoch, "{alone}");
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    assert_ne!(cluster.settled(promoted.epoch.next()).await, 0);
+    let head = client.head(&shard, Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "two", "it was acknowledged");
+    assert_equal(&cluster).await;
+}

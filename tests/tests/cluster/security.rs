@@ -1,0 +1,382 @@
+//! Who is let in, by which name, to what; and that what goes between nodes and clients is encrypted where it is said to be.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::{Arc, Mutex};
+
+use bytes::{BufMut, Bytes};
+use futures_util::future::join_all;
+use headwater_client::{Cas, ClientError, Connection};
+use headwater_protocol::frame::{REPLICATION, opening};
+use headwater_protocol::{Consistency, Error, Seqno, ShardName};
+use headwater_security::Identity;
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, find_program, free_port};
+use headwater_tests::promotion::hand_over;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+
+fn shard(name: &str) -> ShardName {
+    ShardName::new(name).unwrap()
+}
+
+/// The files of a cluster that lets in nobody whom it does not know.
+struct Locks(TempDir);
+
+impl Locks {
+    fn new() -> Locks {
+        let locks = Locks(tempfile::tempdir().unwrap());
+        fs::write(locks.path("secret"), "a secret of the nodes alone\n").unwrap();
+        fs::write(locks.path("users.toml"), "").unwrap();
+        locks.certify();
+        locks
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// A new authority, and a certificate by it for nodes of this host.
+    fn certify(&self) {
+        let mut params = CertificateParams::new([]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        let certificate = params.signed_by(&key, &authority).unwrap();
+        // Each file is there whole, as whoever renews certificates sees to.
+        for (name, pem) in
+            [("ca", authority.pem()), ("key", key.serialize_pem()), ("cert", certificate.pem())]
+        {
+            fs::write(self.path("draft"), pem).unwrap();
+            fs::rename(self.path("draft"), self.path(name)).unwrap();
+        }
+    }
+
+    /// Makes a user as a person does. Gives his secret.
+    fn add_user(&self, name: &str, role: &str, shards: &str) -> String {
+        let made = headwater(&["--json", "user", name, "--role", role, "--shards", shards]);
+        let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
+        let list = fs::read_to_string(self.path("users.toml")).unwrap();
+        fs::write(self.path("users.toml"), list + made["entry"].as_str().unwrap()).unwrap();
+        made["secret"].as_str().unwrap().into()
+    }
+
+    fn trusting(&self) -> Identity {
+        Identity::default().trusting(&self.path("ca")).unwrap()
+    }
+
+    /// Every node has the same files, as any may become the RW.
+    async fn cluster(&self, transports: &[&str]) -> Cluster {
+        let files =
+            ["secret", "users.toml", "cert", "key", "ca"].map(|name| self.path(name).display().to_string());
+        let [secret, users, cert, key, ca] = &files;
+        let flags = [
+            ("secret-file", &**secret),
+            ("users", users),
+            ("tls-cert", cert),
+            ("tls-key", key),
+            ("tls-ca", ca),
+        ];
+        Cluster::start_of_equals(&flags, transports).await
+    }
+}
+
+fn headwater(args: &[&str]) -> Output {
+    Command::new(find_program("headwater").unwrap()).args(args).output().unwrap()
+}
+
+async fn open(node: &Node, identity: Identity) -> Result<Connection, ClientError> {
+    Connection::open_as(&identity, node.address(), PATIENCE).await
+}
+
+fn denied<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> bool {
+    matches!(&answer, Err(ClientError::Refused(Error::Denied(_)))) || panic!("not denied: {answer:?}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_behind_locks_does_all_that_another_does() {
+    let locks = Locks::new();
+    let mut cluster = locks.cluster(&["shm", "tcp"]).await;
+    let client = cluster.client().await;
+    // More than any buffer on the way holds.
+    let data = Bytes::from(vec![7; 12 << 10]);
+    for i in 0..200_u64 {
+        let expected = i.checked_sub(1).map(|head| Seqno::new(head).unwrap());
+        let written = client.compare_and_set(&shard("s"), expected, data.clone()).await.unwrap();
+        assert!(matches!(written, Cas::Committed(..)), "{written:?}");
+    }
+    for ro in &cluster.ros {
+        let reader = ro.connect().await;
+        let scan = reader.scan(&shard("s"), Seqno::ZERO, 1000, Consistency::Strong, PATIENCE).await.unwrap();
+        assert!(scan.entries.len() == 200 && scan.entries.iter().all(|entry| entry.data == data));
+        let mut watch = open(ro, ro.identity()).await.unwrap().watch(&shard("s"), Seqno::ZERO).await.unwrap();
+        assert_eq!(watch.next().await.unwrap().unwrap().data, data);
+    }
+    // Orders go from node to node, and the next RW is followed by the one before.
+    assert_eq!(cluster.settled(hand_over(&client, "ro1").await.epoch).await, 2);
+    let written = cluster.client().await.compare_and_set(&shard("s"), Seqno::new(199).ok(), data).await;
+    assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
+    // One that is started again knows the others, too.
+    cluster.ros[0].kill();
+    cluster.ros[0].start().await;
+    cluster.ros[0].attached().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_comes_in_who_does_not_know_his_secret() {
+    let locks = Locks::new();
+    let ann = locks.add_user("ann", "writer", "a/");
+    let cluster = locks.cluster(&["shm"]).await;
+    for node in cluster.nodes() {
+        let (trusting, address) = (locks.trusting(), node.address());
+        for (identity, expected) in [
+            (Identity::default(), "wants to know who asks"),
+            (trusting.clone(), "wants to know who asks"),
+            (trusting.clone().user("ann", "wrong"), "does not take"),
+            (trusting.clone().user("bob", &ann), "does not take"),
+            (trusting.clone().user("node", &ann), "does not take"),
+        ] {
+            let error = open(node, identity).await.err().unwrap();
+            let is_that = matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains(expected));
+            assert!(is_that, "{error}");
+        }
+        // A node's certificate is looked at: another authority vouches for it.
+        locks_of_others(node).await;
+        // By the wire: who does not log in hears nothing but the opening, whatever he asks.
+        for protocol in [headwater_protocol::frame::CLIENT, REPLICATION] {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(&[&opening(protocol)[..], &[0; 64]].concat()).await.unwrap();
+            let mut heard = Vec::new();
+            let _ = stream.read_to_end(&mut heard).await;
+            assert_eq!(heard.len(), headwater_protocol::frame::OPENING_BYTES);
+        }
+    }
+    // A user is no node: nothing of the log is for him, and no region.
+    let others = Locks::new();
+    fs::write(others.path("secret"), "a secret of some other cluster's nodes").unwrap();
+    for (name, secret, expected) in
+        [("nobody", None, "wants to know who asks"), ("other", Some("secret"), "does not take \"node\"")]
+    {
+        let mut ro = Node::ro(cluster.dir.path(), name, cluster.rw.address(), "auto");
+        if let Some(secret) = secret {
+            ro.set("secret-file", others.path(secret).display());
+        }
+        ro.start().await;
+        ro.logged(expected).await;
+        assert!(!ro.status().await.upstream.unwrap().connected);
+    }
+}
+
+async fn locks_of_others(node: &Node) {
+    let others = Locks::new();
+    let identity = others.trusting().user("ann", "whatever");
+    let error = open(node, identity).await.err().unwrap();
+    assert!(
+        matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains("no TLS with it")),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_may_do_what_he_is_listed_for_and_the_list_may_change() {
+    let locks = Locks::new();
+    let ann = locks.add_user("ann", "writer", "a/");
+    let cluster = locks.cluster(&[]).await;
+    let as_ann = || locks.trusting().user("ann", &ann);
+    let connection = open(&cluster.rw, as_ann()).await.unwrap();
+    let write = |name, connection: Connection| async move {
+        connection.compare_and_set(&shard(name), None, Bytes::from("x"), PATIENCE).await
+    };
+    assert!(matches!(write("a/1", connection.clone()).await, Ok(Cas::Committed(..))));
+    denied(write("b/1", connection.clone()).await);
+    denied(connection.head(&shard("b/1"), Consistency::Strong, PATIENCE).await);
+    denied(connection.shards("", "", 10, Consistency::Strong, PATIENCE).await);
+    let listed = connection.shards("a/", "", 10, Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(listed.names, [shard("a/1")]);
+    let order = headwater_protocol::order::Order::Forget { node: "x".into() };
+    denied(connection.order(&order, PATIENCE).await);
+
+    // Somebody is listed while the node runs, and by the command line.
+    let bob = locks.add_user("bob", "reader", "");
+    let as_bob = || async { open(&cluster.rw, locks.trusting().user("bob", &bob)).await.ok() };
+    let connection = eventually("bob is let in", as_bob).await;
+    denied(write("a/2", connection.clone()).await);
+    assert!(connection.head(&shard("a/1"), Consistency::Strong, PATIENCE).await.unwrap().entry.is_some());
+    let (ca, address) = (locks.path("ca"), cluster.rw.address());
+    let head = |secret: &str| {
+        let mut command = Command::new(find_program("headwater").unwrap());
+        let command = command.args(["head", "a/1", "--nodes", address, "--user", "bob", "--tls-ca"]).arg(&ca);
+        command.env("HEADWATER_SECRET", secret).output().unwrap()
+    };
+    assert!(head(&bob).status.success());
+    let refused = head("wrong");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("does not take \"bob\""), "{refused:?}");
+    assert!(!cluster.rw.log().contains(&bob) && !cluster.rw.log().contains("SCRAM"), "secrets are in no log");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_is_renewed_while_the_node_runs() {
+    let locks = Locks::new();
+    let cluster = locks.cluster(&[]).await;
+    let before = locks.trusting().node(&locks.path("secret")).unwrap();
+    let connection = open(&cluster.rw, before.clone()).await.unwrap();
+    locks.certify();
+    let after = locks.trusting().node(&locks.path("secret")).unwrap();
+    let renewed = || async { open(&cluster.rw, after.clone()).await.ok() };
+    eventually("the new certificate is shown", renewed).await;
+    assert!(open(&cluster.rw, before).await.is_err());
+    connection.status(PATIENCE).await.expect("who is in stays in");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_others_reach_does_not_start_open_to_anybody() {
+    let locks = Locks::new();
+    let mut rw = Node::rw(locks.0.path(), "rw");
+    rw.set("listen", "0.0.0.0:0").spawn();
+    assert!(!rw.exited().await.success());
+    assert!(rw.log().contains("let anybody do anything"), "{}", rw.log());
+    // Nor by one of its other doors.
+    rw.set("listen", "127.0.0.1:0").set("http-listen", "0.0.0.0:0").spawn();
+    assert!(!rw.exited().await.success());
+    rw.set("users", locks.path("users.toml").display()).set("http-listen", "off").spawn();
+    assert!(!rw.exited().await.success());
+    assert!(rw.log().contains("secret_file"), "{}", rw.log());
+}
+
+/// A way to `upstream` on which everything is overheard.
+async fn tapped(upstream: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
+    async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, heard: Arc<Mutex<Vec<u8>>>) {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+            heard.lock().unwrap().extend(&buffer[..read]);
+            if to.write_all(&buffer[..read]).await.is_err() {
+                return;
+            }
+        }
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let heard: Arc<Mutex<Vec<u8>>> = Arc::default();
+    let (all, upstream, address) = (heard.clone(), upstream.to_owned(), listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let Ok(far) = TcpStream::connect(&upstream).await else { continue };
+            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            tokio::spawn(carry(near_in, far_out, all.clone()));
+            tokio::spawn(carry(far_in, near_out, all.clone()));
+        }
+    });
+    (address.to_string(), heard)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_listens_on_the_network_learns_nothing_where_tls_is_spoken() {
+    const SAID: &[u8] = b"what nobody else should hear";
+    let locks = Locks::new();
+    for (is_secured, cluster) in [(true, locks.cluster(&[]).await), (false, Cluster::start(&[], &[]).await)] {
+        let mut cluster = cluster;
+        let (address, heard) = tapped(cluster.rw.address()).await;
+        let mut ro = Node::ro(cluster.dir.path(), "tapped", &address, "tcp");
+        if is_secured {
+            ro.set("secret-file", locks.path("secret").display()).set("tls-ca", locks.path("ca").display());
+            ro.set("tls-cert", locks.path("cert").display()).set("tls-key", locks.path("key").display());
+        }
+        ro.record_in(cluster.history()).start().await;
+        ro.attached().await;
+        let client = cluster.client().await;
+        client.compare_and_set(&shard("s"), None, Bytes::from_static(SAID)).await.unwrap();
+        let read = ro.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
+        assert_eq!(read.entry.unwrap().data, SAID, "it has come by that way");
+        let is_heard = heard.lock().unwrap().windows(SAID.len()).any(|window| window == SAID);
+        assert_eq!(is_heard, !is_secured);
+        cluster.ros.push(ro);
+    }
+}
+
+/// Says something at a port, and hears everything until the node ends the connection.
+async fn hears(address: &str, said: &[u8]) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(said).await.unwrap();
+    let mut heard = Vec::new();
+    // The node may end it over something that it has not read.
+    let _ = stream.read_to_end(&mut heard).await;
+    heard.escape_ascii().to_string()
+}
+
+/// A message of PostgreSQL's protocol that begins a connection: the code, and what follows.
+fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
+    let mut message = Vec::new();
+    message.put_u32(8 + rest.len() as u32);
+    message.put_u32(code);
+    message.put_slice(rest);
+    message
+}
+
+/// A scan: `cargo test -p headwater-tests --test locks stranger_hears -- --nocapture` prints it.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_that_a_stranger_hears_at_each_port() {
+    let locks = Locks::new();
+    let mut cluster = locks.cluster(&[]).await;
+    cluster.rw.terminate();
+    assert!(cluster.rw.exited().await.success());
+    let doors = ["pg-listen", "http-listen"].map(|door| (door, format!("127.0.0.1:{}", free_port())));
+    for (door, address) in &doors {
+        cluster.rw.set(door, address);
+    }
+    cluster.rw.start().await;
+    let [(_, pg), (_, http)] = &doors;
+    let native = cluster.rw.address();
+    let get =
+        |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").into_bytes();
+    let session = startup(3 << 16, b"user\0ann\0\0");
+    let status = [&opening(headwater_protocol::frame::CLIENT)[..], &[13, 0, 0, 0, 9, 1, 0, 0, 0]].concat();
+    for (port, address, said, expected) in [
+        ("native", native, opening(headwater_protocol::frame::CLIENT).to_vec(), &["HDWTRCLI"][..]),
+        ("native", native, status, &["HDWTRCLI"]),
+        ("native", native, opening(REPLICATION).to_vec(), &["HDWTRREP"]),
+        ("native", native, b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
+        // A query before anybody has asked for one.
+        ("PostgreSQL", pg, [&session[..], b"Q\0\0\0\rSELECT 1\0"].concat(), &["SCRAM-SHA-256"]),
+        ("PostgreSQL", pg, startup(80_877_102, &[0; 8]), &[]),
+        ("HTTP", http, get("/livez"), &["200 OK", "alive"]),
+        ("HTTP", http, get("/readyz"), &["200 OK", "ready"]),
+        ("HTTP", http, get("/metrics"), &["401 Unauthorized", "say who you are"]),
+        ("HTTP", http, get("/../etc/passwd"), &["404 Not Found"]),
+    ] {
+        let heard = hears(address, &said).await;
+        println!("{port:<11} says {:<60.60} hears {heard}", said.escape_ascii().to_string());
+        assert!(expected.iter().all(|expected| heard.contains(expected)), "{port}: {heard}");
+        let (bytes_max, is_page) = (64, port == "HTTP");
+        assert!(is_page || heard.len() <= 2 * bytes_max, "{port}: {heard}");
+        for told in ["headwater_shards", "\\x01users", "ROW", "127.0.0.1", "orders"] {
+            assert!(!heard.contains(told), "{port}: {heard}");
+        }
+    }
+}
+
+/// Time to say who one is, is bounded; a connection that says nothing is ended.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_says_nothing_is_left() {
+    let locks = Locks::new();
+    let cluster = locks.cluster(&[]).await;
+    let said = [&b""[..], &[22, 3, 1], &opening(headwater_protocol::frame::CLIENT)[..3]];
+    let ended = said.map(async |said| {
+        let mut stream = TcpStream::connect(cluster.rw.address()).await.unwrap();
+        stream.write_all(said).await.unwrap();
+        tokio::time::timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await
+    });
+    for ended in join_all(ended).await {
+        ended.expect("the node ends it").unwrap();
+    }
+}
+
+#[test]
+fn a_users_name_can_be_told_from_a_nodes() {
+    for name in ["node", "", "a:b"] {
+        assert_eq!(headwater(&["user", name, "--role", "admin"]).status.code(), Some(2), "{name:?}");
+    }
+    assert!(Path::new(&find_program("headwater").unwrap()).is_file());
+}
