@@ -14,7 +14,6 @@ use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
 use sqlparser::ast::Statement;
 
-use crate::door::FAREWELL_MAX;
 use crate::error::{SqlError, sqlstate};
 use crate::node::stopping;
 use crate::parse::parse;
@@ -22,7 +21,7 @@ use crate::read::{Row, Rows};
 use crate::session::{Outcome, Prepared, Session, no_statement};
 use crate::store::Store;
 use crate::value::{Format, Value};
-use crate::wire::{Incoming, OUT_BYTES, Wire};
+use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire};
 
 /// Bytes of a statement whose parsing takes long enough to be in others' way.
 const LONG_BYTES: usize = 64 << 10;

@@ -16,6 +16,7 @@ mod views;
 mod session;
 mod store;
 mod wire;
+mod cancel;
 mod startup;
 mod connection;
 mod door;

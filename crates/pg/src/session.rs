@@ -12,8 +12,8 @@ use sqlparser::ast;
 use crate::error::{SqlError, sqlstate};
 use crate::node::Node;
 use crate::read::{self, Names, Rows, seqno_value};
-use crate::settings::{self, REPORTED, Settings};
-use crate::statement::{Constant, Output, Statement};
+use crate::settings::{self, REPORTED, Settings, on_off};
+use crate::statement::{Constant, Output, Statement, view_schema};
 use crate::store::Store;
 use crate::tables::Namespace;
 use crate::value::{Kind, Value};
@@ -409,10 +409,6 @@ impl Session {
     }
 }
 
-pub(crate) fn on_off(is_on: bool) -> &'static str {
-    if is_on { "on" } else { "off" }
-}
-
 pub(crate) fn no_statement(name: &str) -> SqlError {
     SqlError::new(sqlstate::NO_STATEMENT, format!("prepared statement \"{name}\" does not exist"))
 }
@@ -430,7 +426,7 @@ fn columns(statement: &Statement) -> Option<Vec<(String, Type)>> {
         Statement::Max { name, .. } => vec![(name.clone(), Type::INT8)],
         Statement::Shards { name, .. } => vec![(name.clone(), Type::TEXT)],
         Statement::View { view, columns } => {
-            let all = views::columns(view);
+            let all = view_schema::columns(view);
             columns.iter().map(|place| (all[*place].0.to_owned(), all[*place].1.clone())).collect()
         }
         Statement::Constants(constants) => {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use headwater_protocol::Consistency;
 
 use crate::error::{SqlError, sqlstate};
-use crate::session::on_off;
 use crate::value::ByteaOutput;
 
 /// Settings that a client may change, as PostgreSQL writes their names, with their defaults. Those without a use here are taken and shown.
@@ -221,6 +220,10 @@ fn options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
         options.push((name.replace('-', "_"), value.to_owned()));
     }
     Ok(options)
+}
+
+pub(crate) fn on_off(is_on: bool) -> &'static str {
+    if is_on { "on" } else { "off" }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A connection's beginning: who it is, and what he is told.
 
 use std::io;
+use std::sync::Arc;
 
 use headwater_protocol::Lsn;
 use headwater_security::{Guard, Principal};
@@ -11,13 +12,22 @@ use pgwire::messages::startup::{
 };
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
-use crate::door::{Cancellable, Door};
+use crate::cancel::{CancelRegistry, Cancellable};
 use crate::error::{SqlError, sqlstate};
-use crate::node::Node;
-use crate::session::{SERVER_VERSION, Session, on_off};
-use crate::settings::{REPORTED, Settings};
+use crate::node::{Node, Shared};
+use crate::session::{SERVER_VERSION, Session};
+use crate::settings::{REPORTED, Settings, on_off};
 use crate::store::Store;
 use crate::wire::{Incoming, Wire};
+
+/// What the handshake needs to authenticate a client and create its session.
+pub(crate) struct StartupContext {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) guard: Guard,
+    /// Maximum message size after authentication.
+    pub(crate) message_bytes_max: usize,
+    pub(crate) sessions: CancelRegistry,
+}
 
 const SCRAM: &str = "SCRAM-SHA-256";
 
@@ -33,19 +43,19 @@ pub(crate) enum Arrival {
 pub(crate) async fn welcome(
     wire: &mut Wire,
     is_of_this_host: bool,
-    door: &Door,
+    context: &StartupContext,
 ) -> io::Result<Result<Arrival, SqlError>> {
     let startup = match wire.next().await? {
         Some(Incoming::Message(PgWireFrontendMessage::Startup(startup), _)) => startup,
         Some(Incoming::Message(PgWireFrontendMessage::CancelRequest(cancel), _)) => {
-            door.cancel(cancel.pid, &cancel.secret_key);
+            context.sessions.cancel(cancel.pid, &cancel.secret_key);
             return Ok(Ok(Arrival::Nobody));
         }
         Some(Incoming::Garbled(why)) => return Ok(Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))),
         _ => return Ok(Ok(Arrival::Nobody)),
     };
     wire.has_started();
-    if door.guard.certificate.is_some() && !wire.is_encrypted() && !is_of_this_host {
+    if context.guard.certificate.is_some() && !wire.is_encrypted() && !is_of_this_host {
         let why = SqlError::new(sqlstate::NOT_AUTHORIZED, "connections from other hosts must be encrypted");
         return Ok(Err(why.hint("sslmode=require")));
     }
@@ -60,23 +70,23 @@ pub(crate) async fn welcome(
             "no PostgreSQL user name specified in startup packet",
         )));
     };
-    let principal = match authenticate(wire, &door.guard, &user).await? {
+    let principal = match authenticate(wire, &context.guard, &user).await? {
         Ok(Some(principal)) => principal,
         Ok(None) => return Ok(Ok(Arrival::Nobody)),
         Err(error) => return Ok(Err(error)),
     };
     wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));
-    wire.message_bytes_max = door.message_bytes_max;
+    wire.message_bytes_max = context.message_bytes_max;
 
-    let (id, secret, cancellable) = door.cancellable();
+    let (id, secret, cancellable) = context.sessions.cancellable();
     let node = Node {
-        shared: door.shared.clone(),
+        shared: context.shared.clone(),
         principal,
         cancel: cancellable.cancel.clone(),
         timeout: None,
         lsn: Lsn::ZERO,
     };
-    let mut session = Session::new(node, settings, user, Store::new(door.message_bytes_max));
+    let mut session = Session::new(node, settings, user, Store::new(context.message_bytes_max));
     let is_read_only = match session.is_read_only().await {
         Ok(is_read_only) => is_read_only,
         Err(error) => return Ok(Err(error)),

@@ -5,50 +5,15 @@ use std::time::Duration;
 use headwater_client::{Client, Options};
 use headwater_protocol::Consistency;
 use headwater_protocol::status::Role;
-use pgwire::api::Type;
 
 use crate::error::{SqlError, sqlstate};
 use crate::node::Node;
 use crate::read::Row;
-use crate::statement::TableName;
+use crate::statement::view_schema::{READS, TABLES, columns};
 use crate::value::Value;
-
-/// Every node, as `headwater status` shows it.
-const NODES: &str = "headwater_nodes";
-/// How often this node served reads in which way.
-const READS: &str = "headwater_reads";
-/// The tables in which shards are.
-const TABLES: &str = "headwater_tables";
 
 /// How long the other nodes may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-
-/// Whether that is one of them.
-pub(crate) fn exists(table: &TableName) -> bool {
-    table.schema.as_deref().is_none_or(|schema| schema == "public")
-        && [NODES, READS, TABLES].contains(&&*table.name)
-}
-
-/// The columns of a view.
-pub(crate) fn columns(view: &str) -> Vec<(&'static str, Type)> {
-    match view {
-        NODES => vec![
-            ("name", Type::TEXT),
-            ("role", Type::TEXT),
-            ("address", Type::TEXT),
-            ("pg_address", Type::TEXT),
-            ("epoch", Type::INT8),
-            ("lsn", Type::INT8),
-            ("lag_bytes", Type::INT8),
-            ("shards", Type::INT8),
-            ("entries", Type::INT8),
-            ("data_bytes", Type::INT8),
-            ("error", Type::TEXT),
-        ],
-        READS => vec![("served", Type::TEXT), ("reads", Type::INT8)],
-        _ => vec![("schema", Type::TEXT), ("name", Type::TEXT)],
-    }
-}
 
 /// `consistency`: that of what is kept in shards, the tables.
 pub(crate) async fn rows(

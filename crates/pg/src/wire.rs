@@ -10,9 +10,10 @@ use pgwire::tokio::server::MaybeTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-use crate::door::FAREWELL_MAX;
 use crate::error::SqlError;
 
+/// Grace period for sending the final messages of a closing connection.
+pub(crate) const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// Room made before each read.
 const READ_BYTES: usize = 16 << 10;
 /// Bytes of answers that are put together before they are sent.

@@ -4,81 +4,19 @@ use bytes::Bytes;
 use pgwire::api::Type;
 use sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, LimitClause,
-    OrderBy, OrderByKind, OrderBySort, Query, SelectItem, SetExpr, Statement as Tree, Value as Literal,
+    OrderBy, OrderByKind, OrderBySort, Query, SelectItem, Value as Literal,
 };
 
+use super::column::Column;
 use super::plain::{self, Inner, Outer};
 use super::source::{Range, Source, TableName, folded, parts};
 use super::term::{Number, Parameters, Text, number};
-use super::{Constant, Statement, write};
+use super::types::{Constant, Order, Output, Read, Statement};
+use super::view_schema;
 use crate::error::SqlError;
-use crate::value::{Kind, Value};
-use crate::views;
+use crate::value::Value;
 
-/// A column of every table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Column {
-    Shard,
-    Seqno,
-    Data,
-}
-
-/// A column of a result, and what it is called there.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Output {
-    pub(crate) column: Column,
-    pub(crate) name: String,
-}
-
-/// In which order entries are given.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
-    Ascending,
-    Descending,
-}
-
-/// Entries of one shard.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Read {
-    pub(crate) table: TableName,
-    pub(crate) shard: Text,
-    pub(crate) range: Range,
-    pub(crate) order: Order,
-    /// Entries at most.
-    pub(crate) limit: Option<Number>,
-    pub(crate) outputs: Vec<Output>,
-}
-
-impl Column {
-    pub(crate) const ALL: [Column; 3] = [Column::Shard, Column::Seqno, Column::Data];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Column::Shard => "shard",
-            Column::Seqno => "sequence_number",
-            Column::Data => "data",
-        }
-    }
-
-    pub(crate) fn kind(self) -> Kind {
-        match self {
-            Column::Shard => Kind::Text,
-            Column::Seqno => Kind::Number,
-            Column::Data => Kind::Data,
-        }
-    }
-
-    pub(super) fn named(name: &str) -> Option<Column> {
-        Column::ALL.into_iter().find(|column| column.name() == name)
-    }
-}
-
-pub(super) fn query(query: &Query, parameters: &mut Parameters) -> Result<Statement, SqlError> {
-    let outer = plain::query(query)?;
-    // What a `WITH` before an `INSERT` belongs to.
-    if let SetExpr::Insert(Tree::Insert(insert)) = outer.body {
-        return write::insert(insert, Some(query), parameters);
-    }
+pub(super) fn query(query: &Query, outer: Outer, parameters: &mut Parameters) -> Result<Statement, SqlError> {
     if !outer.ctes.is_empty() {
         return Err(plain::unknown(query));
     }
@@ -87,7 +25,7 @@ pub(super) fn query(query: &Query, parameters: &mut Parameters) -> Result<Statem
         return constants(&outer, &inner).ok_or_else(|| plain::unknown(query));
     };
     let source = Source::of(from)?;
-    if views::exists(&source.table) {
+    if view_schema::exists(&source.table) {
         let name = &source.table.name;
         return view(&outer, &inner, name).ok_or_else(|| {
             SqlError::unsupported(format!("all rows of {name} are shown, and only its columns can be chosen"))
@@ -105,7 +43,7 @@ pub(super) fn query(query: &Query, parameters: &mut Parameters) -> Result<Statem
 
 /// Columns of a view, by their places.
 fn view(outer: &Outer, inner: &Inner, view: &str) -> Option<Statement> {
-    let all = views::columns(view);
+    let all = view_schema::columns(view);
     let mut columns = Vec::new();
     for item in inner.items {
         match item {

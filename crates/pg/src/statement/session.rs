@@ -6,13 +6,13 @@ use sqlparser::ast::{
     TransactionMode, Value as Literal,
 };
 
-use super::select::Column;
+use super::column::Column;
+use super::plain;
 use super::source::{TableName, folded, parts};
 use super::term::kind_of;
-use super::{Statement, plain};
+use super::types::Statement;
 use crate::error::{SqlError, sqlstate};
-use crate::session::on_off;
-use crate::settings::SEARCH_PATH;
+use crate::settings::{SEARCH_PATH, on_off};
 
 pub(super) fn statement(tree: &Tree) -> Result<Statement, SqlError> {
     Ok(match tree {

@@ -2,8 +2,8 @@
 
 use sqlparser::ast::{BinaryOperator, Cte, Expr, Ident, ObjectName, ObjectNamePart, TableFactor};
 
+use super::column::Column;
 use super::plain;
-use super::select::Column;
 use super::term::{Number, Parameters, Text, number, text};
 use crate::error::{SqlError, sqlstate};
 

@@ -2,6 +2,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use super::term::Text;
 use super::*;
 use crate::error::sqlstate;
 use crate::parse::parse;

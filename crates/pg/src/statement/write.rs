@@ -5,53 +5,13 @@ use sqlparser::ast::{
     TableAlias, TableFactor, UnaryOperator, Values,
 };
 
+use super::column::Column;
 use super::plain::{self, Outer};
-use super::select::{self, Column, Order};
-use super::source::{Range, Source, TableName, conjuncts, folded, is_name, no_column, parts};
-use super::term::{Number, Parameters, Term, Text, data, number, text};
-use super::{Statement, source};
+use super::select;
+use super::source::{Filter, Range, Source, TableName, conjuncts, folded, is_name, no_column, parts};
+use super::term::{Parameters, data, number, text};
+use super::types::{Append, Guard, Order, Row, Statement, Truncate};
 use crate::error::{SqlError, sqlstate};
-
-/// A row to be inserted.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Row {
-    pub(crate) shard: Text,
-    pub(crate) seqno: Number,
-    pub(crate) data: Term,
-}
-
-/// What an `INSERT` looks at before it inserts anything. Where that does not hold it inserts nothing.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Guard {
-    /// Nothing: what is there already is a unique violation.
-    None,
-    /// There is no entry of that shard.
-    Empty(Text),
-    /// There is that entry.
-    Entry(Text, Number),
-    /// That entry is the head.
-    Head(Text, Number),
-}
-
-/// An `INSERT` of one row, or of two of which one is the marker at -1.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Append {
-    pub(crate) table: TableName,
-    pub(crate) rows: Vec<Row>,
-    pub(crate) guard: Guard,
-    /// `ON CONFLICT DO NOTHING`
-    pub(crate) passes_over: bool,
-}
-
-/// A guarded `DELETE`.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Truncate {
-    pub(crate) table: TableName,
-    pub(crate) shard: Text,
-    pub(crate) range: Range,
-    /// The shard of which an entry must stay, and from where on.
-    pub(crate) stays: (Text, Number),
-}
 
 /// `around`: the query whose `WITH` stands before the `INSERT`.
 pub(super) fn insert(
@@ -255,7 +215,7 @@ fn guard_of_cte(
 pub(super) fn delete(tree: &Delete, parameters: &mut Parameters) -> Result<Statement, SqlError> {
     let (from, condition) = plain::delete(tree)?;
     let source = Source::of(from)?;
-    let source::Filter { shard, range, rest } = source.filter(condition, parameters)?;
+    let Filter { shard, range, rest } = source.filter(condition, parameters)?;
     let unguarded = || {
         SqlError::unsupported("a DELETE must leave the newest entry of its one shard").hint(
             "DELETE FROM t WHERE shard = $1 AND sequence_number < $2 AND EXISTS (SELECT * FROM t WHERE shard = $1 AND sequence_number >= $2)",
