@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use headwater_node::Query;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Lsn, Served};
-
-use crate::state::State;
+use headwater_shard_log::ShardLog;
 
 /// Whether anything can be left out.
 pub(crate) const BUILT: bool = cfg!(feature = "ablations");
@@ -33,9 +32,9 @@ pub(crate) fn tracks() -> bool {
 }
 
 /// Counts a wait as false if the shard was not changed after `found`, up to which everything was applied when the read came.
-pub(crate) fn judge_wait(state: &State, query: &Query, found: Lsn, response: &Response) {
+pub(crate) fn judge_wait(log: &ShardLog, query: &Query, found: Lsn, response: &Response) {
     let (Response::Head { reflects, .. } | Response::Scan { reflects, .. }) = response else { return };
-    let bounds = query.shard().and_then(|shard| state.log.bounds(shard.as_str()));
+    let bounds = query.shard().and_then(|shard| log.bounds(shard.as_str()));
     if reflects.served == Served::Waited && bounds.is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);
     }

@@ -1,88 +1,53 @@
-//! The role of a read-only node: follows the RW's log in its ring, and answers reads as strong as the RW's own.
+//! The read replica (RO): applies the log of the primary (RW) and serves reads, including linearizable ones.
 //!
-//! The path of the log: `follow` (link) → `intake` (ring) → `apply` (gate) → the shard log, and → its own copy on disk. The path of a read:
-//! `service` → `read` → `upstream` (timestamps) → the shard log.
+//! [`follow`] runs the role until the node shuts down, is promoted or must resynchronize.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `service` | Routes client requests and serves each read at its consistency level. |
+//! | `read` | Decides when the applied state is current enough for a strong read. |
+//! | `replication` | Attaches to the RW, applies its log and executes failover commands. |
+//! | `state`, `positions` | Hold the state shared by the follower thread and client sessions. |
+//!
+//! ```text
+//! log    RW -> ring buffer -> replication::pipeline -> shard log, and the local WAL
+//! read   service -> read::strong -> replication::upstream (timestamps, epoch lease) -> shard log
+//! ```
 
 mod config;
-mod apply;
-mod intake;
-mod upstream;
+mod initial_state;
+mod positions;
 mod state;
-mod stages;
-mod follow;
-mod following;
-mod rebuild;
-mod candidates;
-mod orders;
+mod replication;
 mod read;
 mod ablations;
 mod service;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
 use headwater_node::{Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
-use headwater_protocol::{Epoch, LastRecord, Lsn};
-use headwater_shard_log::ShardLog;
+use headwater_protocol::{Epoch, Lsn};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
-use headwater_wal::{DataDir, LogIdentity, OpenError, Received, Standing};
+use headwater_wal::{DataDir, OpenError, Standing};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::candidates::Candidates;
 pub use crate::config::Config;
-use crate::follow::{Follow, FollowError, Follower};
-use crate::rebuild::Depot;
+pub use crate::initial_state::{Beginning, Kept};
+use crate::replication::apply::Held;
+use crate::replication::follower::{FollowError, Follower, FollowerTask};
+use crate::replication::rebuild::ArchiveSource;
+use crate::replication::seeds::SeedAddresses;
 use crate::service::Ro;
 use crate::state::State;
 
 /// How long a checkpoint waits until what is applied is on this node's disk.
 const PERSIST_MAX: Duration = Duration::from_secs(5);
-
-/// Where an RO begins.
-pub struct Beginning {
-    /// The state.
-    pub log: Arc<ShardLog>,
-    /// The last record in the state.
-    pub applied: LastRecord,
-    /// What follows it in this node's own log, and is not applied before the RW says that it may be (S3).
-    pub tail: VecDeque<Received>,
-    /// Only from there on the state is that of one place; the checkpoint that it began with says so.
-    pub whole: Lsn,
-    /// The log on its own disk; none if it keeps none.
-    pub kept: Option<Kept>,
-    /// Whence it gets checkpoints that the RW need not send, if there is an archive.
-    pub archive: Option<Archive>,
-}
-
-impl Beginning {
-    /// Of an RO that has nothing.
-    pub fn anew(kept: Option<Kept>, archive: Option<Archive>) -> Beginning {
-        Beginning {
-            log: Arc::default(),
-            applied: LastRecord::default(),
-            tail: VecDeque::new(),
-            whole: Lsn::ZERO,
-            kept,
-            archive,
-        }
-    }
-}
-
-/// An RO's own log.
-#[derive(Clone)]
-pub struct Kept {
-    /// Where.
-    pub dir: Arc<DataDir>,
-    /// Which; none if it is empty.
-    pub identity: Option<LogIdentity>,
-}
 
 /// How the role ended.
 pub enum Ended {
@@ -139,9 +104,9 @@ pub fn follow(
     let known = known.map(|member| member.address.clone());
     let rw = config.rw.clone().unwrap_or_default();
     let stop = host.role_stop();
-    let candidates = Candidates::new(config.rw.clone(), members, (node, host.address.clone()));
+    let seeds = SeedAddresses::new(config.rw.clone(), members, (node, host.address.clone()));
     // One that has a log may be all that is left of its cluster, and be told to reign.
-    if candidates.is_empty() && identity.is_none() {
+    if seeds.is_empty() && identity.is_none() {
         return Err(RoError::NobodyToFollow);
     }
     let state = State::new(
@@ -149,7 +114,7 @@ pub fn follow(
         host.timer,
         &beginning,
         cluster_id,
-        candidates,
+        seeds,
         pledge,
         stop.clone(),
     );
@@ -166,11 +131,12 @@ pub fn follow(
     };
     let (rdma, identity_here) = (host.common.rdma.clone(), host.identity.clone());
     let peer = Peer { rw, hello, at_least: Epoch::NONE, rdma, identity: identity_here };
-    let depot = beginning.archive.map(|archive| Depot { archive, runtime: host.runtime.handle().clone() });
-    let follow = Follow { state: state.clone(), peer, transport: config.transport, kept, depot };
-    let held = follow::Held { applied: beginning.applied, pending: beginning.tail };
+    let archive =
+        beginning.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
+    let task = FollowerTask { state: state.clone(), peer, transport: config.transport, kept, archive };
+    let held = Held { applied: beginning.applied, pending: beginning.tail };
     let ended = stop.clone();
-    let follower = Follower::start(follow, held, move || ended.stop()).map_err(RoError::Thread)?;
+    let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
         doors: host.doors.clone(),
         state: state.clone(),
@@ -196,13 +162,13 @@ pub fn follow(
         Err(error) => return Err(RoError::Log(error.to_string())),
     };
     served?;
-    match (state.orders.take_call(), &state.dir, identity) {
-        (Some(call), Some(dir), Some(identity)) => {
+    match (state.control.take_promotion(), &state.dir, identity) {
+        (Some(promotion), Some(dir), Some(identity)) => {
             let (end, published) = (held.stand().received, held.applied.lsn);
-            held.apply_all(&state.log, Lsn::new(state.whole.load(Ordering::Acquire)))
+            held.apply_all(&state.log, Lsn::new(state.positions.whole.load(Ordering::Acquire)))
                 .map_err(|error| RoError::Log(error.to_string()))?;
             let standing = Standing { dir: dir.clone(), identity, log: state.log.clone(), end, published };
-            Ok(Ended::Reign(standing, call.pledge, call.handed_out))
+            Ok(Ended::Reign(standing, promotion.pledge, promotion.handed_out))
         }
         _ => Ok(Ended::Stopped),
     }
@@ -215,7 +181,7 @@ fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<C
     let sources = Sources {
         about: Box::new(move || about(&place)),
         // The first is behind for a moment when a link ends.
-        whole: Box::new(move || whole.place().0.lsn.max(whole.applied.get())),
+        whole: Box::new(move || whole.place().0.lsn.max(whole.positions.applied.get())),
         recycle: Box::new(move |before| match &*segment_bytes.identity.lock() {
             Some(identity) => recycled.recycle(identity.segment_bytes, before),
             None => Ok(()),
@@ -236,5 +202,5 @@ fn about(state: &State) -> Option<About> {
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    state.is_whole(applied.lsn).then(|| identity.about(applied))
+    state.positions.is_whole(applied.lsn).then(|| identity.about(applied))
 }

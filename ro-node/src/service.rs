@@ -78,7 +78,7 @@ impl Ro {
         let arrived = state.timer.nanos(arrival);
         let has_it = match consistency {
             Consistency::Strong => false,
-            Consistency::AtLeast(lsn) => state.applied.get() >= lsn,
+            Consistency::AtLeast(lsn) => state.positions.applied.get() >= lsn,
             Consistency::Bounded(age) => fresh_enough(state, age),
             Consistency::Eventual => true,
         };
@@ -130,7 +130,7 @@ impl Ro {
                 Ok(response) => response,
                 Err(_) => {
                     state.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                    let applied = state.applied.get();
+                    let applied = state.positions.applied.get();
                     Response::Error(Error::ReplicaBehind { applied, why: not_in_time(&state) })
                 }
             }
@@ -145,7 +145,7 @@ impl Ro {
                 return Answer::Now(Response::Error(Error::InvalidArgument(format!("no order: {error}"))));
             }
         };
-        let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().obey(order));
+        let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().execute(order));
         let answer = async move {
             match obeyed.await {
                 Ok(Ok(obeyed)) => Response::Obeyed(serde_json::to_vec(&obeyed).unwrap_or_default().into()),
@@ -162,8 +162,8 @@ impl Ro {
             let about = state.about.lock();
             (about.clone(), state.upstream.borrow().clone())
         };
-        let applied = state.applied.get();
-        let flushed = Lsn::new(state.flushed.load(Ordering::Relaxed));
+        let applied = state.positions.applied.get();
+        let flushed = Lsn::new(state.positions.flushed.load(Ordering::Relaxed));
         // As far as is known here: as published, or as a read has learnt.
         let visible = upstream.as_ref().map_or(flushed, |upstream| upstream.known().max(flushed));
         let mut status = NodeStatus {
@@ -179,7 +179,7 @@ impl Ro {
             epoch: about.epoch,
             positions: Positions {
                 flushed: Some(flushed),
-                received: Some(Lsn::new(state.received.load(Ordering::Relaxed))),
+                received: Some(Lsn::new(state.positions.received.load(Ordering::Relaxed))),
                 applied: Some(applied),
                 ..Positions::default()
             },
@@ -196,9 +196,9 @@ impl Ro {
             ring_bytes: state.identity.lock().as_ref().map_or(0, |identity| identity.ring_bytes),
             disk_full: false,
             fsync_off: flushing_is_off(),
-            pledged: state.orders.at_least(),
+            pledged: state.control.at_least(),
             keeps_log: state.dir.is_some(),
-            members: state.candidates.lock().members().clone(),
+            members: state.seeds.lock().members().clone(),
             commit: about.commit,
             replicas: Vec::new(),
             upstream: Some(UpstreamStatus {

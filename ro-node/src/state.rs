@@ -1,6 +1,6 @@
 //! What an RO's threads share.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
-use headwater_timestamp::Position;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::Beginning;
-use crate::candidates::Candidates;
-use crate::orders::Orders;
-use crate::stages::Stages;
-use crate::upstream::Upstream;
+use crate::initial_state::Beginning;
+use crate::positions::Positions;
+use crate::read::stages::Stages;
+use crate::replication::control::Control;
+use crate::replication::seeds::SeedAddresses;
+use crate::replication::upstream::Upstream;
 
 /// How long a node may be without its RW before whoever waits for entries there is sent elsewhere.
 const ALONE_MAX: Duration = Duration::from_secs(5);
@@ -29,20 +29,14 @@ const ALONE_MAX: Duration = Duration::from_secs(5);
 /// The RO's state: what reads see, how far it has come, and the RW it follows.
 pub(crate) struct State {
     pub(crate) log: Arc<ShardLog>,
-    pub(crate) applied: Position,
-    /// Only from there on the state is that of one place: a checkpoint's shards are of several.
-    pub(crate) whole: AtomicU64,
+    pub(crate) positions: Positions,
     /// The log that the state is of.
     pub(crate) identity: Mutex<Option<LogIdentity>>,
-    pub(crate) received: AtomicU64,
-    pub(crate) flushed: AtomicU64,
-    /// The lease clock's time at which the RW's visible state was no newer than what is applied here; 0 if it never was.
-    pub(crate) fresh_as_of_us: AtomicU64,
     /// Where this node keeps its log, if it does.
     pub(crate) dir: Option<Arc<DataDir>>,
-    pub(crate) orders: Orders,
+    pub(crate) control: Control,
     /// Whom the RW may be found by.
-    pub(crate) candidates: Mutex<Candidates>,
+    pub(crate) seeds: Mutex<SeedAddresses>,
     /// Held while members are written down: a disk that hangs must not keep the node from saying where it stands (E5).
     learning: Mutex<()>,
     /// Ends the role.
@@ -81,7 +75,7 @@ impl State {
         timer: Timer,
         beginning: &Beginning,
         cluster_id: Option<Uuid>,
-        candidates: Candidates,
+        seeds: SeedAddresses,
         pledge: Pledge,
         role_stop: Stop,
     ) -> State {
@@ -90,15 +84,11 @@ impl State {
         let stand = Stand { applied: beginning.applied, received };
         State {
             log: beginning.log.clone(),
-            applied: Position::new(if applied >= beginning.whole { applied } else { Lsn::ZERO }),
-            whole: AtomicU64::new(beginning.whole.get()),
+            positions: Positions::new(applied, received.lsn, beginning.whole),
             identity: Mutex::new(beginning.kept.as_ref().and_then(|kept| kept.identity.clone())),
-            received: AtomicU64::new(received.lsn.get()),
-            flushed: AtomicU64::new(applied.get()),
-            fresh_as_of_us: AtomicU64::new(0),
             dir: beginning.kept.as_ref().map(|kept| kept.dir.clone()),
-            orders: Orders::new(pledge, stand),
-            candidates: Mutex::new(candidates),
+            control: Control::new(pledge, stand),
+            seeds: Mutex::new(seeds),
             learning: Mutex::new(()),
             role_stop,
             follower: OnceLock::new(),
@@ -141,14 +131,14 @@ impl State {
     /// (E5), and whoever promotes sees who is missing (E4).
     pub(crate) fn learn_members(&self, members: Members) -> Result<(), FileError> {
         let _learning = self.learning.lock();
-        if members.version() <= self.candidates.lock().members().version() {
+        if members.version() <= self.seeds.lock().members().version() {
             return Ok(());
         }
         // On disk first: a list that this node says it has must be there after a restart.
         if let Some(dir) = &self.dir {
             dir.set_members(&members)?;
         }
-        self.candidates.lock().learn(members);
+        self.seeds.lock().learn(members);
         Ok(())
     }
 
@@ -165,17 +155,12 @@ impl State {
         Ok(())
     }
 
-    /// Whether the state, with everything up to `applied` in it, is that of one place.
-    pub(crate) fn is_whole(&self, applied: Lsn) -> bool {
-        applied.get() >= self.whole.load(Ordering::Acquire)
-    }
-
     /// The last record in the state, and the end of what is on this node's disk.
     pub(crate) fn place(&self) -> (LastRecord, Lsn) {
         match &*self.upstream.borrow() {
-            Some(upstream) => upstream.intake.place(),
+            Some(upstream) => upstream.pipeline.place(),
             None => {
-                let stand = self.orders.stand();
+                let stand = self.control.stand();
                 // What is still on its way there may never come.
                 let on_disk = if *self.copying.borrow() { Lsn::ZERO } else { stand.received.lsn };
                 (stand.applied, on_disk)
@@ -192,7 +177,7 @@ impl State {
 
     /// How old the state may be: µs since it was certainly the RW's; none if it never was.
     pub(crate) fn age_us(&self) -> Option<u64> {
-        match self.fresh_as_of_us.load(Ordering::Acquire) {
+        match self.positions.fresh_as_of_us.load(Ordering::Acquire) {
             0 => None,
             as_of => Some(lease_clock_us().saturating_sub(as_of)),
         }

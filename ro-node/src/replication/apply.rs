@@ -1,4 +1,4 @@
-//! From the ring into the state that reads see, and never past what is flushed (S3).
+//! Verifies records from the ring buffer and applies them, never past the commit LSN (S3).
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

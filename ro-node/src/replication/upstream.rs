@@ -1,4 +1,4 @@
-//! The RW as an RO knows it on one link: its timestamps, and how long they may be believed.
+//! State tied to one link to the RW: cached modification timestamps, the epoch lease and the apply pipeline.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,10 @@ use tokio::sync::Notify;
 use tracing::{Instrument, debug_span};
 
 use crate::ablations;
-use crate::intake::Intake;
+use crate::replication::pipeline::ApplyPipeline;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_ro_node::upstream";
 
 /// Why a timestamp cannot be used.
 #[derive(Debug)]
@@ -40,7 +43,7 @@ pub(crate) struct Upstream {
     pub(crate) link: Arc<dyn Link>,
     pub(crate) layout: Layout,
     /// Where its log comes in.
-    pub(crate) intake: Intake,
+    pub(crate) pipeline: ApplyPipeline,
     lamports: Box<[Lamport<Fetch>]>,
     lease_us: u64,
     lease_until_us: AtomicU64,
@@ -48,10 +51,15 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    pub(crate) fn new(link: Arc<dyn Link>, layout: Layout, lease_us: u64, intake: Intake) -> Upstream {
+    pub(crate) fn new(
+        link: Arc<dyn Link>,
+        layout: Layout,
+        lease_us: u64,
+        pipeline: ApplyPipeline,
+    ) -> Upstream {
         Upstream {
             link,
-            intake,
+            pipeline,
             lamports: (0..layout.words()).map(|_| Lamport::new()).collect(),
             layout,
             lease_us,
@@ -128,7 +136,10 @@ impl Upstream {
             let (link, took) = (self.link.clone(), took.clone());
             async move {
                 let began = Instant::now();
-                let stamp = link.read(region::TIMESTAMPS, word).instrument(debug_span!("fetch")).await;
+                let stamp = link
+                    .read(region::TIMESTAMPS, word)
+                    .instrument(debug_span!(target: LOG_TARGET, "fetch"))
+                    .await;
                 took.record_since(began);
                 stamp
             }

@@ -1,10 +1,10 @@
-//! Whom an RO may find its RW by.
+//! Seed addresses for finding the RW: the configured address and the member list.
 
 use headwater_protocol::replication::Members;
 use uuid::Uuid;
 
 /// Addresses of nodes, of which any may be the RW or know it.
-pub(crate) struct Candidates {
+pub(crate) struct SeedAddresses {
     configured: Option<String>,
     members: Members,
     /// This node, and its address.
@@ -13,9 +13,9 @@ pub(crate) struct Candidates {
     turn: usize,
 }
 
-impl Candidates {
-    pub(crate) fn new(configured: Option<String>, members: Members, own: (Uuid, String)) -> Candidates {
-        Candidates { configured, members, own, turn: 0 }
+impl SeedAddresses {
+    pub(crate) fn new(configured: Option<String>, members: Members, own: (Uuid, String)) -> SeedAddresses {
+        SeedAddresses { configured, members, own, turn: 0 }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,4 +1,4 @@
-//! An RO's part in a change of the RW (`headwater_protocol::order`).
+//! Executes control commands (`headwater_protocol::order`): promises, promotion, redirects and member lists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,115 +7,21 @@ use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::{Epoch, Error, Lsn};
 use headwater_wal::FileError;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
+use crate::replication::control::Promotion;
 use crate::state::State;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_ro_node::orders";
 
 /// How long a node that is to reign may take to have all that it received on its disk.
 const COPIED_MAX: Duration = Duration::from_secs(1);
 
-/// What an RO is told to become.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
-    pub(crate) pledge: Pledge,
-    pub(crate) handed_out: Lsn,
-}
-
-/// What the follower and those who give orders share.
-pub(crate) struct Orders {
-    inner: parking_lot::Mutex<Inner>,
-    /// Where the RO stands, and the epoch that it follows; none while it follows nobody, and so stays where it stands.
-    following: watch::Sender<(Option<Epoch>, Stand)>,
-    /// Held by whoever changes the pledge on disk.
-    changing: tokio::sync::Mutex<()>,
-}
-
-/// - `pledges` is never empty, and ascends; the last one holds. Those before it hold again when it is released, but for the first, before which
-///   nothing is known.
-struct Inner {
-    pledges: Vec<Pledge>,
-    /// The last that was released: it is not made again.
-    released: Option<Pledge>,
-    called: Option<Call>,
-    /// The RW to turn to.
-    rw: Option<String>,
-}
-
-impl Inner {
-    /// The one that holds.
-    fn pledge(&self) -> Pledge {
-        self.pledges.last().copied().unwrap_or_default()
-    }
-}
-
-impl Orders {
-    pub(crate) fn new(pledge: Pledge, stand: Stand) -> Orders {
-        let inner = Inner { pledges: vec![pledge], released: None, called: None, rw: None };
-        let following = watch::Sender::new((None, stand));
-        Orders { inner: parking_lot::Mutex::new(inner), following, changing: Default::default() }
-    }
-
-    /// The earliest epoch that may be followed.
-    pub(crate) fn at_least(&self) -> Epoch {
-        self.inner.lock().pledge().epoch
-    }
-
-    /// The follower begins to follow that epoch, by its log or by a checkpoint of it; false if a pledge forbids it, or this node is to reign from where
-    /// it stands. Neither falls between the question and the deed, and a pledge that comes then waits until the follower rests.
-    pub(crate) fn follows(&self, epoch: Epoch) -> bool {
-        let inner = self.inner.lock();
-        let may = epoch >= inner.pledge().epoch && inner.called.is_none();
-        if may {
-            self.following.send_modify(|(following, _)| *following = Some(epoch));
-        }
-        may
-    }
-
-    /// The follower follows nobody, and stands there.
-    pub(crate) fn rests(&self, stand: Stand) {
-        self.following.send_replace((None, stand));
-    }
-
-    /// Whether the follower was told something that it has not taken.
-    pub(crate) fn is_told(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.rw.is_some() || inner.called.is_some()
-    }
-
-    /// Whether the follower was told to leave the RW there, which reigns that epoch.
-    pub(crate) fn leaves(&self, rw: &str, epoch: Epoch) -> bool {
-        let inner = self.inner.lock();
-        inner.called.is_some()
-            || inner.pledge().epoch > epoch
-            || inner.rw.as_ref().is_some_and(|told| told != rw)
-    }
-
-    /// Whether this node is to reign, from where it stands.
-    pub(crate) fn is_called(&self) -> bool {
-        self.inner.lock().called.is_some()
-    }
-
-    /// Where the RO stands, or stood when it began to follow.
-    pub(crate) fn stand(&self) -> Stand {
-        self.following.borrow().1
-    }
-
-    /// The RW that the follower was told to turn to, once.
-    pub(crate) fn take_rw(&self) -> Option<String> {
-        self.inner.lock().rw.take()
-    }
-
-    /// What this node was told to become, once.
-    pub(crate) fn take_call(&self) -> Option<Call> {
-        self.inner.lock().called.take()
-    }
-}
-
 impl State {
     /// Carries out an order. An error: it is not carried out, and nothing has changed.
-    pub(crate) async fn obey(self: Arc<State>, order: Order) -> Result<Obeyed, Error> {
+    pub(crate) async fn execute(self: Arc<State>, order: Order) -> Result<Obeyed, Error> {
         match order {
             Order::StandDown(_) => Err(refused("this node is an RO: it does not reign")),
             Order::Pledge(pledge) => self.pledge(pledge).await,
@@ -133,27 +39,27 @@ impl State {
                 self.reign(pledge, handed_out)
             }
             Order::Follow { rw } => {
-                info!(%rw, "told to follow");
+                info!(target: LOG_TARGET, %rw, "told to follow");
                 self.about.lock().rw_address.clone_from(&rw);
-                self.orders.inner.lock().rw = Some(rw);
+                self.control.inner.lock().rw = Some(rw);
                 self.wake_follower();
-                Ok(Obeyed { received: self.orders.following.borrow().1.received })
+                Ok(Obeyed { received: self.control.following.borrow().1.received })
             }
         }
     }
 
     async fn pledge(self: Arc<State>, pledge: Pledge) -> Result<Obeyed, Error> {
         let knows = self.about.lock().epoch;
-        let changing = self.orders.changing.lock().await;
+        let changing = self.control.changing.lock().await;
         {
-            let inner = self.orders.inner.lock();
+            let inner = self.control.inner.lock();
             let latest = inner.pledge().epoch.max(knows);
             if inner.pledge() != pledge && pledge.epoch <= latest {
                 return Err(refused(&format!(
                     "this node has pledged itself to epoch {latest}, or follows it"
                 )));
             }
-            if inner.called.is_some() {
+            if inner.promotion.is_some() {
                 return Err(refused("this node is about to reign"));
             }
             if inner.released == Some(pledge) {
@@ -163,7 +69,7 @@ impl State {
         // On disk first: a restart must not follow what the pledge forbids.
         self.keep(pledge).await?;
         {
-            let mut inner = self.orders.inner.lock();
+            let mut inner = self.control.inner.lock();
             if inner.pledge() != pledge {
                 // What was succeeded is not gone back to, but for the last.
                 let first = inner.pledges.iter().rposition(|before| before.epoch <= knows).unwrap_or(0);
@@ -172,7 +78,7 @@ impl State {
             }
         }
         drop(changing);
-        info!(epoch = %pledge.epoch, "pledged: no RW before that epoch is followed");
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, "pledged: no RW before that epoch is followed");
         // Not if it has come to follow the RW of that epoch while the pledge was written down.
         let leaves = {
             let about = self.about.lock();
@@ -182,7 +88,7 @@ impl State {
             upstream.link.close();
         }
         self.wake_follower();
-        let mut following = self.orders.following.subscribe();
+        let mut following = self.control.following.subscribe();
         let rests = |(epoch, _): &(Option<Epoch>, Stand)| epoch.is_none_or(|epoch| epoch >= pledge.epoch);
         let (epoch, stand) = match following.wait_for(rests).await {
             Ok(following) => *following,
@@ -196,9 +102,9 @@ impl State {
 
     /// The try is given up: what was pledged before holds again, and the RW of then is followed again if it allows for that.
     async fn release(self: Arc<State>, pledge: Pledge) -> Result<Obeyed, Error> {
-        let _changing = self.orders.changing.lock().await;
+        let _changing = self.control.changing.lock().await;
         let holds = {
-            let mut inner = self.orders.inner.lock();
+            let mut inner = self.control.inner.lock();
             if inner.pledges.first() == Some(&pledge) {
                 return Err(refused(
                     "this node was started again since, and does not know what it had pledged before",
@@ -208,11 +114,11 @@ impl State {
             inner.pledges.retain(|other| *other != pledge);
             inner.pledge()
         };
-        info!(epoch = %pledge.epoch, holds = %holds.epoch, "released from a pledge");
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, holds = %holds.epoch, "released from a pledge");
         self.wake_follower();
         // It may be there of one that was not carried out to its end.
         self.keep(holds).await?;
-        Ok(Obeyed { received: self.orders.stand().received })
+        Ok(Obeyed { received: self.control.stand().received })
     }
 
     async fn keep(&self, pledge: Pledge) -> Result<(), Error> {
@@ -222,7 +128,7 @@ impl State {
 
     async fn learn(self: Arc<State>, members: Members) -> Result<Obeyed, Error> {
         let epoch = members.epoch;
-        let follows = || match *self.orders.following.borrow() {
+        let follows = || match *self.control.following.borrow() {
             (Some(following), stand) if following == epoch => Ok(Obeyed { received: stand.received }),
             _ => Err(refused(&format!("this node does not follow epoch {epoch}"))),
         };
@@ -247,9 +153,9 @@ impl State {
         if self.identity.lock().is_none() {
             return Err(refused("this node has not met an RW yet, and does not know what log it has"));
         }
-        let mut inner = self.orders.inner.lock();
-        let (following, stand) = *self.orders.following.borrow();
-        if !self.is_whole(stand.received.lsn) {
+        let mut inner = self.control.inner.lock();
+        let (following, stand) = *self.control.following.borrow();
+        if !self.positions.is_whole(stand.received.lsn) {
             return Err(refused(
                 "this node is being rebuilt from a checkpoint, and has not got the log that belongs to it",
             ));
@@ -257,8 +163,8 @@ impl State {
         if inner.pledge() != pledge || following.is_some() {
             return Err(refused("this node has not pledged itself to that"));
         }
-        info!(epoch = %pledge.epoch, from = %stand.received.lsn, "told to reign");
-        inner.called = Some(Call { pledge, handed_out });
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, from = %stand.received.lsn, "told to reign");
+        inner.promotion = Some(Promotion { pledge, handed_out });
         drop(inner);
         self.role_stop.stop();
         Ok(Obeyed { received: stand.received })
@@ -274,27 +180,4 @@ async fn on_disk(write: impl FnOnce() -> Result<(), FileError> + Send + 'static)
 
 fn refused(why: &str) -> Error {
     Error::InvalidArgument(why.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_checkpoint_is_not_taken_from_an_rw_that_is_to_be_left() {
-        let (one, two) = (Epoch::new(1), Epoch::new(2));
-        let orders = Orders::new(Pledge { epoch: one, ..Pledge::default() }, Stand::default());
-        // Who the RW is it says itself, again and again.
-        orders.inner.lock().rw = Some("rw".into());
-        assert!(!orders.leaves("rw", one) && orders.leaves("another", one));
-        assert!(orders.follows(one));
-        assert_eq!(orders.following.borrow().0, Some(one), "a pledge waits until it rests");
-        orders.rests(Stand::default());
-        orders.inner.lock().pledges.push(Pledge { epoch: two, ..Pledge::default() });
-        assert!(orders.leaves("rw", one) && !orders.leaves("rw", two));
-        assert!(!orders.follows(one));
-        assert_eq!(orders.following.borrow().0, None);
-        orders.inner.lock().called = Some(Call { pledge: Pledge::default(), handed_out: Lsn::ZERO });
-        assert!(orders.leaves("rw", two) && !orders.follows(two), "it is to reign from where it stands");
-    }
 }

@@ -1,3 +1,5 @@
+//! Latency histograms for the read path.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

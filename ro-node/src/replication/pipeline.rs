@@ -1,4 +1,6 @@
-//! One link's log on its way into the state: moved on by the follower, and by a reader that finds the state behind.
+//! The apply pipeline: verifies and applies one link's records, then publishes the new positions.
+//!
+//! The follower thread drives it. A strong read that finds the state behind may also run a step.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,11 +8,12 @@ use std::sync::atomic::Ordering;
 use headwater_protocol::regions::{log, progress};
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_rdma::Region;
+use headwater_shard_log::ShardLog;
 use headwater_wal::LogCopy;
 use parking_lot::Mutex;
 
-use crate::apply::{Applier, ApplyError, Held};
-use crate::state::State;
+use crate::positions::Positions;
+use crate::replication::apply::{Applier, ApplyError, Held};
 
 /// What waits for an RO to have received the log rests on its outliving the RO's process, and so on the disk, too.
 const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress::PERSISTED);
@@ -18,8 +21,8 @@ const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress:
 /// The RO's own region on one link, and what reads it.
 ///
 /// - What a step finds is applied under the lock, so that records enter the state in order whoever takes the step.
-/// - After [`Intake::close`] nothing enters the state by this link any more: the next one goes on from there.
-pub(crate) struct Intake {
+/// - After [`ApplyPipeline::close`] nothing enters the state by this link any more: the next one goes on from there.
+pub(crate) struct ApplyPipeline {
     region: Arc<Region>,
     epoch: Epoch,
     inner: Mutex<Inner>,
@@ -51,27 +54,27 @@ pub(crate) struct Stepped {
     pub(crate) echo_us: u64,
 }
 
-impl Intake {
-    pub(crate) fn new(region: Arc<Region>, epoch: Epoch, applier: Applier) -> Intake {
+impl ApplyPipeline {
+    pub(crate) fn new(region: Arc<Region>, epoch: Epoch, applier: Applier) -> ApplyPipeline {
         let inner = Inner { applier, closed: false, failed: None, freshness: None };
-        Intake { region, epoch, inner: Mutex::new(inner) }
+        ApplyPipeline { region, epoch, inner: Mutex::new(inner) }
     }
 
     /// One look at the control words and the ring.
-    pub(crate) fn step(&self, state: &State) -> Result<Stepped, ApplyError> {
+    pub(crate) fn step(&self, shards: &ShardLog, positions: &Positions) -> Result<Stepped, ApplyError> {
         let mut inner = self.inner.lock();
         match inner.failed.take() {
             Some(error) => Err(error),
-            None => self.locked_step(&mut inner, state),
+            None => self.locked_step(&mut inner, shards, positions),
         }
     }
 
     /// A step by a reader, unless somebody is at it already.
-    pub(crate) fn help(&self, state: &State) {
+    pub(crate) fn help(&self, shards: &ShardLog, positions: &Positions) {
         let Some(mut inner) = self.inner.try_lock() else { return };
         if !inner.closed
             && inner.failed.is_none()
-            && let Err(error) = self.locked_step(&mut inner, state)
+            && let Err(error) = self.locked_step(&mut inner, shards, positions)
         {
             inner.failed = Some(error);
         }
@@ -90,7 +93,12 @@ impl Intake {
         (inner.applier.applied(), inner.applier.persisted())
     }
 
-    fn locked_step(&self, inner: &mut Inner, state: &State) -> Result<Stepped, ApplyError> {
+    fn locked_step(
+        &self,
+        inner: &mut Inner,
+        shards: &ShardLog,
+        positions: &Positions,
+    ) -> Result<Stepped, ApplyError> {
         let (mut moved, mut echo_us) = (false, 0);
         if self.word(log::EPOCH) == self.epoch.get() {
             // The clock first: what is read after it was published after it.
@@ -99,8 +107,8 @@ impl Intake {
             let tail = Lsn::new(self.word(log::TAIL));
             // After the tail: what a record's writer waits for is noted before the record is there.
             let awaited = self.word(log::AWAITED) & ON_DISK != 0;
-            moved = inner.applier.step(tail, flushed, awaited, &state.log)?;
-            inner.show(state, flushed, echo_us);
+            moved = inner.applier.step(tail, flushed, awaited, shards)?;
+            inner.show(positions, flushed, echo_us);
         }
         let (received, applied) = (inner.applier.received(), inner.applier.applied().lsn);
         let persisted = inner.applier.persisted();
@@ -115,21 +123,21 @@ impl Intake {
 
 impl Inner {
     /// Lets readers see how far the state has come.
-    fn show(&mut self, state: &State, flushed: Lsn, echo_us: u64) {
+    fn show(&mut self, positions: &Positions, flushed: Lsn, echo_us: u64) {
         let applied = self.applier.applied().lsn;
-        state.received.store(self.applier.received().get(), Ordering::Relaxed);
-        state.flushed.store(flushed.get(), Ordering::Relaxed);
-        if applied > state.applied.get() && state.is_whole(applied) {
-            state.applied.advance(applied);
+        positions.received.store(self.applier.received().get(), Ordering::Relaxed);
+        positions.flushed.store(flushed.get(), Ordering::Relaxed);
+        if applied > positions.applied.get() && positions.is_whole(applied) {
+            positions.applied.advance(applied);
         }
         if echo_us > 0 {
             self.freshness.get_or_insert((flushed, echo_us));
         }
         if let Some((lsn, as_of_us)) = self.freshness
             && applied >= lsn
-            && state.is_whole(applied)
+            && positions.is_whole(applied)
         {
-            state.fresh_as_of_us.fetch_max(as_of_us, Ordering::AcqRel);
+            positions.fresh_as_of_us.fetch_max(as_of_us, Ordering::AcqRel);
             self.freshness = None;
         }
     }

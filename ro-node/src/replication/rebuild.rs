@@ -1,4 +1,4 @@
-//! Beginning from a checkpoint: an RO that has nothing, or that the RW's log has left behind (S4).
+//! Rebuilds an RO from a checkpoint when it is empty or the RW has deleted the log it needs (S4).
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -15,8 +15,13 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::apply::Held;
-use crate::follow::{Follow, identity_of};
+use crate::initial_state::Kept;
+use crate::replication::apply::Held;
+use crate::replication::storage::{identity_of, wait_for_room};
+use crate::state::State;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_ro_node::rebuild";
 
 /// How long the archive may take to say what it has, until the RW is asked instead.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -47,12 +52,12 @@ pub(crate) enum RebuildError {
 }
 
 /// The archive, and what waits for it.
-pub(crate) struct Depot {
+pub(crate) struct ArchiveSource {
     pub(crate) archive: Archive,
     pub(crate) runtime: Handle,
 }
 
-impl Depot {
+impl ArchiveSource {
     /// Fetches the archive's newest checkpoint of the RW's log, if there is one from after `after`.
     fn fetch(
         &self,
@@ -67,7 +72,10 @@ impl Depot {
             let Some(newest) = newest.filter(|newest| newest.from > after) else { return Ok(None) };
             let stopped = || stop.is_stopped();
             let mut partial = Partial::open(folder, newest.from, &stopped)?;
-            info!(from = %newest.from, at = partial.have(), bytes = newest.bytes, "fetching a checkpoint from the archive");
+            info!(
+                target: LOG_TARGET, from = %newest.from, at = partial.have(), bytes = newest.bytes,
+                "fetching a checkpoint from the archive"
+            );
             self.archive.copy_checkpoint(&newest, partial.have(), &mut partial).await?;
             Ok(Some(partial.finish()?))
         };
@@ -80,19 +88,26 @@ impl Depot {
     }
 }
 
-impl Follow {
+/// Fetches a checkpoint and installs it in memory and in the data directory.
+pub(crate) struct Rebuilder<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) kept: Option<&'a Kept>,
+    pub(crate) archive: Option<&'a ArchiveSource>,
+}
+
+impl Rebuilder<'_> {
     /// Has an RO that has nothing begin with the archive's newest checkpoint, if there is an archive: the RW then sends only the log since.
     /// If none can be had from there, the RW sends everything.
     pub(crate) fn begin_from_archive(&self, rw: &Welcome, stop: &Stop) -> Result<Option<Held>, OpenError> {
-        let Some(depot) = &self.depot else { return Ok(None) };
-        let begun = self.in_folder(|folder| match depot.fetch(folder, rw, Lsn::ZERO, stop)? {
+        let Some(archive) = self.archive else { return Ok(None) };
+        let begun = self.in_folder(|folder| match archive.fetch(folder, rw, Lsn::ZERO, stop)? {
             Some(file) => self.take(folder, &file, rw).map(Some),
             None => Ok(None),
         });
         match begun {
             Err(RebuildError::State(error)) => Err(error),
             Err(error) => {
-                warn!(%error, "no checkpoint was got from the archive: the RW is asked");
+                warn!(target: LOG_TARGET, %error, "no checkpoint was got from the archive: the RW is asked");
                 Ok(None)
             }
             Ok(held) => Ok(held),
@@ -113,9 +128,12 @@ impl Follow {
         let rw = look(peer)?;
         self.check_history(held, &rw)?;
         self.in_folder(|folder| {
-            let archived = match self.depot.as_ref().filter(|_| ask_archive) {
-                Some(depot) => depot.fetch(folder, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {
-                    warn!(%error, "no checkpoint was got from the archive: the RW is asked");
+            let archived = match self.archive.filter(|_| ask_archive) {
+                Some(archive) => archive.fetch(folder, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {
+                    warn!(
+                        target: LOG_TARGET, %error,
+                        "no checkpoint was got from the archive: the RW is asked"
+                    );
                     None
                 }),
                 None => None,
@@ -125,7 +143,7 @@ impl Follow {
                 None => {
                     // It is not to be had from an RW that this node is leaving.
                     let leaves =
-                        || stop.is_stopped() || self.state.orders.leaves(&rw.address, rw.history.epoch());
+                        || stop.is_stopped() || self.state.control.leaves(&rw.address, rw.history.epoch());
                     fetch_checkpoint(peer, folder, &leaves)?
                 }
             };
@@ -150,7 +168,7 @@ impl Follow {
 
     /// Where checkpoints are fetched to.
     fn in_folder<T>(&self, fetch: impl FnOnce(&Path) -> Result<T, RebuildError>) -> Result<T, RebuildError> {
-        match &self.kept {
+        match self.kept {
             Some(kept) => fetch(kept.dir.path()),
             None => fetch(tempfile::Builder::new().prefix("headwater-").tempdir()?.path()),
         }
@@ -167,25 +185,28 @@ impl Follow {
             discard(folder)?;
             return Err(error);
         }
-        if !self.state.orders.follows(rw.history.epoch()) {
+        if !self.state.control.follows(rw.history.epoch()) {
             return Err(RebuildError::Pledged);
         }
         // Should a node die after this, it starts from its old files, or from this one: never from both.
         let (about, info) = checkpoint::load(file, &self.state.log).map_err(RebuildError::State)?;
-        if let Some(kept) = &self.kept {
+        if let Some(kept) = self.kept {
             // There is no way back: the state is that of the checkpoint.
             while let Err(error) = kept.dir.adopt(file, &about) {
                 match error {
                     OpenError::Io(error) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
-                        self.wait_for_room(&error);
+                        wait_for_room(self.state, &error);
                     }
                     error => return Err(RebuildError::State(error)),
                 }
             }
         }
         *self.state.identity.lock() = Some(identity_of(rw));
-        self.state.whole.store(info.whole.get(), Ordering::Release);
-        info!(from = %info.from.lsn, whole = %info.whole, shards = info.shards, "rebuilt from a checkpoint");
+        self.state.positions.whole.store(info.whole.get(), Ordering::Release);
+        info!(
+            target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
+            "rebuilt from a checkpoint"
+        );
         Ok(Held { applied: about.from, pending: Default::default() })
     }
 }

@@ -1,4 +1,4 @@
-//! Following the RW over one link: what comes is applied and reported, until there is a reason to leave.
+//! Log streaming over one link: drives the apply pipeline, reports progress and probes for a better transport.
 
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -11,9 +11,9 @@ use headwater_protocol::regions::{log, progress, region, state};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
 use headwater_rdma::{LinkError, Post, Region};
 
-use crate::apply::ApplyError;
+use crate::replication::apply::ApplyError;
+use crate::replication::upstream::Upstream;
 use crate::state::State;
-use crate::upstream::Upstream;
 
 /// How long this node's disk may take nothing of what is left in the ring of a link that has ended.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl From<LinkError> for Lost {
 }
 
 /// Tries out better transports now and then, beside the link that there is.
-pub(crate) struct Lookout {
+pub(crate) struct TransportProber {
     peer: Peer,
     better: Vec<Better>,
     retry: Duration,
@@ -49,9 +49,9 @@ pub(crate) struct Lookout {
     trying: Option<JoinHandle<bool>>,
 }
 
-impl Lookout {
-    pub(crate) fn new(peer: &Peer, better: Vec<Better>, retry: Duration) -> Lookout {
-        Lookout { peer: peer.clone(), better, retry, at: Instant::now() + retry, trying: None }
+impl TransportProber {
+    pub(crate) fn new(peer: &Peer, better: Vec<Better>, retry: Duration) -> TransportProber {
+        TransportProber { peer: peer.clone(), better, retry, at: Instant::now() + retry, trying: None }
     }
 
     /// Whether one is to be had. Takes no time.
@@ -74,7 +74,7 @@ impl Lookout {
 }
 
 /// One link, from when it is there until it is left.
-pub(crate) struct Following<'a> {
+pub(crate) struct LogStream<'a> {
     state: &'a State,
     upstream: &'a Upstream,
     region: &'a Region,
@@ -96,7 +96,7 @@ pub(crate) struct Following<'a> {
     heard: (u64, Instant),
 }
 
-impl<'a> Following<'a> {
+impl<'a> LogStream<'a> {
     /// Goes on from where the RO stands.
     pub(crate) fn new(
         state: &'a State,
@@ -105,9 +105,9 @@ impl<'a> Following<'a> {
         stand: Stand,
         ring_bytes: u64,
         lease: Duration,
-    ) -> Following<'a> {
+    ) -> LogStream<'a> {
         let (received, applied) = (stand.received.lsn, stand.applied.lsn);
-        Following {
+        LogStream {
             state,
             upstream,
             region,
@@ -125,7 +125,7 @@ impl<'a> Following<'a> {
     }
 
     /// Follows until there is a reason to leave, which it gives.
-    pub(crate) fn run(&mut self, stop: &Stop, mut lookout: Lookout) -> Result<&'static str, Lost> {
+    pub(crate) fn run(&mut self, stop: &Stop, mut prober: TransportProber) -> Result<&'static str, Lost> {
         let mut looks = 0;
         loop {
             let seen = self.region.rings();
@@ -146,7 +146,7 @@ impl<'a> Following<'a> {
                 self.report()?;
                 return Ok("the RW stopped in order");
             }
-            if lookout.has_found() {
+            if prober.has_found() {
                 return Ok(BETTER);
             }
             let clock = self.word(log::CLOCK);
@@ -169,7 +169,7 @@ impl<'a> Following<'a> {
     pub(crate) fn drain(&self) -> Result<(), ApplyError> {
         let mut moved_at = Instant::now();
         while moved_at.elapsed() < DRAIN_MAX {
-            let stepped = self.upstream.intake.step(self.state)?;
+            let stepped = self.upstream.pipeline.step(&self.state.log, &self.state.positions)?;
             if stepped.moved {
                 moved_at = Instant::now();
             } else if stepped.has_room {
@@ -188,7 +188,8 @@ impl<'a> Following<'a> {
 
     /// One look at the ring and the control words. Says whether anything moved.
     fn step(&mut self) -> Result<bool, Lost> {
-        let stepped = self.upstream.intake.step(self.state).map_err(Lost::Apply)?;
+        let stepped =
+            self.upstream.pipeline.step(&self.state.log, &self.state.positions).map_err(Lost::Apply)?;
         self.upstream.renew(stepped.echo_us);
         (self.received, self.applied, self.persisted) =
             (stepped.received, stepped.applied, stepped.persisted);

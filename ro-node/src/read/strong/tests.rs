@@ -12,10 +12,10 @@ use headwater_timestamp::{Table, Words};
 use headwater_wal::Receiver;
 
 use super::*;
-use crate::Beginning;
-use crate::apply::{Applier, Held};
-use crate::candidates::Candidates;
-use crate::intake::Intake;
+use crate::initial_state::Beginning;
+use crate::replication::apply::{Applier, Held};
+use crate::replication::pipeline::ApplyPipeline;
+use crate::replication::seeds::SeedAddresses;
 use headwater_node::lease_clock_us;
 
 /// A link whose peer's timestamp table is here, and that counts what is read of it.
@@ -73,7 +73,7 @@ impl Pair {
             headwater_node::Timer::start(),
             &Beginning::anew(None, None),
             None,
-            Candidates::new(None, Default::default(), Default::default()),
+            SeedAddresses::new(None, Default::default(), Default::default()),
             Default::default(),
             Default::default(),
         ));
@@ -102,7 +102,7 @@ impl Pair {
 
     fn apply(&self, change: Change, lsn: u64) {
         self.state.log.apply(change, Lsn::new(lsn)).unwrap();
-        self.state.applied.advance(Lsn::new(lsn));
+        self.state.positions.applied.advance(Lsn::new(lsn));
     }
 
     /// A shard with entries `0..=head`, each a record of 10 bytes from LSN 10 on, stamped and applied.
@@ -127,8 +127,9 @@ fn table(state: &State, layout: Layout, lease_us: u64) -> Table {
     // Nothing comes in by it: what is applied is the test's to say.
     let region = Region::create("test", log::RING + 512).unwrap();
     let receiver = Receiver::new(region.clone(), log::RING, 4096, History::default(), Lsn::ZERO, 0);
-    let intake = Intake::new(region, Epoch::new(1), Applier::new(receiver, Held::default(), Lsn::ZERO, None));
-    let upstream = Upstream::new(link, layout, lease_us, intake);
+    let pipeline =
+        ApplyPipeline::new(region, Epoch::new(1), Applier::new(receiver, Held::default(), Lsn::ZERO, None));
+    let upstream = Upstream::new(link, layout, lease_us, pipeline);
     state.upstream.send_replace(Some(Arc::new(upstream)));
     table
 }
@@ -303,6 +304,6 @@ async fn r6_nothing_fetched_under_an_earlier_epoch_is_used() {
     table.stamp_append("a", Seqno::ZERO, Lsn::new(1000));
     pair.upstream().renew(lease_clock_us());
     assert!(settle(&mut read).await.is_pending(), "answered by a timestamp of the epoch before");
-    pair.state.applied.advance(Lsn::new(1000));
+    pair.state.positions.applied.advance(Lsn::new(1000));
     assert!(settle(&mut read).await.is_ready());
 }

@@ -1,4 +1,4 @@
-//! The thread that follows the RW: attaches, applies, reports, and begins again when the link is gone.
+//! The follower thread: finds the RW, attaches, streams its log, and reconnects with backoff.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,14 +17,17 @@ use thiserror::Error;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
-use crate::Kept;
-pub(crate) use crate::apply::Held;
-use crate::apply::{Applier, ApplyError};
-use crate::following::{BETTER, Following, Lookout, Lost, SILENT};
-use crate::intake::Intake;
-use crate::rebuild::{Depot, RebuildError};
+use crate::initial_state::Kept;
+use crate::replication::apply::{Applier, ApplyError, Held};
+use crate::replication::pipeline::ApplyPipeline;
+use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
+use crate::replication::storage::{identity_of, wait_for_room};
+use crate::replication::stream::{BETTER, LogStream, Lost, SILENT, TransportProber};
+use crate::replication::upstream::Upstream;
 use crate::state::{About, State};
-use crate::upstream::Upstream;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_ro_node::follow";
 
 /// Between attempts to attach: doubled each time, from the first to the second, less what [`jitter`] takes.
 const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -50,13 +53,13 @@ pub(crate) enum FollowError {
 }
 
 /// What the thread is told.
-pub(crate) struct Follow {
+pub(crate) struct FollowerTask {
     pub(crate) state: Arc<State>,
     pub(crate) peer: Peer,
     pub(crate) transport: Choice,
     pub(crate) kept: Option<Kept>,
     /// Where checkpoints are that the RW need not send.
-    pub(crate) depot: Option<Depot>,
+    pub(crate) archive: Option<ArchiveSource>,
 }
 
 /// What a follower leaves: what it holds, and what log that is, if it has any.
@@ -78,14 +81,14 @@ struct Shared {
 impl Follower {
     /// Starts it. `ended` is called when it ends by itself, which it does only on an error that a person must mend.
     pub(crate) fn start(
-        mut follow: Follow,
+        mut task: FollowerTask,
         held: Held,
         ended: impl FnOnce() + Send + 'static,
     ) -> std::io::Result<Follower> {
         let shared = Arc::new(Shared::default());
         let theirs = shared.clone();
         let thread = std::thread::Builder::new().name("follow".into()).spawn(move || {
-            let result = follow.run(held, &theirs);
+            let result = task.run(held, &theirs);
             if result.is_err() {
                 ended();
             }
@@ -105,7 +108,7 @@ impl Follower {
     }
 }
 
-impl Follow {
+impl FollowerTask {
     fn run(&mut self, mut held: Held, shared: &Shared) -> Result<Left, FollowError> {
         let _ = self.state.follower.set(std::thread::current());
         let (mut retry, mut better_retry) = (RETRY.0, BETTER_RETRY.0);
@@ -116,11 +119,11 @@ impl Follow {
         let mut said = String::new();
         let (mut rw, mut ask_another) = (self.peer.rw.clone(), false);
         // Once each time that it has nothing, or is left behind: what the archive has may be further back than the RW's log, too.
-        let mut ask_archive = self.depot.is_some();
+        let mut ask_archive = self.archive.is_some();
         // When the role ends, what has no room is left out: it must not go on from there.
         let ends = || shared.stop.is_stopped() || self.state.role_stop.is_stopped();
-        while !ends() && !self.state.orders.is_called() {
-            if let Some(told) = self.state.orders.take_rw() {
+        while !ends() && !self.state.control.is_promoted() {
+            if let Some(told) = self.state.control.take_rw() {
                 (rw, ask_another) = (told, false);
             }
             let peer = self.peer(&held, &rw, ask_another);
@@ -129,9 +132,10 @@ impl Follow {
                 && let Ok(rw) = look(&peer)
             {
                 ask_archive = false;
-                let begun = self.begin_from_archive(&rw, &shared.stop).map_err(FollowError::Rebuild)?;
+                let begun =
+                    self.rebuilder().begin_from_archive(&rw, &shared.stop).map_err(FollowError::Rebuild)?;
                 held = begun.unwrap_or(held);
-                self.state.orders.rests(held.stand());
+                self.state.control.rests(held.stand());
             }
             match attach(&peer, held.stand(), self.transport) {
                 Ok(attached) => {
@@ -147,41 +151,46 @@ impl Follow {
                     let learnt = self.state.learn_commit(*commit);
                     match learnt.and_then(|()| self.state.learn_members(members.clone())) {
                         Err(error) if error.is_shortage() => {
-                            self.wait_for_room(&error);
+                            wait_for_room(&self.state, &error);
                             continue;
                         }
                         learnt => learnt?,
                     }
                     self.check_whole(&held, &attached)?;
-                    ask_archive = self.depot.is_some();
+                    ask_archive = self.archive.is_some();
                     let (began, ended);
                     began = Instant::now();
                     (held, ended) = self.follow(&peer, attached, held, better_retry, shared);
-                    self.state.orders.rests(held.stand());
+                    self.state.control.rests(held.stand());
                     left_for_better = ended? == BETTER;
                     self.wait_to_be_told(shared);
                     if began.elapsed() > RETRY.1 {
                         again = RETRY.0;
-                    } else if !ends() && !self.state.orders.is_told() {
+                    } else if !ends() && !self.state.control.is_told() {
                         // It may end so each time.
                         std::thread::park_timeout(again.mul_f64(jitter()));
                         again = (again * 2).min(RETRY.1);
                     }
                 }
                 // Whatever others say of its log now: the cluster goes on with it.
-                Err(_) if self.state.orders.is_called() => {}
+                Err(_) if self.state.control.is_promoted() => {}
                 Err(error) if error.is_too_far_back() => {
-                    match self.rebuild(&peer, &held, std::mem::take(&mut ask_archive), &shared.stop) {
+                    match self.rebuilder().rebuild(
+                        &peer,
+                        &held,
+                        std::mem::take(&mut ask_archive),
+                        &shared.stop,
+                    ) {
                         Ok(rebuilt) => {
                             held = rebuilt;
-                            self.state.orders.rests(held.stand());
+                            self.state.control.rests(held.stand());
                             rw.clone_from(&peer.rw);
                             (ever, retry) = (true, RETRY.0);
                         }
                         Err(RebuildError::State(error)) => return Err(FollowError::Rebuild(error)),
                         Err(error) => {
-                            self.state.orders.rests(held.stand());
-                            warn!(%error, "no checkpoint was got; trying on");
+                            self.state.control.rests(held.stand());
+                            warn!(target: LOG_TARGET, %error, "no checkpoint was got; trying on");
                             self.state.about.lock().why = error.to_string();
                             std::thread::park_timeout(retry.mul_f64(jitter()));
                             retry = (retry * 2).min(RETRY.1);
@@ -199,7 +208,7 @@ impl Follow {
                     let text = error.to_string();
                     if text != said {
                         self.state.about.lock().why.clone_from(&text);
-                        warn!(error = %text, "not attached to the RW; trying on");
+                        warn!(target: LOG_TARGET, error = %text, "not attached to the RW; trying on");
                         said = text;
                     }
                     std::thread::park_timeout(retry.mul_f64(jitter()));
@@ -212,7 +221,7 @@ impl Follow {
 
     /// What this node's checkpoint holds from beyond its place may be what the RW before had lost: then it must begin anew (E4).
     fn check_whole(&self, held: &Held, attached: &Attached) -> Result<(), FollowError> {
-        let whole = Lsn::new(self.state.whole.load(Ordering::Acquire));
+        let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
         let Stand { applied, received } = held.stand();
         let shared = if attached.keeps { received } else { applied };
         if whole <= shared.lsn || attached.welcome.history.has(whole) {
@@ -225,9 +234,9 @@ impl Follow {
     /// Where a pledge took this node from its RW, it will be told what to do next, which to ask around would only hold up.
     fn wait_to_be_told(&self, shared: &Shared) {
         let until = Instant::now() + TOLD_MAX;
-        let orders = &self.state.orders;
-        while orders.at_least() > self.state.about.lock().epoch
-            && !orders.is_told()
+        let control = &self.state.control;
+        while control.at_least() > self.state.about.lock().epoch
+            && !control.is_told()
             && !shared.stop.is_stopped()
         {
             let left = until.saturating_duration_since(Instant::now());
@@ -238,11 +247,8 @@ impl Follow {
         }
     }
 
-    /// Reads go on while somebody makes room.
-    pub(crate) fn wait_for_room(&self, error: &FileError) {
-        warn!(%error, "no room for what this node must keep to follow the RW; trying on");
-        self.state.about.lock().why = error.to_string();
-        std::thread::park_timeout(RETRY.1);
+    fn rebuilder(&self) -> Rebuilder<'_> {
+        Rebuilder { state: &self.state, kept: self.kept.as_ref(), archive: self.archive.as_ref() }
     }
 
     /// Whom to ask next: the RW, as far as is known; every other time another node, if nobody says who it is.
@@ -250,12 +256,12 @@ impl Follow {
         let mut peer = self.peer.clone();
         rw.clone_into(&mut peer.rw);
         if rw.is_empty() || ask_another {
-            peer.rw = self.state.candidates.lock().next().unwrap_or_default();
+            peer.rw = self.state.seeds.lock().next().unwrap_or_default();
         }
         let about = self.state.about.lock();
         peer.hello.cluster_id = about.cluster_id;
         let received = held.stand().received.epoch;
-        peer.hello.pledged = self.state.orders.at_least();
+        peer.hello.pledged = self.state.control.at_least();
         peer.at_least = peer.hello.pledged.max(received).max(about.epoch);
         peer
     }
@@ -271,7 +277,7 @@ impl Follow {
     ) -> (Held, Result<&'static str, FollowError>) {
         let Attached { link, log_region, welcome, keeps, why, better } = attached;
         let epoch = welcome.history.epoch();
-        if !self.state.orders.follows(epoch) {
+        if !self.state.control.follows(epoch) {
             link.close();
             return (held, Ok("this node has pledged itself to a later epoch"));
         }
@@ -280,6 +286,7 @@ impl Follow {
             let is_common = |received: &Received| welcome.history.continues(&received.last_record());
             let common = held.pending.iter().rposition(is_common).map_or(0, |last| last + 1);
             info!(
+                target: LOG_TARGET,
                 records = held.pending.len() - common,
                 "the RW's log goes on without what was received and not applied: dropped"
             );
@@ -294,6 +301,7 @@ impl Follow {
         let lease = welcome.lease();
         let layout = layout(&welcome);
         info!(
+            target: LOG_TARGET,
             rw = %welcome.address, transport = %link.transport(), %epoch, from = %received.lsn, %why,
             "attached to the RW"
         );
@@ -308,7 +316,7 @@ impl Follow {
             Ok(copy) => copy,
             Err(error) if error.is_shortage() => {
                 link.close();
-                self.wait_for_room(&error);
+                wait_for_room(&self.state, &error);
                 return (held, Ok("there is no room for this node's log"));
             }
             Err(error) => return (held, Err(error.into())),
@@ -321,26 +329,27 @@ impl Follow {
             received.lsn,
             received.chain,
         );
-        let whole = Lsn::new(self.state.whole.load(Ordering::Acquire));
+        let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
         let lease_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
-        let intake = Intake::new(log_region.clone(), epoch, Applier::new(receiver, held, whole, copy));
-        let upstream = Arc::new(Upstream::new(link, layout, lease_us, intake));
+        let pipeline =
+            ApplyPipeline::new(log_region.clone(), epoch, Applier::new(receiver, held, whole, copy));
+        let upstream = Arc::new(Upstream::new(link, layout, lease_us, pipeline));
         *shared.region.lock() = Some(log_region.clone());
         self.state.turn_to(Some(upstream.clone()), |told| *told = about);
-        if self.state.orders.at_least() > epoch {
+        if self.state.control.at_least() > epoch {
             // Whoever pledged this node since it was asked above found no link to close.
             upstream.link.close();
         }
         let stand = Stand { applied, received };
-        let mut following =
-            Following::new(&self.state, &upstream, &log_region, stand, welcome.ring_bytes, lease);
-        let mut ended = following.run(&shared.stop, Lookout::new(peer, better, better_retry));
+        let mut stream =
+            LogStream::new(&self.state, &upstream, &log_region, stand, welcome.ring_bytes, lease);
+        let mut ended = stream.run(&shared.stop, TransportProber::new(peer, better, better_retry));
         if matches!(ended, Err(Lost::Link(_)) | Ok(SILENT))
-            && let Err(error) = following.drain()
+            && let Err(error) = stream.drain()
         {
             ended = Err(Lost::Apply(error));
         }
-        let (held, copy) = upstream.intake.close();
+        let (held, copy) = upstream.pipeline.close();
         *shared.region.lock() = None;
         let (why, result) = match ended {
             Ok(end) => (end.to_owned(), Ok(end)),
@@ -348,13 +357,16 @@ impl Follow {
             Err(Lost::Apply(error @ ApplyError::Unverified(_))) => (error.to_string(), Ok("")),
             Err(Lost::Apply(error)) => (error.to_string(), Err(error.into())),
         };
-        info!(%why, applied = %held.applied.lsn, received = %held.stand().received.lsn, "the link with the RW is closed");
+        info!(
+            target: LOG_TARGET, %why, applied = %held.applied.lsn, received = %held.stand().received.lsn,
+            "the link with the RW is closed"
+        );
         self.state.copying.send_replace(true);
         self.state.turn_to(None, |told| told.why = why);
         upstream.link.close();
         // All of it goes to the disk before this node goes on from there, or reigns (W4). Where it stands can be told meanwhile: there may be no
         // room, and whoever wants another node to reign needs to know.
-        self.state.orders.rests(held.stand());
+        self.state.control.rests(held.stand());
         drop(copy);
         self.state.copying.send_replace(self.state.role_stop.is_stopped());
         (held, result)
@@ -370,23 +382,13 @@ impl Follow {
         let Some(kept) = &self.kept else { return Ok(None) };
         let bell = log_region.clone();
         let on_failed = |error| {
-            error!(%error, "the disk failed; this node ends here");
+            error!(target: LOG_TARGET, %error, "the disk failed; this node ends here");
             std::process::exit(EXIT_DISK_FAILED);
         };
         let (identity, stop) = (identity_of(welcome), self.state.role_stop.clone());
         let gives_up = move || stop.is_stopped();
         LogCopy::spawn(kept.dir.clone(), identity, received, move |_| bell.ring(), on_failed, gives_up)
             .map(Some)
-    }
-}
-
-pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
-    LogIdentity {
-        cluster: welcome.cluster.clone(),
-        cluster_id: welcome.cluster_id,
-        segment_bytes: welcome.segment_bytes,
-        ring_bytes: welcome.ring_bytes,
-        history: welcome.history.clone(),
     }
 }
 

@@ -1,0 +1,37 @@
+//! Replication progress, published by the apply pipeline and checked by reads.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use headwater_protocol::Lsn;
+use headwater_timestamp::Position;
+
+/// The RO's log positions. They outlive any one link to the RW.
+pub(crate) struct Positions {
+    /// The applied LSN. It advances only at or after the consistency point.
+    pub(crate) applied: Position,
+    /// The consistency point: a fuzzy checkpoint is consistent once replayed to this LSN.
+    pub(crate) whole: AtomicU64,
+    /// The end of the verified log.
+    pub(crate) received: AtomicU64,
+    /// The last commit LSN received from the RW.
+    pub(crate) flushed: AtomicU64,
+    /// The latest lease-clock time at which the applied state was known to be current; 0 if never.
+    pub(crate) fresh_as_of_us: AtomicU64,
+}
+
+impl Positions {
+    pub(crate) fn new(applied: Lsn, received: Lsn, whole: Lsn) -> Positions {
+        Positions {
+            applied: Position::new(if applied >= whole { applied } else { Lsn::ZERO }),
+            whole: AtomicU64::new(whole.get()),
+            received: AtomicU64::new(received.get()),
+            flushed: AtomicU64::new(applied.get()),
+            fresh_as_of_us: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether `applied` has reached the consistency point.
+    pub(crate) fn is_whole(&self, applied: Lsn) -> bool {
+        applied.get() >= self.whole.load(Ordering::Acquire)
+    }
+}
