@@ -1,23 +1,25 @@
-//! The role of the read-write node: orders every write, makes it durable, ships it to the read-only nodes.
+//! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! The path of a write: `service` → `write` (decide, append) → the flusher of `headwater-wal`, and at the same time `ship` →
-//! `commit` (stamp, visible, publish, answer).
+//! [`reign`] runs the role for one epoch, from start-up to graceful shutdown.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `service` | Routes client requests, serves reads and executes control commands. |
+//! | `write` | Orders, commits and acknowledges writes. |
+//! | `replication` | Attaches ROs and ships the log to them. |
+//! | `membership` | Maintains the member list that commit and promotion quorums depend on. |
+//! | `lease` | Keeps a superseded RW from returning stale results. |
+//!
+//! ```text
+//! service -> write::writer -+-> WAL flush ---------+-> write::commit -> write::response
+//!                           +-> replication::ship -+
+//! ```
 
 mod config;
 mod write;
-mod terms;
-mod replicas;
-mod right;
-mod stages;
-mod commit;
-mod answer;
-mod ship;
-mod attach;
-mod mandate;
-mod members;
-mod herald;
-mod forget;
-mod verbs_door;
+mod replication;
+mod membership;
+mod lease;
 mod service;
 
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -41,16 +43,17 @@ use thiserror::Error;
 use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
-use crate::attach::{Attacher, Joining, Second};
-use crate::commit::{Commit, Rules};
 pub use crate::config::Config;
 use crate::config::WhenShort;
-pub use crate::mandate::{Holds, Mandate};
-use crate::members::Members;
-use crate::replicas::Replicas;
+pub use crate::lease::leader::{Holds, Mandate};
+use crate::membership::members::Members;
+use crate::membership::reconciler;
+use crate::replication::attach::{self, Attacher, Joining, Second};
+use crate::replication::rdma_listener::{Rdma, RdmaListener};
+use crate::replication::replicas::Replicas;
 use crate::service::Rw;
-use crate::verbs_door::{Rdma, VerbsDoor};
-use crate::write::Writer;
+use crate::write::commit::{Commit, Rules};
+use crate::write::writer::Writer;
 
 /// How long a process that stops may take to put the last of its log into the archive.
 const ARCHIVE_MAX: Duration = Duration::from_secs(5);
@@ -195,7 +198,7 @@ pub fn reign(
                 warn!(%error, "an RDMA connection is turned down");
             }
         };
-        VerbsDoor::open(Rdma::from(&*host.common.rdma), came)
+        RdmaListener::open(Rdma::from(&*host.common.rdma), came)
             .map_err(io_error("cannot start the door for RDMA"))?
     };
     let attacher = Arc::new(Attacher {
@@ -242,10 +245,10 @@ pub fn reign(
         let (commit, stop) = (commit.clone(), stop.clone());
         host.runtime.spawn(async move { commit.give_up_after(&stop).await })
     };
-    let herald = host.runtime.spawn(herald::tell(service.clone(), stop.clone()));
+    let reconciler = host.runtime.spawn(reconciler::run(service.clone(), stop.clone()));
     host.serve(server, service, entry_bytes_max, &stop)?;
     drop(checkpointer);
-    herald.abort();
+    reconciler.abort();
     settling.abort();
     if let Some(deposed) = deposed {
         deposed.abort();

@@ -17,10 +17,10 @@ use headwater_wal::{HEADER_BYTES, Wal, flushing_is_off};
 use tokio::task::block_in_place;
 use tracing::{info, warn};
 
-use crate::attach::{Attacher, Stream};
-use crate::commit::Commit;
-use crate::mandate::{Holds, guarded, needs_it};
-use crate::terms::ros;
+use crate::lease::leader::{Holds, guarded, needs_leader_lease};
+use crate::replication::attach::{Attacher, Stream};
+use crate::write::commit::Commit;
+use crate::write::condition::ros;
 
 /// A close record is a header.
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
@@ -49,7 +49,7 @@ impl Service for Rw {
         match Query::of(request) {
             Ok((query, consistency)) => {
                 let answer = self.read(query, consistency, deadline);
-                if needs_it(consistency) { self.guarded(answer) } else { answer }
+                if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
             }
             Err(
                 request @ (Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. }),
@@ -87,15 +87,17 @@ impl Rw {
     fn other(self: &Arc<Self>, request: Request, deadline: Instant) -> Answer {
         match request {
             Request::CompareAndSet { shard, expected, data, commit } => {
-                self.commit.answer(commit, deadline, |writer, terms| {
-                    writer.compare_and_set(shard, expected, data, terms)
+                self.commit.answer(commit, deadline, |writer, condition| {
+                    writer.compare_and_set(shard, expected, data, condition)
                 })
             }
             Request::Begin { shard, seqno, data, commit } => {
-                self.commit.answer(commit, deadline, |writer, terms| writer.begin(shard, seqno, data, terms))
+                self.commit
+                    .answer(commit, deadline, |writer, condition| writer.begin(shard, seqno, data, condition))
             }
             Request::Truncate { shard, cut, commit } => {
-                self.commit.answer(commit, deadline, |writer, terms| writer.truncate(shard, cut, terms))
+                self.commit
+                    .answer(commit, deadline, |writer, condition| writer.truncate(shard, cut, condition))
             }
             Request::Watch { shard, from } => match self.unconfirmed() {
                 Some(refused) => Answer::Now(refused),
@@ -161,7 +163,7 @@ impl Rw {
             // From then on another node may reign, and write.
             return Response::Error(Error::Stopping);
         }
-        match self.commit.right.lacks(age) {
+        match self.commit.quorum_lease.lacks(age) {
             None => {
                 self.counters.served(Served::Rw);
                 response

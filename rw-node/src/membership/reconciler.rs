@@ -1,5 +1,6 @@
-//! Telling the other members that there is a new RW: an RW before this one that is still alive stands down, and ROs that were not
-//! there when it began find it. And telling those that follow of each other: who promotes one of them must know of how many (E4).
+//! The membership reconciler: distributes the member list, redirects ROs and fences stale RWs.
+//!
+//! ROs need the current list because a promotion derives its quorum from it (E4).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,22 +17,25 @@ use uuid::Uuid;
 
 use crate::service::Rw;
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::herald";
+
 /// How often members that are not attached are looked for.
 const EVERY: Duration = Duration::from_secs(1);
 /// How long one may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Goes on until the reign ends.
-pub(crate) async fn tell(rw: Arc<Rw>, stop: Stop) {
+pub(crate) async fn run(rw: Arc<Rw>, stop: Stop) {
     tokio::select! {
-        () = tell_of_each_other(&rw) => {}
-        () = look_for_others(&rw) => {}
+        () = distribute_member_list(&rw) => {}
+        () = reconcile_detached_members(&rw) => {}
         () = stop.stopped() => {}
     }
 }
 
 /// Whoever follows gets each new list of the members at once: an RO that joins counts for commits only when others know of it.
-async fn tell_of_each_other(rw: &Arc<Rw>) {
+async fn distribute_member_list(rw: &Arc<Rw>) {
     let mut every = every_so_often();
     loop {
         tokio::select! {
@@ -46,7 +50,10 @@ async fn tell_of_each_other(rw: &Arc<Rw>) {
         };
         join_all(untold.iter().map(async |member| match tell(member).await {
             Ok(_) => learnt(rw.clone(), member.node, list.revision).await,
-            Err(error) => debug!(member = member.name, %error, "a member cannot be told who else is there"),
+            Err(error) => debug!(
+                target: LOG_TARGET, member = member.name, %error,
+                "a member cannot be told who else is there"
+            ),
         }))
         .await;
         // Who may count may not have been written down when that was found out.
@@ -62,12 +69,12 @@ async fn learnt(rw: Arc<Rw>, node: Uuid, revision: u64) {
     };
     // It may write to the disk.
     if let Err(error) = tokio::task::spawn_blocking(note).await {
-        warn!(%error, "who has heard of the members is not noted; it is told again");
+        warn!(target: LOG_TARGET, %error, "who has heard of the members is not noted; it is told again");
     }
 }
 
 /// Members that are not attached may follow another RW, or be one.
-async fn look_for_others(rw: &Arc<Rw>) {
+async fn reconcile_detached_members(rw: &Arc<Rw>) {
     let mut every = every_so_often();
     let welcome = &rw.attacher.welcome;
     loop {
@@ -78,12 +85,18 @@ async fn look_for_others(rw: &Arc<Rw>) {
                 continue;
             }
             if let Err(error) = visit(rw, member).await {
-                debug!(member = member.name, %error, "a member cannot be told who the RW is");
+                debug!(
+                    target: LOG_TARGET, member = member.name, %error,
+                    "a member cannot be told who the RW is"
+                );
             }
         }
         for member in rw.attacher.members.replaced() {
-            if let Err(error) = rw.take_off(&member, Instant::now() + ANSWER_MAX).await {
-                debug!(member = member.name, %error, "a member whose place another has taken is kept for now");
+            if let Err(error) = rw.remove_member(&member, Instant::now() + ANSWER_MAX).await {
+                debug!(
+                    target: LOG_TARGET, member = member.name, %error,
+                    "a member whose place another has taken is kept for now"
+                );
             }
         }
     }
@@ -107,7 +120,10 @@ async fn visit(rw: &Rw, member: &Member) -> Result<(), ClientError> {
     if status.epoch > epoch
         || (status.role == Role::Rw && status.epoch == epoch && yields(rw, member, &status))
     {
-        warn!(member = member.name, theirs = %status.epoch, ours = %epoch, "the cluster has another RW: this node stands down");
+        warn!(
+            target: LOG_TARGET, member = member.name, theirs = %status.epoch, ours = %epoch,
+            "the cluster has another RW: this node stands down"
+        );
         // On disk, so that this node does not begin another epoch where it cannot reach that RW when it looks again.
         rw.succeeded(Pledge { epoch: status.epoch, by: member.node }).await;
         return Ok(());
@@ -117,7 +133,10 @@ async fn visit(rw: &Rw, member: &Member) -> Result<(), ClientError> {
     }
     let order = match status.role {
         Role::Rw => {
-            info!(member = member.name, epoch = %status.epoch, "an RW of an earlier epoch is told to stand down");
+            info!(
+                target: LOG_TARGET, member = member.name, epoch = %status.epoch,
+                "an RW of an earlier epoch is told to stand down"
+            );
             Order::StandDown(Pledge { epoch, by: rw.wal.dir().node() })
         }
         Role::Ro => {

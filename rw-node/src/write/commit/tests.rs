@@ -9,8 +9,8 @@ use headwater_timestamp::Layout;
 use headwater_wal::{Flusher, Words, spawn_flusher};
 
 use super::*;
-use crate::replicas::Replica;
-use crate::write::Decided;
+use crate::replication::replicas::Replica;
+use crate::write::writer::Decided;
 
 const COMMITS: u64 = 3000;
 /// Fewer would mean nothing.
@@ -69,8 +69,8 @@ impl Test {
     async fn write(&self, expected: Option<u64>, mode: Option<CommitMode>, deadline: Duration) -> Answer {
         let before = self.wal.appended();
         let expected = expected.map(|n| Seqno::new(n).unwrap());
-        let answer = self.commit.answer(mode, Instant::now() + deadline, |writer, terms| {
-            writer.compare_and_set(shard(), expected, Bytes::from_static(b"x"), terms)
+        let answer = self.commit.answer(mode, Instant::now() + deadline, |writer, condition| {
+            writer.compare_and_set(shard(), expected, Bytes::from_static(b"x"), condition)
         });
         self.wal.wake_flusher();
         while self.wal.appended() > before && self.wal.flushed() < self.wal.appended() {
@@ -143,8 +143,8 @@ async fn unknown(answer: Answer) -> String {
 #[tokio::test]
 async fn a_write_that_fell_back_while_it_was_decided_is_unknown() {
     let test = Test::new(CommitMode::Local, false);
-    let answer = test.commit.answer(Some(CommitMode::Received(1)), Instant::now(), |writer, terms| {
-        let decided = writer.compare_and_set(shard(), None, Bytes::from_static(b"x"), terms);
+    let answer = test.commit.answer(Some(CommitMode::Received(1)), Instant::now(), |writer, condition| {
+        let decided = writer.compare_and_set(shard(), None, Bytes::from_static(b"x"), condition);
         test.wal.wake_flusher();
         while test.commit.visible().get() < decided.after {
             std::thread::yield_now();
@@ -157,8 +157,9 @@ async fn a_write_that_fell_back_while_it_was_decided_is_unknown() {
 #[test]
 fn no_client_holds_up_the_others_for_longer_than_the_rw_allows() {
     let test = Test::new(CommitMode::Local, false);
-    let terms = test.commit.terms(Some(CommitMode::Received(1)), Instant::now() + 1000 * HOLDS_UP_MAX);
-    let (from, _) = terms.unwrap().fallback.unwrap();
+    let condition =
+        test.commit.condition(Some(CommitMode::Received(1)), Instant::now() + 1000 * HOLDS_UP_MAX);
+    let (from, _) = condition.unwrap().fallback.unwrap();
     assert!(from <= Instant::now() + HOLDS_UP_MAX);
 }
 
@@ -197,7 +198,7 @@ fn w3_stamp_visible_publish_answer() {
             }
         })
     };
-    let local = Terms { mode: CommitMode::Local, fallback: None };
+    let local = CommitCondition { mode: CommitMode::Local, fallback: None };
     let mut n = 0;
     while n < COMMITS || looks.load(Ordering::SeqCst) < LOOKS && !observer.is_finished() {
         let expected = n.checked_sub(1).map(|n| Seqno::new(n).unwrap());
@@ -382,9 +383,10 @@ async fn a_truncate_that_removes_nothing_waits_for_no_ro() {
     let ro = test.ro();
     let lsn = committed(test.write(None, None, LONG).await).await;
     ro.replica.says(progress::APPLIED, lsn.get());
-    let answer = test.commit.answer(Some(CommitMode::Applied(1)), Instant::now() + LONG, |writer, terms| {
-        writer.truncate(shard(), Seqno::ZERO, terms)
-    });
+    let answer =
+        test.commit.answer(Some(CommitMode::Applied(1)), Instant::now() + LONG, |writer, condition| {
+            writer.truncate(shard(), Seqno::ZERO, condition)
+        });
     assert!(matches!(answer, Answer::Now(Response::Truncated { removed: 0, .. })));
 }
 
@@ -415,12 +417,12 @@ async fn what_is_true_only_of_the_newest_state_is_refused_without_the_right() {
         committed(wrote).await;
         let zero = Seqno::ZERO;
         let one = Seqno::new(1).unwrap();
-        let decide: [fn(&Writer, Terms) -> Decided; 5] = [
-            |writer, terms| writer.compare_and_set(shard(), None, Bytes::new(), terms),
-            |writer, terms| writer.begin(shard(), Seqno::ZERO, Bytes::new(), terms),
-            |writer, terms| writer.truncate(shard(), Seqno::ZERO, terms),
-            |writer, terms| writer.truncate(shard(), Seqno::MAX, terms),
-            |writer, terms| writer.truncate(ShardName::new("b").unwrap(), Seqno::ZERO, terms),
+        let decide: [fn(&Writer, CommitCondition) -> Decided; 5] = [
+            |writer, condition| writer.compare_and_set(shard(), None, Bytes::new(), condition),
+            |writer, condition| writer.begin(shard(), Seqno::ZERO, Bytes::new(), condition),
+            |writer, condition| writer.truncate(shard(), Seqno::ZERO, condition),
+            |writer, condition| writer.truncate(shard(), Seqno::MAX, condition),
+            |writer, condition| writer.truncate(ShardName::new("b").unwrap(), Seqno::ZERO, condition),
         ];
         let expected = [
             Response::Mismatch { head: Some(zero), lsn: test.wal.appended() },
@@ -435,8 +437,9 @@ async fn what_is_true_only_of_the_newest_state_is_refused_without_the_right() {
             assert!(if is_refused { behind } else { answer == expected }, "{default} {answer:?}");
         }
         // What has nothing to do with the state is said as ever.
-        let too_long =
-            |writer: &Writer, terms| writer.compare_and_set(shard(), None, vec![0; 1001].into(), terms);
+        let too_long = |writer: &Writer, condition| {
+            writer.compare_and_set(shard(), None, vec![0; 1001].into(), condition)
+        };
         let answer = response(test.commit.answer(None, Instant::now() + LONG, too_long)).await;
         assert!(matches!(answer, Response::Error(Error::InvalidArgument(_))), "{answer:?}");
         // One that waits for what is not visible yet.

@@ -1,4 +1,4 @@
-//! What a record waits for before anybody sees it, beside the flush: so many ROs that have come so far.
+//! Commit conditions: the RO acknowledgements that a record needs in addition to the local flush.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,37 +11,39 @@ use headwater_timestamp::Position;
 
 /// What one record waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct CommitCondition {
     pub(crate) mode: CommitMode,
     /// Only where a client chose the mode, and not the RW: from then on, the other mode will do as well. The client has been told
     /// that the outcome is unknown, and a record must not hold up those behind it for longer than the RW is told to.
     pub(crate) fallback: Option<(Instant, CommitMode)>,
 }
 
-impl Terms {
+impl CommitCondition {
     /// Whether a record that ends at `lsn` need not wait for ROs any more.
-    pub(crate) fn hold(&self, lsn: Lsn, levels: &Levels) -> bool {
-        levels.satisfy(self.mode, lsn)
-            || self.fallback.is_some_and(|(from, mode)| levels.satisfy(mode, lsn) && Instant::now() >= from)
+    pub(crate) fn hold(&self, lsn: Lsn, positions: &ReplicaPositions) -> bool {
+        positions.satisfy(self.mode, lsn)
+            || self
+                .fallback
+                .is_some_and(|(from, mode)| positions.satisfy(mode, lsn) && Instant::now() >= from)
     }
 }
 
 /// The condition, after "it becomes visible when".
-impl fmt::Display for Terms {
+impl fmt::Display for CommitCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("all before it is, and ")?;
-        condition(self.mode, f)?;
+        describe(self.mode, f)?;
         match self.fallback {
             None => Ok(()),
             Some((_, mode)) => {
                 f.write_str(", or, as its deadline is over, by this RW's default: when ")?;
-                condition(mode, f)
+                describe(mode, f)
             }
         }
     }
 }
 
-fn condition(mode: CommitMode, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn describe(mode: CommitMode, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match mode {
         CommitMode::Local => f.write_str("it is flushed"),
         CommitMode::Received(n) | CommitMode::Applied(n) => {
@@ -67,16 +69,16 @@ pub(crate) fn position_word(mode: CommitMode) -> Option<usize> {
 
 /// How far each attached RO that keeps a log has come, in the order of its progress words.
 #[derive(Default)]
-pub(crate) struct Levels(pub(crate) Vec<[Lsn; progress::POSITIONS]>);
+pub(crate) struct ReplicaPositions(pub(crate) Vec<[Lsn; progress::POSITIONS]>);
 
-impl Levels {
+impl ReplicaPositions {
     /// Whether so many ROs have come as far as the mode asks for a record that ends at `lsn`.
     fn satisfy(&self, mode: CommitMode, lsn: Lsn) -> bool {
         let Some(word) = position_word(mode) else { return true };
-        self.positions(word).filter(|position| *position >= lsn).count() >= usize::from(mode.replicas())
+        self.lsns(word).filter(|position| *position >= lsn).count() >= usize::from(mode.replicas())
     }
 
-    fn positions(&self, word: usize) -> impl Iterator<Item = Lsn> {
+    fn lsns(&self, word: usize) -> impl Iterator<Item = Lsn> {
         self.0.iter().map(move |positions| positions[word - progress::RECEIVED])
     }
 }
@@ -94,8 +96,8 @@ pub(crate) struct Awaited {
 
 impl Awaited {
     /// Notes that a record is to be appended that ends at `lsn`.
-    pub(crate) fn note(&self, terms: &Terms, lsn: Lsn) {
-        for mode in [Some(terms.mode), terms.fallback.map(|(_, mode)| mode)].into_iter().flatten() {
+    pub(crate) fn note(&self, condition: &CommitCondition, lsn: Lsn) {
+        for mode in [Some(condition.mode), condition.fallback.map(|(_, mode)| mode)].into_iter().flatten() {
             let last = match mode {
                 CommitMode::Local => continue,
                 CommitMode::Received(_) | CommitMode::Applied(_) => &self.received,
@@ -133,8 +135,8 @@ impl Default for Applied {
 
 impl Applied {
     /// Takes in how far the ROs have come.
-    pub(crate) fn advance(&self, levels: &Levels) {
-        let mut applied: Vec<Lsn> = levels.positions(progress::APPLIED).collect();
+    pub(crate) fn advance(&self, positions: &ReplicaPositions) {
+        let mut applied: Vec<Lsn> = positions.lsns(progress::APPLIED).collect();
         applied.sort_unstable_by(|a, b| b.cmp(a));
         self.0.iter().zip(applied).for_each(|(position, lsn)| position.advance(lsn));
     }

@@ -1,4 +1,5 @@
-//! An RO attaches: who it is, whether its history is a prefix of ours (E1), and over what it is written to.
+//! The replication handshake: identifies an RO, checks that its history is a prefix of the RW's (E1), and
+//! sets up the transport.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -23,12 +24,15 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::commit::Commit;
-use crate::mandate::Holds;
-use crate::members::Members;
-use crate::replicas::Replica;
-use crate::ship::Shipper;
-use crate::verbs_door::VerbsDoor;
+use crate::lease::leader::Holds;
+use crate::membership::members::Members;
+use crate::replication::rdma_listener::RdmaListener;
+use crate::replication::replicas::Replica;
+use crate::replication::ship::Shipper;
+use crate::write::commit::Commit;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::attach";
 
 /// Conversations at once; an RO on tcp has two, the second being short.
 const CONVERSING_MAX: usize = 256;
@@ -76,7 +80,7 @@ pub(crate) struct Attacher {
     pub(crate) closing: Stop,
     /// Links that wait for their second connection.
     pub(crate) joining: Joining,
-    pub(crate) verbs: VerbsDoor,
+    pub(crate) verbs: RdmaListener,
     pub(crate) members: Arc<Members>,
     /// The latest epoch that an RO has said it has pledged itself to.
     pub(crate) pledged: AtomicU64,
@@ -153,19 +157,22 @@ impl Attacher {
     pub(crate) fn spawn(self: &Arc<Self>, stream: Stream) {
         if self.conversing.fetch_add(1, Ordering::Relaxed) >= CONVERSING_MAX {
             self.conversing.fetch_sub(1, Ordering::Relaxed);
-            warn!("{CONVERSING_MAX} conversations with ROs are under way; one more is turned away");
+            warn!(
+                target: LOG_TARGET,
+                "{CONVERSING_MAX} conversations with ROs are under way; one more is turned away"
+            );
             return;
         }
         let attacher = self.clone();
         let spawned = std::thread::Builder::new().name("attach".into()).spawn(move || {
             if let Err(error) = attacher.converse(stream) {
-                warn!(%error, "an RO is not attached");
+                warn!(target: LOG_TARGET, %error, "an RO is not attached");
             }
             attacher.conversing.fetch_sub(1, Ordering::Relaxed);
         });
         if let Err(error) = spawned {
             self.conversing.fetch_sub(1, Ordering::Relaxed);
-            warn!(%error, "no thread for an RO that wants to attach");
+            warn!(target: LOG_TARGET, %error, "no thread for an RO that wants to attach");
         }
     }
 
@@ -187,6 +194,7 @@ impl Attacher {
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
         if pledged > ours && self.pledged.fetch_max(pledged.get(), Ordering::Relaxed) < pledged.get() {
             warn!(
+                target: LOG_TARGET,
                 ro = %hello.name, %pledged, %ours,
                 "an RO has pledged itself to a later epoch: another node reigns it or is about to, and this one is to stand down; if \
                  nobody does, hand over by `headwater switchover`, or promote again"
@@ -233,7 +241,10 @@ impl Attacher {
         let keeps = match self.diverged(&attach.stand.received) {
             None => true,
             Some(message) => {
-                info!(ro = %hello.name, %message, "what the RO received and did not apply is not in this log: it drops that");
+                info!(
+                    target: LOG_TARGET, ro = %hello.name, %message,
+                    "what the RO received and did not apply is not in this log: it drops that"
+                );
                 false
             }
         };
@@ -307,7 +318,7 @@ impl Attacher {
         let mut file = File::open(path)?;
         let bytes = file.metadata()?.len();
         let at = if from == *lsn && have <= bytes { have } else { 0 };
-        info!(ro = %hello.name, from = %lsn, at, bytes, "an RO fetches a checkpoint");
+        info!(target: LOG_TARGET, ro = %hello.name, from = %lsn, at, bytes, "an RO fetches a checkpoint");
         send(&mut stream, &ToRo::Checkpoint { from: *lsn, at, bytes })?;
         file.seek(SeekFrom::Start(at))?;
         io::copy(&mut file, &mut stream)?;
@@ -439,13 +450,13 @@ impl Attacher {
 pub(crate) fn listen_on_host(listener: std::os::unix::net::UnixListener, attacher: &Arc<Attacher>) {
     for stream in listener.incoming() {
         if attacher.stop.is_stopped() {
-            info!("no more ROs are taken on this host");
+            info!(target: LOG_TARGET, "no more ROs are taken on this host");
             return;
         }
         match stream {
             Ok(stream) => attacher.spawn(Stream::Unix(stream)),
             Err(error) => {
-                warn!(%error, "cannot accept an RO on this host");
+                warn!(target: LOG_TARGET, %error, "cannot accept an RO on this host");
                 // It is the process's resources that are short, and not for want of asking.
                 std::thread::sleep(ACCEPT_PAUSE);
             }

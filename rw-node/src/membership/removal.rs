@@ -1,6 +1,7 @@
-//! Taking a node that is gone for good off the members: no promotion asks for it any more, and no RO waits for it to count for commits.
+//! Removes a permanently lost member, so that promotions and new ROs no longer wait for it.
 //!
-//! What was acknowledged may be on that node and this one only. So first as many other ROs must have all that there is as commits wait for.
+//! An acknowledged write may exist only on that member and the RW. Removal therefore waits until enough
+//! other ROs have the complete log to satisfy the default commit mode.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,10 @@ use headwater_protocol::replication::Member;
 use tracing::info;
 
 use crate::service::Rw;
-use crate::terms::{position_word, ros};
+use crate::write::condition::{position_word, ros};
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::forget";
 
 /// How often it is looked whether something has happened.
 const LOOK: Duration = Duration::from_millis(5);
@@ -39,7 +43,7 @@ impl Rw {
         if member.node == self.attacher.welcome.node {
             return refused(format!("{} reigns: hand over first", member.name));
         }
-        self.take_off(member, deadline).await?;
+        self.remove_member(member, deadline).await?;
         while !members.untold().is_empty() {
             if Instant::now() >= deadline || self.stop.is_stopped() {
                 let why = format!(
@@ -54,7 +58,11 @@ impl Rw {
     }
 
     /// The same for one member, without waiting for others to know.
-    pub(crate) async fn take_off(self: &Arc<Self>, member: &Member, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn remove_member(
+        self: &Arc<Self>,
+        member: &Member,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let refused = |why: String| Err(Error::InvalidArgument(why));
         let (name, id) = (&member.name, member.node);
         let attached = || refused(format!("{name} is attached: stop it first, if it is not to come back"));
@@ -83,7 +91,10 @@ impl Rw {
         let forgotten = tokio::task::spawn_blocking(move || rw.attacher.members.forget(id)).await;
         match forgotten.map_err(|error| error.to_string()).and_then(|done| done.map_err(|e| e.to_string())) {
             Ok(true) => {
-                info!(%name, address = member.address, node = %id, "a member is forgotten");
+                info!(
+                    target: LOG_TARGET, %name, address = member.address, node = %id,
+                    "a member is forgotten"
+                );
                 Ok(())
             }
             Ok(false) => attached(),

@@ -1,14 +1,15 @@
-//! The nodes of the cluster that keep a log: for those who must find the next RW with this one gone (E5), and for those who promote it (E4).
+//! The durable list of nodes that keep a log, used to find (E5) and promote (E4) the next RW.
 //!
-//! A commit that waits for *k* ROs is on *k* + 1 members, the RW being one. A promotion asks so many of the latest list that it can find that any
-//! *k* + 1 of that list have one in common with them. So a commit may rest on an RO only when no promotion can succeed that finds no list with it. That
-//! is so once
+//! A commit that waits for *k* ROs is on *k* + 1 members, including the RW. A promotion quorum intersects
+//! every set of *k* + 1 members in the latest list that the promotion finds. An RO may therefore count toward
+//! the commit quorum only when every successful promotion would find a list that contains it. That holds once
 //!
-//! - *k* + 1 of those that counted before have such a list on disk: those who are asked have one of them among them, by the same count; or
+//! - *k* + 1 of the members that already count have persisted such a list; or
 //! - every member has it.
 //!
-//! An RO's own list has all who were members before it, as it is written down before it is welcomed. Who counts is written down, too: an RW that starts
-//! again need not ask anew, and one that is promoted goes on with what it was told, which is never too much.
+//! An RO's own list contains all earlier members, because the RW persists the list before it accepts the RO.
+//! The list also records which members count. A restarted RW reuses that information. A promoted RW uses the
+//! last list it received, which never counts too many.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +22,10 @@ use tokio::sync::Notify;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::replicas::Replicas;
+use crate::replication::replicas::Replicas;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::members";
 
 /// Members that there can be. More only attach.
 const MEMBERS_MAX: usize = 64;
@@ -146,7 +150,10 @@ impl Members {
             all_may_count(inner)
         });
         counted.unwrap_or_else(|error| {
-            warn!(%error, "that an RO counts for commits cannot be written down: it does not yet");
+            warn!(
+                target: LOG_TARGET, %error,
+                "that an RO counts for commits cannot be written down: it does not yet"
+            );
             false
         })
     }

@@ -1,20 +1,20 @@
-//! What happens when a record's condition holds, in the one order that keeps readers honest (W3).
+//! Commits batches of records in the order that keeps reads linearizable (W3).
 //!
 //! ```text
-//! 1 stamp     page, shard, global          an RO's strong read sent from here on asks for the batch
-//! 2 visible   the RW's shard log           a client of the RW can see it, and tell others
-//! 3 publish   published LSN to the ROs     a client of an RO can see it, and tell others
-//! 4 answer    the writers                  they know, and can tell others
+//! 1 stamp         page, shard, global      later strong reads on an RO require the batch
+//! 2 apply         the RW's shard log       clients of the RW can see it
+//! 3 publish       commit LSN to the ROs    clients of an RO can see it
+//! 4 acknowledge   the writers              the writers know the outcome
 //! ```
 //!
-//! Were 1 after 2, 3 or 4, somebody could know of a write, ask an RO that has not applied it, and the RO would fetch a timestamp
-//! from before it: a stale strong read. Were 2 after 3, an RO's reader could see what the RW's next reader does not.
-//! Were 4 before 2, a writer would not find its own write on the RW.
+//! If 1 followed any other step, a client could learn of a write and then read from an RO that fetches an
+//! older timestamp: a stale strong read. If 2 followed 3, a read on an RO could see what the next read on the
+//! RW does not. If 4 preceded 2, a client could miss its own write on the RW.
 //!
-//! A record's condition is the flush here and, by its commit mode, so many ROs that have received or persisted it. Records become
-//! visible in the order of the log: one whose own condition holds still waits for those before it. What moves this on is the
-//! flusher, after each batch; the shipper of an RO whose positions moved; and the deadline of a request that asked for more than the RW's
-//! default. An RO that leaves makes nothing visible, and one that comes is noticed by its shipper's first look.
+//! A record commits once it is flushed locally, its commit condition is met and all earlier records have
+//! committed. Three events advance the commit LSN: a flush, RO progress observed by a shipper, and the
+//! deadline of a request that asked for more than the default commit mode. A detaching RO commits nothing.
+//! A new RO is noticed when its shipper first checks its progress.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,11 +32,14 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug_span, error};
 
-use crate::replicas::Replicas;
-use crate::right::Right;
-use crate::stages::Stages;
-use crate::terms::{Applied, Levels, Terms};
-use crate::write::{InFlight, Writer};
+use crate::lease::quorum::QuorumLease;
+use crate::replication::replicas::Replicas;
+use crate::write::condition::{Applied, CommitCondition, ReplicaPositions};
+use crate::write::stages::Stages;
+use crate::write::writer::{InFlight, Writer};
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::commit";
 
 /// How long what waits for ROs may take to become visible when the RW stops in order.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
@@ -56,8 +59,8 @@ pub(crate) struct Rules {
 impl Rules {
     /// What that waits for which the RW found in its log when it started: it may have been visible to nobody, and is lost if the cluster goes
     /// on without this RW (W8).
-    fn recovered(&self) -> Terms {
-        Terms { mode: self.default, fallback: None }
+    fn recovered(&self) -> CommitCondition {
+        CommitCondition { mode: self.default, fallback: None }
     }
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct Commit {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) rules: Rules,
     pub(crate) applied: Applied,
-    pub(crate) right: Right,
+    pub(crate) quorum_lease: QuorumLease,
     /// Nobody waits any more for ROs: they follow another RW, or are about to.
     given_up: Stop,
     pub(crate) wal: Arc<Wal>,
@@ -95,7 +98,7 @@ impl Commit {
         let applied = Applied::default();
         let last = Mutex::new(wal.first_record());
         let lease = Duration::from_millis(wal.history().current().map_or(0, |epoch| epoch.lease_ms));
-        let right = Right::new(rules.default, replicas.clone(), lease, wal.recovered());
+        let quorum_lease = QuorumLease::new(rules.default, replicas.clone(), lease, wal.recovered());
         let (given_up, steps, stages) = (Stop::default(), Mutex::new(()), Stages::default());
         // Before an RO can attach.
         writer.awaited.note(&rules.recovered(), wal.recovered());
@@ -106,7 +109,7 @@ impl Commit {
             replicas,
             rules,
             applied,
-            right,
+            quorum_lease,
             given_up,
             wal,
             visible,
@@ -149,7 +152,11 @@ impl Commit {
 
     /// What a write waits for whose client asked for this mode, or for none, until this deadline. An error if it is to be refused for
     /// want of ROs.
-    pub(crate) fn terms(&self, asked: Option<CommitMode>, deadline: Instant) -> Result<Terms, Error> {
+    pub(crate) fn condition(
+        &self,
+        asked: Option<CommitMode>,
+        deadline: Instant,
+    ) -> Result<CommitCondition, Error> {
         let Rules { default, refuse_when_short } = self.rules;
         let mode = asked.unwrap_or(default);
         let needed = u32::from(mode.replicas());
@@ -161,7 +168,7 @@ impl Commit {
         }
         let can_fall_back = mode != default && mode != CommitMode::Local;
         let from = deadline.min(Instant::now() + HOLDS_UP_MAX);
-        Ok(Terms { mode, fallback: can_fall_back.then_some((from, default)) })
+        Ok(CommitCondition { mode, fallback: can_fall_back.then_some((from, default)) })
     }
 
     /// An RO's positions moved, or a deadline passed.
@@ -177,17 +184,20 @@ impl Commit {
         let _steps = self.steps.lock();
         // Before the notes: of what is flushed they are all there.
         let flushed = self.wal.flushed();
-        let levels = if self.awaited() == 0 { Levels::default() } else { self.replicas.levels() };
-        if !self.is_confirmed() && self.rules.recovered().hold(self.wal.recovered(), &levels) {
+        let positions =
+            if self.awaited() == 0 { ReplicaPositions::default() } else { self.replicas.positions() };
+        if !self.is_confirmed() && self.rules.recovered().hold(self.wal.recovered(), &positions) {
             self.carry(Vec::new(), self.wal.recovered());
         }
         if self.is_confirmed() {
-            let (batch, to) = self.writer.take(flushed, |record| record.terms.hold(record.lsn, &levels));
+            let (batch, to) =
+                self.writer.take(flushed, |record| record.condition.hold(record.lsn, &positions));
             if let Some(to) = to.filter(|to| *to > self.published()) {
-                debug_span!("stamp", records = batch.len(), %to).in_scope(|| self.carry(batch, to));
+                debug_span!(target: LOG_TARGET, "stamp", records = batch.len(), %to)
+                    .in_scope(|| self.carry(batch, to));
             }
         }
-        self.applied.advance(&levels);
+        self.applied.advance(&positions);
     }
 
     /// The steps, for records that end at or before `to`.
@@ -211,7 +221,10 @@ impl Commit {
             let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &record.change;
             visible.push((shard.clone(), record.lsn));
             if let Err(violation) = self.log.apply(record.change, record.lsn) {
-                error!(%violation, lsn = %record.lsn, "the state refuses what was decided: this is a fault in Headwater");
+                error!(
+                    target: LOG_TARGET, %violation, lsn = %record.lsn,
+                    "the state refuses what was decided: this is a fault in Headwater"
+                );
                 std::process::exit(EXIT_FAULT);
             }
         }

@@ -1,4 +1,4 @@
-//! The door by which ROs come over RDMA: open while the host has a device, and again when it has one again.
+//! Accepts RDMA connections from ROs. The listener reopens when a device becomes available.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -8,6 +8,9 @@ use std::time::Duration;
 use headwater_rdma::verbs::{self, Listener, Port, Request};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::verbs_door";
 
 /// How often a host without RDMA is looked at again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -33,34 +36,34 @@ impl From<&str> for Rdma {
     }
 }
 
-/// The door, and the thread that keeps it.
-pub(crate) struct VerbsDoor {
+/// The RDMA endpoint and its accept thread.
+pub(crate) struct RdmaListener {
     state: Arc<State>,
     keeper: Mutex<Option<JoinHandle<()>>>,
 }
 
 struct State {
-    door: Mutex<Door>,
-    /// The door is to be shut.
+    endpoint: Mutex<Endpoint>,
+    /// Signals shutdown.
     shut: Condvar,
 }
 
-enum Door {
+enum Endpoint {
     Open(Arc<Listener>, SocketAddr),
     /// Why it is not open.
     Closed(String),
     Shut,
 }
 
-impl VerbsDoor {
+impl RdmaListener {
     /// Opens it, or as soon as it can be. `came` is given every request that comes.
-    pub(crate) fn open(rdma: Rdma, came: impl Fn(Request) + Send + 'static) -> std::io::Result<VerbsDoor> {
+    pub(crate) fn open(rdma: Rdma, came: impl Fn(Request) + Send + 'static) -> std::io::Result<RdmaListener> {
         let state = Arc::new(State {
-            door: Mutex::new(Door::Closed("it is switched off there".into())),
+            endpoint: Mutex::new(Endpoint::Closed("it is switched off there".into())),
             shut: Condvar::new(),
         });
         if rdma == Rdma::Off {
-            return Ok(VerbsDoor { state, keeper: Mutex::default() });
+            return Ok(RdmaListener { state, keeper: Mutex::default() });
         }
         // At once, so that the first RO finds it.
         let mut listener = state.listen(&rdma);
@@ -77,15 +80,15 @@ impl VerbsDoor {
             }
         };
         let keeper = std::thread::Builder::new().name("verbs-door".into()).spawn(keep)?;
-        Ok(VerbsDoor { state, keeper: Mutex::new(Some(keeper)) })
+        Ok(RdmaListener { state, keeper: Mutex::new(Some(keeper)) })
     }
 
     /// Where ROs may come, and why nowhere if so.
     pub(crate) fn offer(&self) -> (Vec<SocketAddr>, String) {
-        let address = match &*self.state.door.lock() {
-            Door::Open(_, address) => *address,
-            Door::Closed(why) => return (Vec::new(), why.clone()),
-            Door::Shut => return (Vec::new(), "the RW is stopping".into()),
+        let address = match &*self.state.endpoint.lock() {
+            Endpoint::Open(_, address) => *address,
+            Endpoint::Closed(why) => return (Vec::new(), why.clone()),
+            Endpoint::Shut => return (Vec::new(), "the RW is stopping".into()),
         };
         if !address.ip().is_unspecified() {
             return (vec![address], String::new());
@@ -105,7 +108,9 @@ impl VerbsDoor {
 
     /// Shuts it for good.
     pub(crate) fn shut(&self) {
-        if let Door::Open(listener, _) = std::mem::replace(&mut *self.state.door.lock(), Door::Shut) {
+        if let Endpoint::Open(listener, _) =
+            std::mem::replace(&mut *self.state.endpoint.lock(), Endpoint::Shut)
+        {
             listener.stop();
         }
         self.state.shut.notify_all();
@@ -113,7 +118,7 @@ impl VerbsDoor {
         if let Some(keeper) = keeper
             && keeper.join().is_err()
         {
-            warn!("the door for RDMA panicked");
+            warn!(target: LOG_TARGET, "the door for RDMA panicked");
         }
     }
 }
@@ -133,12 +138,12 @@ impl State {
         match listen(rdma) {
             Ok((listener, address)) => {
                 let listener = Arc::new(listener);
-                let mut door = self.door.lock();
-                if matches!(*door, Door::Shut) {
+                let mut endpoint = self.endpoint.lock();
+                if matches!(*endpoint, Endpoint::Shut) {
                     return None;
                 }
-                info!(%address, "ROs may come over RDMA");
-                *door = Door::Open(listener.clone(), address);
+                info!(target: LOG_TARGET, %address, "ROs may come over RDMA");
+                *endpoint = Endpoint::Open(listener.clone(), address);
                 Some(listener)
             }
             Err(why) => {
@@ -160,21 +165,21 @@ impl State {
     }
 
     fn closed(&self, why: String) {
-        match &mut *self.door.lock() {
-            Door::Shut => {}
-            Door::Closed(before) if *before == why => {}
-            door => {
-                info!(%why, "no RDMA; ROs of other hosts use tcp");
-                *door = Door::Closed(why);
+        match &mut *self.endpoint.lock() {
+            Endpoint::Shut => {}
+            Endpoint::Closed(before) if *before == why => {}
+            endpoint => {
+                info!(target: LOG_TARGET, %why, "no RDMA; ROs of other hosts use tcp");
+                *endpoint = Endpoint::Closed(why);
             }
         }
     }
 
     fn is_shut_within(&self, time: Duration) -> bool {
-        let mut door = self.door.lock();
-        let open = |door: &mut Door| !matches!(door, Door::Shut);
-        self.shut.wait_while_for(&mut door, open, time);
-        matches!(*door, Door::Shut)
+        let mut endpoint = self.endpoint.lock();
+        let open = |endpoint: &mut Endpoint| !matches!(endpoint, Endpoint::Shut);
+        self.shut.wait_while_for(&mut endpoint, open, time);
+        matches!(*endpoint, Endpoint::Shut)
     }
 }
 

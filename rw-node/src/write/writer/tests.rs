@@ -6,7 +6,7 @@ use headwater_protocol::CommitMode;
 
 use super::*;
 
-const LOCAL: Terms = Terms { mode: CommitMode::Local, fallback: None };
+const LOCAL: CommitCondition = CommitCondition { mode: CommitMode::Local, fallback: None };
 
 /// A writer whose log is never flushed unless the test does what a flush would.
 struct Unflushed {

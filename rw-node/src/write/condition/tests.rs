@@ -11,18 +11,18 @@ fn lsn(n: u64) -> Lsn {
 }
 
 /// ROs of which each has come so far in that position, and nowhere in the others.
-fn levels(position: usize, ros: &[u64]) -> Levels {
+fn positions(position: usize, ros: &[u64]) -> ReplicaPositions {
     let positions = |n: &u64| std::array::from_fn(|at| if at == position { lsn(*n) } else { Lsn::ZERO });
-    Levels(ros.iter().map(positions).collect())
+    ReplicaPositions(ros.iter().map(positions).collect())
 }
 
-fn terms(mode: CommitMode) -> Terms {
-    Terms { mode, fallback: None }
+fn condition(mode: CommitMode) -> CommitCondition {
+    CommitCondition { mode, fallback: None }
 }
 
 /// The largest of these for which the terms hold.
-fn holds_to(terms: Terms, levels: &Levels) -> Option<u64> {
-    let held: Vec<u64> = (1..=10).filter(|n| terms.hold(lsn(*n), levels)).collect();
+fn holds_to(condition: CommitCondition, positions: &ReplicaPositions) -> Option<u64> {
+    let held: Vec<u64> = (1..=10).filter(|n| condition.hold(lsn(*n), positions)).collect();
     assert_eq!(
         held,
         (1..=held.len() as u64).collect::<Vec<_>>(),
@@ -34,28 +34,28 @@ fn holds_to(terms: Terms, levels: &Levels) -> Option<u64> {
 #[test]
 fn a_mode_holds_up_to_the_kth_largest_position() {
     use CommitMode::{Applied, Flushed, Received};
-    let three = |position| levels(position, &[3, 9, 5]);
+    let three = |position| positions(position, &[3, 9, 5]);
     for (k, expected) in [(1, Some(9)), (2, Some(5)), (3, Some(3)), (4, None), (16, None)] {
-        assert_eq!(holds_to(terms(Received(k)), &three(RECEIVED)), expected, "received {k}");
-        assert_eq!(holds_to(terms(Applied(k)), &three(RECEIVED)), expected, "applied {k}");
-        assert_eq!(holds_to(terms(Flushed(k)), &three(PERSISTED)), expected, "flushed {k}");
+        assert_eq!(holds_to(condition(Received(k)), &three(RECEIVED)), expected, "received {k}");
+        assert_eq!(holds_to(condition(Applied(k)), &three(RECEIVED)), expected, "applied {k}");
+        assert_eq!(holds_to(condition(Flushed(k)), &three(PERSISTED)), expected, "flushed {k}");
     }
     for (mode, other) in
         [(Received(1), PERSISTED), (Received(1), APPLIED), (Flushed(1), RECEIVED), (Applied(1), APPLIED)]
     {
-        assert_eq!(holds_to(terms(mode), &three(other)), None, "{mode} is another position than {other}");
+        assert_eq!(holds_to(condition(mode), &three(other)), None, "{mode} is another position than {other}");
     }
-    assert_eq!(holds_to(terms(CommitMode::Local), &Levels::default()), Some(10));
-    assert_eq!(holds_to(terms(Received(1)), &Levels::default()), None);
+    assert_eq!(holds_to(condition(CommitMode::Local), &ReplicaPositions::default()), Some(10));
+    assert_eq!(holds_to(condition(Received(1)), &ReplicaPositions::default()), None);
 }
 
 #[test]
 fn ros_that_leave_and_come_are_counted_as_they_are() {
-    let two = terms(CommitMode::Received(2));
-    assert_eq!(holds_to(two, &levels(RECEIVED, &[7, 8])), Some(7));
-    assert_eq!(holds_to(two, &levels(RECEIVED, &[8])), None, "one has left");
-    assert_eq!(holds_to(two, &levels(RECEIVED, &[8, 0])), None, "one is new, and has nothing yet");
-    assert_eq!(holds_to(two, &levels(RECEIVED, &[8, 4, 6])), Some(6));
+    let two = condition(CommitMode::Received(2));
+    assert_eq!(holds_to(two, &positions(RECEIVED, &[7, 8])), Some(7));
+    assert_eq!(holds_to(two, &positions(RECEIVED, &[8])), None, "one has left");
+    assert_eq!(holds_to(two, &positions(RECEIVED, &[8, 0])), None, "one is new, and has nothing yet");
+    assert_eq!(holds_to(two, &positions(RECEIVED, &[8, 4, 6])), Some(6));
 }
 
 #[test]
@@ -64,36 +64,40 @@ fn past_its_deadline_the_default_will_do_as_well() {
     let now = Instant::now();
     let past = now.checked_sub(Duration::from_millis(1)).unwrap();
     let future = now + Duration::from_secs(3600);
-    let held =
-        |mode, from, default, levels| holds_to(Terms { mode, fallback: Some((from, default)) }, levels);
-    let one = levels(RECEIVED, &[5]);
+    let held = |mode, from, default, positions| {
+        holds_to(CommitCondition { mode, fallback: Some((from, default)) }, positions)
+    };
+    let one = positions(RECEIVED, &[5]);
     assert_eq!(held(Received(2), future, Local, &one), None);
     assert_eq!(held(Received(2), past, Local, &one), Some(10));
     // The default itself never weakens.
     assert_eq!(held(Received(2), past, Received(1), &one), Some(5));
     assert_eq!(held(Flushed(1), past, Received(2), &one), None);
     // The mode that was asked for still counts, where it is there first.
-    let persisted = levels(PERSISTED, &[5]);
+    let persisted = positions(PERSISTED, &[5]);
     assert_eq!(held(Flushed(1), past, Received(2), &persisted), Some(5));
 }
 
 #[test]
 fn ros_are_asked_for_what_somebody_waits_for_and_for_nothing_else() {
     use CommitMode::{Applied, Flushed, Local, Received};
-    let bits = |terms: &[Terms], published| {
+    let bits = |condition: &[CommitCondition], published| {
         let awaited = Awaited::default();
-        terms.iter().enumerate().for_each(|(n, terms)| awaited.note(terms, lsn(n as u64 + 1)));
+        condition.iter().enumerate().for_each(|(n, condition)| awaited.note(condition, lsn(n as u64 + 1)));
         awaited.bits(lsn(published))
     };
     let [received, applied, persisted] = [1, 2, 4];
-    assert_eq!(bits(&[terms(Local)], 0), 0);
-    assert_eq!(bits(&[terms(Received(1))], 0), received);
-    assert_eq!(bits(&[terms(Applied(1))], 0), received);
-    assert_eq!(bits(&[terms(Flushed(1))], 0), persisted);
-    assert_eq!(bits(&[terms(Received(1)), terms(Flushed(1)), terms(Local)], 0), received | persisted);
-    assert_eq!(bits(&[terms(Received(1)), terms(Flushed(1)), terms(Local)], 1), persisted);
-    assert_eq!(bits(&[terms(Received(1)), terms(Flushed(1)), terms(Local)], 2), 0);
-    let falls_back = Terms { mode: Flushed(1), fallback: Some((Instant::now(), Received(1))) };
+    assert_eq!(bits(&[condition(Local)], 0), 0);
+    assert_eq!(bits(&[condition(Received(1))], 0), received);
+    assert_eq!(bits(&[condition(Applied(1))], 0), received);
+    assert_eq!(bits(&[condition(Flushed(1))], 0), persisted);
+    assert_eq!(
+        bits(&[condition(Received(1)), condition(Flushed(1)), condition(Local)], 0),
+        received | persisted
+    );
+    assert_eq!(bits(&[condition(Received(1)), condition(Flushed(1)), condition(Local)], 1), persisted);
+    assert_eq!(bits(&[condition(Received(1)), condition(Flushed(1)), condition(Local)], 2), 0);
+    let falls_back = CommitCondition { mode: Flushed(1), fallback: Some((Instant::now(), Received(1))) };
     assert_eq!(bits(&[falls_back], 0), received | persisted);
 
     let awaited = Arc::new(Awaited::default());
@@ -110,7 +114,7 @@ async fn an_answer_waits_until_as_many_ros_have_applied() {
     use futures_util::FutureExt;
     let applied = Applied::default();
     let reached = |k, n| applied.reached(k, lsn(n)).now_or_never().is_some();
-    applied.advance(&levels(APPLIED, &[3, 9, 5]));
+    applied.advance(&positions(APPLIED, &[3, 9, 5]));
     assert_eq!([9, 5, 3].map(|n| (1..=16).filter(|k| reached(*k, n)).count()), [1, 2, 3]);
     assert!(!reached(1, 10) && !reached(2, 6) && !reached(0, 1) && !reached(17, 1));
 }

@@ -1,15 +1,15 @@
 use headwater_protocol::regions::progress;
 
 use super::*;
-use crate::replicas::Replica;
+use crate::replication::replicas::Replica;
 
 /// Far longer than anything here takes.
 const LEASE: Duration = Duration::from_secs(60);
 const RECOVERED: Lsn = Lsn::new(80);
 
 /// One that has come to there on all counts, and has given back that clock.
-fn ro(right: &Right, counts: bool, lsn: Lsn, clock_us: u64) -> Arc<Replica> {
-    let replica = right.replicas.add_fake(counts);
+fn ro(quorum_lease: &QuorumLease, counts: bool, lsn: Lsn, clock_us: u64) -> Arc<Replica> {
+    let replica = quorum_lease.replicas.add_fake(counts);
     for word in [progress::RECEIVED, progress::APPLIED, progress::PERSISTED] {
         replica.says(word, lsn.get());
     }
@@ -17,77 +17,77 @@ fn ro(right: &Right, counts: bool, lsn: Lsn, clock_us: u64) -> Arc<Replica> {
     replica
 }
 
-fn right(mode: CommitMode) -> Right {
-    Right::new(mode, Arc::default(), LEASE, RECOVERED)
+fn quorum_lease(mode: CommitMode) -> QuorumLease {
+    QuorumLease::new(mode, Arc::default(), LEASE, RECOVERED)
 }
 
-fn holds(right: &Right) -> bool {
-    right.lacks(Duration::ZERO).is_none()
+fn holds(quorum_lease: &QuorumLease) -> bool {
+    quorum_lease.lacks(Duration::ZERO).is_none()
 }
 
 #[test]
 fn it_counts_from_the_kth_latest_clock_that_ros_have_given_back() {
     let now = lease_clock_us();
     for (k, expected) in [(1, now - 1), (2, now - 5), (3, now - 9), (4, 0)] {
-        let right = right(CommitMode::Received(k));
+        let quorum_lease = quorum_lease(CommitMode::Received(k));
         for age in [5, 1, 9] {
-            ro(&right, true, RECOVERED, now - age);
+            ro(&quorum_lease, true, RECOVERED, now - age);
         }
-        assert_eq!(right.as_of_us(), expected, "{k}");
-        assert_eq!(holds(&right), k < 4, "{k}");
+        assert_eq!(quorum_lease.as_of_us(), expected, "{k}");
+        assert_eq!(holds(&quorum_lease), k < 4, "{k}");
     }
 }
 
 #[test]
 fn without_ros_to_wait_for_there_is_no_such_right_and_nothing_is_refused() {
-    let right = right(CommitMode::Local);
-    assert!(holds(&right));
+    let quorum_lease = quorum_lease(CommitMode::Local);
+    assert!(holds(&quorum_lease));
     let before = lease_clock_us();
-    assert!(right.as_of_us() >= before);
+    assert!(quorum_lease.as_of_us() >= before);
 }
 
 #[test]
 fn only_an_ro_that_counts_gives_it_and_only_with_all_that_was_recovered() {
-    let right = right(CommitMode::Flushed(1));
+    let quorum_lease = quorum_lease(CommitMode::Flushed(1));
     let now = lease_clock_us();
-    ro(&right, false, RECOVERED, now);
-    let behind = ro(&right, true, Lsn::new(RECOVERED.get() - 8), now);
+    ro(&quorum_lease, false, RECOVERED, now);
+    let behind = ro(&quorum_lease, true, Lsn::new(RECOVERED.get() - 8), now);
     behind.says(progress::RECEIVED, RECOVERED.get());
-    assert!(!holds(&right), "one does not count, the other has not persisted what was recovered");
-    assert_eq!(right.replicas.attached(), 1);
+    assert!(!holds(&quorum_lease), "one does not count, the other has not persisted what was recovered");
+    assert_eq!(quorum_lease.replicas.attached(), 1);
     behind.says(progress::PERSISTED, RECOVERED.get());
-    assert!(holds(&right));
+    assert!(holds(&quorum_lease));
 }
 
 #[test]
 fn it_runs_out_a_lease_after_the_clock_and_comes_back_with_a_later_one() {
-    let right = right(CommitMode::Received(1));
-    assert!(!holds(&right), "nobody has ever followed");
+    let quorum_lease = quorum_lease(CommitMode::Received(1));
+    assert!(!holds(&quorum_lease), "nobody has ever followed");
     let lease_us = LEASE.as_micros() as u64;
     let long_ago = lease_clock_us().checked_sub(lease_us + 1).expect("this machine was not started just now");
-    let ro = ro(&right, true, RECOVERED, long_ago);
-    let why = right.lacks(Duration::ZERO).expect("it has run out");
+    let ro = ro(&quorum_lease, true, RECOVERED, long_ago);
+    let why = quorum_lease.lacks(Duration::ZERO).expect("it has run out");
     assert!(why.contains("one RO") && why.contains("lease"), "{why}");
-    assert_eq!(right.lacks(Duration::from_secs(60)), None, "so old an answer may be");
+    assert_eq!(quorum_lease.lacks(Duration::from_secs(60)), None, "so old an answer may be");
     ro.says(progress::CLOCK_ECHO, lease_clock_us());
-    assert!(holds(&right));
+    assert!(holds(&quorum_lease));
 }
 
 /// Its last word is true whether or not it is still there.
 #[test]
 fn an_ro_that_leaves_takes_nothing_back() {
-    let right = right(CommitMode::Received(1));
-    let ro = ro(&right, true, RECOVERED, lease_clock_us());
-    assert!(holds(&right));
-    right.replicas.remove(&ro);
-    assert!(holds(&right));
+    let quorum_lease = quorum_lease(CommitMode::Received(1));
+    let ro = ro(&quorum_lease, true, RECOVERED, lease_clock_us());
+    assert!(holds(&quorum_lease));
+    quorum_lease.replicas.remove(&ro);
+    assert!(holds(&quorum_lease));
 }
 
 #[test]
 fn a_clock_of_the_future_is_not_believed() {
-    let right = right(CommitMode::Received(1));
-    ro(&right, true, RECOVERED, u64::MAX);
-    let as_of = right.as_of_us();
+    let quorum_lease = quorum_lease(CommitMode::Received(1));
+    ro(&quorum_lease, true, RECOVERED, u64::MAX);
+    let as_of = quorum_lease.as_of_us();
     assert!(as_of <= lease_clock_us());
 }
 

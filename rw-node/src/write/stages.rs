@@ -1,3 +1,5 @@
+//! Latency histograms for the write path.
+
 use std::collections::BTreeMap;
 
 use headwater_node::Histogram;

@@ -1,4 +1,6 @@
-//! Writing the log into one RO's ring (S1, S4): one thread for each RO, so that none waits for another and the RW for none.
+//! Ships the log into one RO's ring buffer (S1, S4).
+//!
+//! Each RO has its own thread, so a slow RO does not block shipping to the others.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,11 +14,14 @@ use headwater_rdma::{LinkError, Post};
 use headwater_wal::Wal;
 use tracing::{info, warn};
 
-use crate::commit::Commit;
-use crate::mandate::Holds;
-use crate::members::Members;
-use crate::replicas::Replica;
-use crate::right::echo_us;
+use crate::lease::leader::Holds;
+use crate::lease::quorum::echo_us;
+use crate::membership::members::Members;
+use crate::replication::replicas::Replica;
+use crate::write::commit::Commit;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::ship";
 
 /// Words written in one go: enough to be worth it, little enough that the RO gets to work early.
 const CHUNK_WORDS: u64 = 16 << 10;
@@ -46,20 +51,29 @@ impl Shipper {
     pub(crate) fn run(self, start: Lsn) {
         let replica = self.replica.clone();
         let (name, transport) = (&replica.name, replica.link.transport());
-        info!(ro = %name, %transport, from = %start, why = %replica.why, "an RO is attached");
+        info!(
+            target: LOG_TARGET, ro = %name, %transport, from = %start, why = %replica.why,
+            "an RO is attached"
+        );
         let Err(ended) = self.ship(start);
         match ended {
             // It is the RO that leaves, once it has heard that nothing follows: closed from here, the link could end before
             // that word has arrived.
             ShipError::Link(_) if self.has_everything() => {
-                info!(ro = %name, "the RO has the whole log; the link is closed");
+                info!(target: LOG_TARGET, ro = %name, "the RO has the whole log; the link is closed");
             }
-            ShipError::Link(error) => warn!(ro = %name, %error, "the RO is gone"),
+            ShipError::Link(error) => warn!(target: LOG_TARGET, ro = %name, %error, "the RO is gone"),
             ShipError::Recycled => {
-                warn!(ro = %name, "the log that the RO needs was given back just now: it fetches a checkpoint");
+                warn!(
+                    target: LOG_TARGET, ro = %name,
+                    "the log that the RO needs was given back just now: it fetches a checkpoint"
+                );
             }
             ShipError::Log(error) => {
-                tracing::error!(ro = %name, %error, "the log cannot be read for this RO; its link is closed");
+                tracing::error!(
+                    target: LOG_TARGET, ro = %name, %error,
+                    "the log cannot be read for this RO; its link is closed"
+                );
             }
         }
         replica.link.close();
@@ -136,7 +150,8 @@ impl Shipper {
                 // Asked after the clock was read: the lease that it gives ends a lease after a moment at which nobody else could reign.
                 let reigns = !self.stop.is_stopped() && self.holds.as_ref().is_none_or(|holds| holds());
                 // Nor is an RO as fresh as that which has come to a position that says nothing yet of what was recovered.
-                let as_of = if reigns && flushed >= wal.recovered() { commit.right.as_of_us() } else { 0 };
+                let as_of =
+                    if reigns && flushed >= wal.recovered() { commit.quorum_lease.as_of_us() } else { 0 };
                 clocks = [echo_us(clock, now, as_of), now];
                 // The first at once: without it the RO may not read strongly.
                 due |= clocks[0] != 0 && echoed == 0;

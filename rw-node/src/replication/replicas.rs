@@ -1,4 +1,4 @@
-//! The ROs that are attached, as the RW sees them.
+//! The attached ROs and their replication positions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,7 +13,10 @@ use headwater_rdma::{Link, Region};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
-use crate::terms::Levels;
+use crate::write::condition::ReplicaPositions;
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::replicas";
 
 /// One attached RO.
 pub(crate) struct Replica {
@@ -76,7 +79,7 @@ pub(crate) struct Replicas {
     attached: Mutex<Arc<Vec<Arc<Replica>>>>,
     /// The reign is over: no more of them come. Changes under the lock of those that are here.
     over: AtomicBool,
-    /// Nodes on which a commit may rest, and the RW's right to call its state the newest ([`crate::members`]).
+    /// Nodes on which a commit may rest, and the RW's right to call its state the newest ([`crate::membership::members`]).
     counted: Mutex<HashSet<Uuid>>,
     /// One has left.
     left: Condvar,
@@ -132,10 +135,10 @@ impl Replicas {
     }
 
     /// How far each that counts has come.
-    pub(crate) fn levels(&self) -> Levels {
+    pub(crate) fn positions(&self) -> ReplicaPositions {
         let (attached, counted) = (self.attached.lock(), self.counted.lock());
         let counts = |replica: &&Arc<Replica>| counted.contains(&replica.node);
-        Levels(attached.iter().filter(counts).map(|replica| replica.positions()).collect())
+        ReplicaPositions(attached.iter().filter(counts).map(|replica| replica.positions()).collect())
     }
 
     /// How many there are that count.
@@ -218,14 +221,17 @@ impl Replicas {
         self.over.store(true, Ordering::Relaxed);
         while !attached.is_empty() && !self.left.wait_until(&mut attached, until).timed_out() {}
         for replica in attached.iter() {
-            tracing::warn!(ro = %replica.name, "the RO did not apply the last of the log in time; its link is closed");
+            tracing::warn!(
+                target: LOG_TARGET, ro = %replica.name,
+                "the RO did not apply the last of the log in time; its link is closed"
+            );
             replica.link.close();
         }
         drop(attached);
         let shippers = std::mem::take(&mut *self.shippers.lock());
         for shipper in shippers {
             if shipper.join().is_err() {
-                tracing::error!("a shipper panicked");
+                tracing::error!(target: LOG_TARGET, "a shipper panicked");
             }
         }
     }

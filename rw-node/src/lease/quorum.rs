@@ -1,21 +1,21 @@
-//! Whether this RW's state is certainly the newest, or another node may reign by now (E3).
+//! The quorum lease: proves, without etcd, that this RW has not been superseded (E3).
 //!
-//! Where its default commit mode asks for *k* ROs, at least *k* of them must have said within a lease that they follow it. Each gives back the
-//! RW's own clock with its reports:
+//! If the default commit mode requires *k* ROs, at least *k* must have confirmed this RW within one lease.
+//! An RO confirms by echoing the RW's clock in its progress reports:
 //!
 //! ```text
-//! RW    clock c -->                  reads its state    right?  answers       right until c + lease
-//! RO              c: I follow you                                       pledges itself
-//! next RW                                                               1.25 leases --> reigns
+//! RW    clock c -->           reads state, checks lease, responds       valid until c + lease
+//! RO                echoes c                                promises
+//! next RW                                                   1.25 leases --> serves
 //! ```
 //!
-//! A promotion waits for so many pledges that fewer than *k* ROs are left to follow the RW before. Who has pledged itself gives back no
-//! later clock, so the right has run out a lease after the last pledge that was needed, wherever the RW before was stopped meanwhile; the next one
-//! answers nobody before. The clocks of two nodes are never compared.
+//! A promotion quorum leaves fewer than *k* ROs following the previous RW. An RO echoes no later clock after
+//! its promise, so the lease expires at most one lease after the last required promise, even if the previous
+//! RW was paused. The next RW serves nothing before then. Clocks of different nodes are never compared.
 //!
-//! So the right is looked at *after* the state was read. Looked at before, it would say nothing: the RW could be stopped between the two.
+//! The RW checks the lease *after* reading the state, because it could be paused between the two steps.
 //!
-//! Only ROs that keep a log are counted. Others are asked for no pledge, as they cannot be promoted.
+//! Only ROs that keep a log count. The others cannot be promoted and are not asked for a promise.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,11 +25,14 @@ use headwater_node::lease_clock_us;
 use headwater_protocol::{CommitMode, Lsn};
 use tracing::{info, warn};
 
-use crate::replicas::Replicas;
-use crate::terms::{position_word, ros};
+use crate::replication::replicas::Replicas;
+use crate::write::condition::{position_word, ros};
 
-/// The RW's right to call its state the newest.
-pub(crate) struct Right {
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::right";
+
+/// The lease under which the RW serves strong reads.
+pub(crate) struct QuorumLease {
     default: CommitMode,
     replicas: Arc<Replicas>,
     lease: Duration,
@@ -42,15 +45,15 @@ pub(crate) struct Right {
     is_lost: AtomicBool,
 }
 
-impl Right {
+impl QuorumLease {
     pub(crate) fn new(
         default: CommitMode,
         replicas: Arc<Replicas>,
         lease: Duration,
         recovered: Lsn,
-    ) -> Right {
+    ) -> QuorumLease {
         let (as_of_us, is_lost) = (AtomicU64::new(0), AtomicBool::new(false));
-        Right { default, replicas, lease, recovered, as_of_us, is_lost }
+        QuorumLease { default, replicas, lease, recovered, as_of_us, is_lost }
     }
 
     /// Until when, on the lease clock, so many ROs have certainly followed; 0 if they never did. With `local` nobody is asked, and that is
@@ -80,9 +83,12 @@ impl Right {
         // Who may be shown what is older says nothing of the right itself.
         if age.is_zero() && is_lost != self.is_lost.swap(is_lost, Ordering::Relaxed) {
             if is_lost {
-                warn!(%needed, "too few ROs follow: nothing is answered any more that must be the newest");
+                warn!(
+                    target: LOG_TARGET, %needed,
+                    "too few ROs follow: nothing is answered any more that must be the newest"
+                );
             } else {
-                info!("enough ROs follow again");
+                info!(target: LOG_TARGET, "enough ROs follow again");
             }
         }
         is_lost.then(|| {

@@ -1,4 +1,4 @@
-//! The right to reign where a coordination service gives it (E3).
+//! The etcd leader lease: withholds responses that only the RW may give once the lease is lost (E3).
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) fn guarded(holds: &Holds, answer: Answer, visible: impl Fn() -> Lsn +
 }
 
 /// Whether a read of that consistency rests on this node's being the RW.
-pub(crate) fn needs_it(consistency: Consistency) -> bool {
+pub(crate) fn needs_leader_lease(consistency: Consistency) -> bool {
     matches!(consistency, Consistency::Strong | Consistency::Bounded(_))
 }
 

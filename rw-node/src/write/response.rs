@@ -1,4 +1,4 @@
-//! When a write may be answered, and how (W4, W8).
+//! Holds a write's response until the records it depends on commit or its deadline expires (W4, W8).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,9 +10,12 @@ use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::timeout_at;
 use tracing::debug_span;
 
-use crate::commit::Commit;
-use crate::terms::{AwaitsApplied, Terms, ros};
-use crate::write::{Decided, Writer};
+use crate::write::commit::Commit;
+use crate::write::condition::{AwaitsApplied, CommitCondition, ros};
+use crate::write::writer::{Decided, Writer};
+
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_rw_node::answer";
 
 impl Commit {
     /// Decides at once, and leaves it to the caller to have it [flushed](headwater_wal::Wal::take_duty); answers when what the answer rests on
@@ -22,19 +25,20 @@ impl Commit {
         self: &Arc<Self>,
         asked: Option<CommitMode>,
         deadline: Instant,
-        decide: impl FnOnce(&Writer, Terms) -> Decided,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
     ) -> Answer {
-        let terms = match self.terms(asked, deadline) {
-            Ok(terms) => terms,
+        let condition = match self.condition(asked, deadline) {
+            Ok(condition) => condition,
             Err(refused) => return Answer::Now(Response::Error(refused)),
         };
         // Before the record is there to be shipped: the ROs are told in time.
-        let applied = match terms.mode {
+        let applied = match condition.mode {
             CommitMode::Applied(replicas) => Some((AwaitsApplied::new(&self.writer.awaited), replicas)),
             _ => None,
         };
         let began = Instant::now();
-        let Decided { response, after } = debug_span!("append").in_scope(|| decide(&self.writer, terms));
+        let Decided { response, after } =
+            debug_span!(target: LOG_TARGET, "append").in_scope(|| decide(&self.writer, condition));
         // Where nothing is removed nothing is written, and no RO will say anew that it has applied it.
         let is_write = !matches!(
             response,
@@ -44,16 +48,16 @@ impl Commit {
             self.stages.append.record_since(began);
         }
         let applied = applied.filter(|_| is_write);
-        if self.visible().get() >= after && applied.is_none() && !too_late(is_write, &terms) {
+        if self.visible().get() >= after && applied.is_none() && !too_late(is_write, &condition) {
             return Answer::Now(self.vouched(response));
         }
-        if let Some((from, _)) = terms.fallback.filter(|_| is_write) {
+        if let Some((from, _)) = condition.fallback.filter(|_| is_write) {
             self.fall_back(after, from);
         }
         let commit = self.clone();
         let wait = async move {
-            if !commit.shows(after, deadline).await || too_late(is_write, &terms) {
-                return Response::Error(not_visible(is_write, after, &terms));
+            if !commit.shows(after, deadline).await || too_late(is_write, &condition) {
+                return Response::Error(not_visible(is_write, after, &condition));
             }
             if let Some((_awaits, replicas)) = applied {
                 let is_applied = tokio::select! {
@@ -83,7 +87,7 @@ impl Commit {
                 | Response::Truncated { removed: 0, .. }
                 | Response::Error(Error::UnknownShard | Error::CutAboveHead { .. } | Error::NotEmpty { .. })
         );
-        if rests_on_the_newest && let Some(why) = self.right.lacks(Duration::ZERO) {
+        if rests_on_the_newest && let Some(why) = self.quorum_lease.lacks(Duration::ZERO) {
             return Response::Error(Error::ReplicaBehind { applied: self.visible().get(), why });
         }
         response
@@ -102,13 +106,13 @@ impl Commit {
 }
 
 /// Whether what is visible now may be so by another mode than the client chose.
-fn too_late(is_write: bool, terms: &Terms) -> bool {
-    is_write && terms.fallback.is_some_and(|(from, _)| Instant::now() >= from)
+fn too_late(is_write: bool, condition: &CommitCondition) -> bool {
+    is_write && condition.fallback.is_some_and(|(from, _)| Instant::now() >= from)
 }
 
-fn not_visible(is_write: bool, lsn: Lsn, terms: &Terms) -> Error {
+fn not_visible(is_write: bool, lsn: Lsn, condition: &CommitCondition) -> Error {
     if is_write {
-        Error::Unknown(format!("the write is in the log at LSN {lsn}; it becomes visible when {terms}"))
+        Error::Unknown(format!("the write is in the log at LSN {lsn}; it becomes visible when {condition}"))
     } else {
         // Nothing of the request's own is in the log, so nothing about it is unknown (W8).
         Error::Overloaded(

@@ -1,0 +1,8 @@
+//! Cluster membership.
+//!
+//! [`members`] persists the member list and decides which ROs count toward the commit quorum. [`reconciler`]
+//! distributes the list, and [`removal`] removes lost members.
+
+pub(crate) mod members;
+mod removal;
+pub(crate) mod reconciler;

@@ -1,0 +1,278 @@
+//! Orders writes: checks each against the shard head and appends it to the WAL (W1).
+//!
+//! A decision may depend on uncommitted records. [`commit`](crate::write::commit) determines when it can be returned.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_protocol::response::Response;
+use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
+use headwater_shard_log::{Change, ShardLog};
+use headwater_wal::{AppendError, Appender, Prepared};
+use parking_lot::Mutex;
+
+use crate::write::condition::{Awaited, CommitCondition};
+
+/// A shard's interval as decided, when that is ahead of what is visible.
+#[derive(Clone, Copy)]
+struct Tentative {
+    lo: Seqno,
+    head: Seqno,
+    /// The shard's last record: when it is visible, so is this interval.
+    lsn: Lsn,
+}
+
+/// A record that is appended and not yet visible.
+pub(crate) struct InFlight {
+    pub(crate) change: Change,
+    /// The shard's lowest seqno before the change.
+    pub(crate) lo: Seqno,
+    pub(crate) lsn: Lsn,
+    /// Its place in the log's history.
+    pub(crate) last: LastRecord,
+    /// What it waits for.
+    pub(crate) condition: CommitCondition,
+}
+
+/// A response, and the LSN that must be visible before it may be given (W4); zero if it rests on nothing that is not.
+pub(crate) struct Decided {
+    pub(crate) response: Response,
+    pub(crate) after: Lsn,
+}
+
+impl Decided {
+    fn now(response: Response) -> Decided {
+        Decided { response, after: Lsn::ZERO }
+    }
+
+    fn refused(error: Error) -> Decided {
+        Decided::now(Response::Error(error))
+    }
+
+    /// Another node takes writes, or will: not even what a shard's head is can be said here (E3).
+    fn not_writable() -> Decided {
+        Decided::refused(Error::NotWritable { rw: String::new() })
+    }
+}
+
+/// Orders every write (W1).
+///
+/// - A decision and its append happen under one lock, so that a shard's order is the log's. One lock serves all shards: records
+///   are chained by their checksums, so appends are one at a time whatever the locks, and what is done under it is two
+///   look-ups and a copy.
+/// - `tentative` holds exactly the shards that have a record in `in_flight`, or one that is being made visible.
+/// - `in_flight` is in the order of LSNs, and never longer than `in_flight_max` or, in bytes of the log, than the ring (W6).
+///
+/// Who has a write decided has it flushed afterwards: not under the lock.
+pub(crate) struct Writer {
+    /// What the records in flight wait for from ROs.
+    pub(crate) awaited: Arc<Awaited>,
+    log: Arc<ShardLog>,
+    in_flight_max: usize,
+    entry_bytes_max: usize,
+    state: Mutex<State>,
+}
+
+struct State {
+    appender: Appender,
+    tentative: HashMap<ShardName, Tentative>,
+    in_flight: VecDeque<InFlight>,
+    /// The node stands down.
+    refuses: bool,
+}
+
+impl Writer {
+    pub(crate) fn new(
+        log: Arc<ShardLog>,
+        appender: Appender,
+        in_flight_max: usize,
+        entry_bytes_max: usize,
+    ) -> Writer {
+        let state = State { appender, tentative: HashMap::new(), in_flight: VecDeque::new(), refuses: false };
+        Writer { awaited: Arc::default(), log, in_flight_max, entry_bytes_max, state: Mutex::new(state) }
+    }
+
+    /// Appends `data` iff `expected` is the head.
+    pub(crate) fn compare_and_set(
+        &self,
+        shard: ShardName,
+        expected: Option<Seqno>,
+        data: Bytes,
+        condition: CommitCondition,
+    ) -> Decided {
+        let seqno = match expected.map(Seqno::next) {
+            None => Seqno::ZERO,
+            Some(Some(next)) => next,
+            Some(None) => return Decided::refused(invalid(format!("no seqno follows {}", Seqno::MAX))),
+        };
+        self.append(shard, seqno, data, condition, |interval| match interval {
+            None if expected.is_none() => Ok(()),
+            Some(interval) if expected == Some(interval.head) => Ok(()),
+            None => Err(Response::Mismatch { head: None, lsn: Lsn::ZERO }),
+            Some(interval) => Err(Response::Mismatch { head: Some(interval.head), lsn: interval.lsn }),
+        })
+    }
+
+    /// The administrative first write at a given seqno.
+    pub(crate) fn begin(
+        &self,
+        shard: ShardName,
+        seqno: Seqno,
+        data: Bytes,
+        condition: CommitCondition,
+    ) -> Decided {
+        self.append(shard, seqno, data, condition, |interval| match interval {
+            None => Ok(()),
+            Some(interval) => Err(Response::Error(Error::NotEmpty { head: interval.head })),
+        })
+    }
+
+    fn append(
+        &self,
+        shard: ShardName,
+        seqno: Seqno,
+        data: Bytes,
+        condition: CommitCondition,
+        check: impl FnOnce(Option<Tentative>) -> Result<(), Response>,
+    ) -> Decided {
+        if data.len() > self.entry_bytes_max {
+            return Decided::refused(invalid(format!(
+                "an entry has at most {} bytes, this one has {}",
+                self.entry_bytes_max,
+                data.len()
+            )));
+        }
+        let change = Change::Append { shard: shard.clone(), seqno, data };
+        let record = Prepared::new(&change);
+        let mut state = self.state.lock();
+        if state.refuses {
+            return Decided::not_writable();
+        }
+        let interval = state.interval(&self.log, &shard);
+        if let Err(response) = check(interval) {
+            return Decided { response, after: interval.map_or(Lsn::ZERO, |interval| interval.lsn) };
+        }
+        let lo = interval.map_or(seqno, |interval| interval.lo);
+        match state.append(change, &record, lo, condition, self) {
+            Ok(lsn) => {
+                debug_assert!(interval.is_none_or(|before| before.head.next() == Some(seqno)));
+                state.tentative.insert(shard, Tentative { lo, head: seqno, lsn });
+                Decided { response: Response::Committed { seqno, lsn }, after: lsn }
+            }
+            Err(error) => Decided::refused(error),
+        }
+    }
+
+    /// Removes entries below `cut`.
+    pub(crate) fn truncate(&self, shard: ShardName, cut: Seqno, condition: CommitCondition) -> Decided {
+        let change = Change::Truncate { shard: shard.clone(), cut };
+        let record = Prepared::new(&change);
+        let mut state = self.state.lock();
+        if state.refuses {
+            return Decided::not_writable();
+        }
+        let Some(Tentative { lo, head, lsn: after }) = state.interval(&self.log, &shard) else {
+            return Decided::refused(Error::UnknownShard);
+        };
+        if cut > head {
+            return Decided { response: Response::Error(Error::CutAboveHead { head }), after };
+        }
+        if cut <= lo {
+            return Decided { response: Response::Truncated { removed: 0, lsn: after }, after };
+        }
+        match state.append(change, &record, lo, condition, self) {
+            Ok(lsn) => {
+                state.tentative.insert(shard, Tentative { lo: cut, head, lsn });
+                Decided { response: Response::Truncated { removed: cut.get() - lo.get(), lsn }, after: lsn }
+            }
+            Err(error) => Decided::refused(error),
+        }
+    }
+
+    /// Takes records that end at or before `flushed` out of flight, in order, up to the first for which `holds` is not true. Gives also how
+    /// far everything is taken: to `flushed`, or to the last record's end; none if the first has to stay.
+    pub(crate) fn take(
+        &self,
+        flushed: Lsn,
+        holds: impl Fn(&InFlight) -> bool,
+    ) -> (Vec<InFlight>, Option<Lsn>) {
+        let mut state = self.state.lock();
+        let stays = state.in_flight.iter().position(|record| record.lsn > flushed || !holds(record));
+        let count = stays.unwrap_or(state.in_flight.len());
+        let is_held_up = state.in_flight.get(count).is_some_and(|record| record.lsn <= flushed);
+        let taken: Vec<InFlight> = state.in_flight.drain(..count).collect();
+        let to = if is_held_up { taken.last().map(|record| record.lsn) } else { Some(flushed) };
+        (taken, to)
+    }
+
+    /// Says that these records are visible: what was decided by them is now in the shard log.
+    pub(crate) fn made_visible(&self, records: &[(ShardName, Lsn)]) {
+        let mut state = self.state.lock();
+        for (shard, lsn) in records {
+            if state.tentative.get(shard).is_some_and(|tentative| tentative.lsn == *lsn) {
+                state.tentative.remove(shard);
+            }
+        }
+    }
+
+    /// Every later write is refused: another node will take it.
+    pub(crate) fn refuse(&self) {
+        self.state.lock().refuses = true;
+    }
+
+    /// Appends the close record; every later write is refused. Returns the log's end. Everything appended must be visible:
+    /// the log waits until it is flushed, and this holds the lock that making it visible needs.
+    pub(crate) fn close(&self) -> Result<Lsn, AppendError> {
+        self.state.lock().appender.close()
+    }
+}
+
+impl State {
+    /// The shard's interval as decided so far. Its LSN is that of its last record, visible or not.
+    fn interval(&self, log: &ShardLog, shard: &ShardName) -> Option<Tentative> {
+        if let Some(tentative) = self.tentative.get(shard) {
+            return Some(*tentative);
+        }
+        log.bounds(shard.as_str()).map(|b| Tentative { lo: b.lo, head: b.head, lsn: b.lsn })
+    }
+
+    fn append(
+        &mut self,
+        change: Change,
+        record: &Prepared,
+        lo: Seqno,
+        condition: CommitCondition,
+        writer: &Writer,
+    ) -> Result<Lsn, Error> {
+        if self.in_flight.len() >= writer.in_flight_max {
+            return Err(Error::Overloaded(format!("{} writes are in flight", writer.in_flight_max)));
+        }
+        let wal = self.appender.wal();
+        let end = wal.appended().advance(record.log_bytes());
+        if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
+            return Err(Error::Overloaded("the writes in flight are as many bytes as the ring has".into()));
+        }
+        writer.awaited.note(&condition, end);
+        let start = wal.appended();
+        let lsn = self.appender.append_quietly(record).map_err(|error| match error {
+            AppendError::Overloaded => {
+                Error::Overloaded("the ring is full of what is not yet flushed".into())
+            }
+            AppendError::DiskFull => Error::DiskFull,
+            AppendError::Closed => Error::Stopping,
+        })?;
+        debug_assert!(self.in_flight.back().is_none_or(|last| last.lsn < lsn));
+        let (wal, chain) = (self.appender.wal(), self.appender.chain());
+        let last = LastRecord { lsn, start, chain, epoch: wal.epoch(), time_ms: wal.time_ms() };
+        self.in_flight.push_back(InFlight { change, lo, lsn, last, condition });
+        Ok(lsn)
+    }
+}
+
+fn invalid(text: String) -> Error {
+    Error::InvalidArgument(text)
+}
+
+#[cfg(test)]
+mod tests;
