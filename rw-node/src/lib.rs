@@ -25,8 +25,10 @@ mod service;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Keeper};
 use headwater_node::{EXIT_DISK_FAILED, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
@@ -35,11 +37,13 @@ use headwater_protocol::{CommitMode, Lsn};
 use headwater_rdma::Region;
 use headwater_rdma::shm::boot_id;
 use headwater_rdma::verbs::Request;
+use headwater_shard_log::ShardLog;
 use headwater_timestamp::Table;
 use headwater_wal::checkpoint::{Checkpointer, Sources};
-use headwater_wal::{OpenError, ReignOptions, Standing, Wal, spawn_flusher};
+use headwater_wal::{Appender, Flusher, OpenError, ReignOptions, Standing, Wal, spawn_flusher};
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::task::JoinHandle;
 use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
@@ -103,104 +107,29 @@ pub fn reign(
     mandate: Option<Mandate>,
     archive: Option<Archive>,
 ) -> Result<Ended, ReignError> {
-    let Standing { dir, identity, log, end, published } = standing;
+    // Declared first so that the data directory stays locked until everything else is dropped.
+    let (dir, log) = (standing.dir.clone(), standing.log.clone());
     let (holds, lost) = mandate.map(|Mandate { holds, lost }| (holds, lost)).unzip();
-    let layout = config.layout();
-    let unconfirmed = config.commit != CommitMode::Local && end.lsn > Lsn::ZERO;
-    let options = ReignOptions { published: unconfirmed.then_some(published), ..options.clone() };
-    // Every record of its log must be able to go by its ring.
-    let ring_bytes = config.ring_bytes.as_u64().max(identity.ring_bytes);
-    let log_region = Region::create("headwater-log", log::RING + (ring_bytes / 8) as usize)?;
-    let (wal, appender) =
-        Wal::reign(dir.clone(), identity, end, &options, log_region, log::RING, ring_bytes)?;
-    info!(
-        dir = %dir.path().display(), cluster = %wal.cluster(), id = %wal.cluster_id(), epoch = %wal.epoch(),
-        recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "the log is open"
-    );
-
-    // The nodes' shared words, and what moves the positions.
-    let table_region = Region::create("headwater-timestamps", layout.words())?;
-    let table = Table::new(table_region.clone(), layout, wal.epoch(), wal.recovered());
+    let (wal, appender) = open_wal(config, standing, options)?;
+    let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
     let writer = Arc::new(Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max));
-    let replicas = Arc::new(Replicas::default());
-    let rules =
-        Rules { default: config.commit, refuse_when_short: config.commit_when_short == WhenShort::Refuse };
-    let commit =
-        Arc::new(Commit::new(writer.clone(), table, log.clone(), replicas.clone(), wal.clone(), rules));
-    let members = {
-        let (name, address) = (host.common.name.clone(), host.address.clone());
-        let own = Member { node: dir.node(), name, address, counts: false };
-        let (needed, before) = (config.commit.replicas(), dir.commit()?);
-        let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
-        let (history, replicas) = (wal.history(), replicas.clone());
-        Arc::new(Members::open(dir.clone(), own, history, replicas, needed.into(), is_same_mode)?)
-    };
-    // After that: it would seem to have been so all the time.
-    dir.set_commit(config.commit).map_err(OpenError::from)?;
-    let flusher = {
-        let commit = commit.clone();
-        // Both run on the flusher's thread, one after the other.
-        let began = Arc::new(Mutex::new((Instant::now(), Span::none())));
-        let begins = began.clone();
-        let on_batch = move || {
-            replicas.ring_all();
-            *begins.lock() = (Instant::now(), debug_span!("flush"));
-        };
-        let on_flushed = move |_| {
-            let (began, _) = std::mem::replace(&mut *began.lock(), (Instant::now(), Span::none()));
-            commit.stages.flush.record_since(began);
-            commit.advance();
-        };
-        let on_failed = |error| {
-            error!(%error, "the disk failed; nothing more is believed or acknowledged, the RW ends here");
-            std::process::exit(EXIT_DISK_FAILED);
-        };
-        spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed)
-            .map_err(io_error("cannot start the flusher"))?
-    };
-
+    let commit = new_commit(config, &wal, &log, &writer, &table_region);
+    let members = open_members(host, config, &wal, &commit.replicas)?;
+    let flusher = start_flusher(&wal, &commit)?;
     let archive =
         archive.map(|archive| Arc::new(Keeper::new(archive, wal.clone(), host.common.archive_every)));
     let archiving = archive.clone().map(|keeper| host.runtime.spawn(async move { keeper.run().await }));
-    let checkpointer = checkpointer(host, &wal, &commit, archive.clone())?;
+    let checkpointer = start_checkpointer(host, &wal, &commit, archive.clone())?;
 
-    // The doors. The log opened when no RO could read strongly under the epoch before any more (E3), so what was
-    // recovered may be shown from here on, and not before.
+    // Opening the WAL waited for the previous epoch's leases to expire (E3), so listeners may open now.
     let stop = host.role_stop();
     let closing = Stop::default();
     let socket = dir.path().join("rw.sock");
-    let host_listener = host_listener(&socket);
-    let welcome = Welcome {
-        node: dir.node(),
-        name: host.common.name.clone(),
-        address: host.address.clone(),
-        cluster: wal.cluster().to_owned(),
-        cluster_id: wal.cluster_id(),
-        members: List::default(),
-        commit: config.commit,
-        history: wal.history().clone(),
-        segment_bytes: wal.identity().segment_bytes,
-        ring_bytes,
-        shard_slots: layout.shard_slots,
-        page_slots: layout.page_slots,
-        page_entries: layout.page_entries,
-        boot_id: boot_id().map_err(io_error("cannot read the host's boot id"))?,
-        verbs: Vec::new(),
-        no_verbs: String::new(),
-        shm_socket: host_listener.as_ref().map(|_| absolute(&socket)),
-    };
+    let shm_listener = bind_shm_socket(&socket);
+    let welcome = welcome(host, config, &wal, shm_listener.as_ref().map(|_| &*socket))?;
     let joining = Joining::default();
-    let verbs = {
-        let joining = joining.clone();
-        let came = move |request: Request| {
-            if let Err(error) = joining.came(Uuid::from_bytes(request.token), Second::Verbs(request)) {
-                warn!(%error, "an RDMA connection is turned down");
-            }
-        };
-        RdmaListener::open(Rdma::from(&*host.common.rdma), came)
-            .map_err(io_error("cannot start the door for RDMA"))?
-    };
+    let verbs = start_rdma_listener(host, &joining)?;
     let attacher = Arc::new(Attacher {
         welcome,
         wal: wal.clone(),
@@ -215,10 +144,7 @@ pub fn reign(
         conversing: Default::default(),
         holds: holds.clone(),
     });
-    let host_door = host_listener.map(|listener| {
-        let attacher = attacher.clone();
-        std::thread::spawn(move || attach::listen_on_host(listener, &attacher))
-    });
+    let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
     let service = Arc::new(Rw {
         commit: commit.clone(),
         wal: wal.clone(),
@@ -231,74 +157,23 @@ pub fn reign(
         holds,
         archive: archive.clone(),
     });
-    let deposed = lost.map(|lost| {
-        let (commit, stop) = (commit.clone(), stop.clone());
-        host.runtime.spawn(async move {
-            lost.await;
-            warn!("the right to reign is lost: this node stands down");
-            commit.writer.refuse();
-            commit.give_up();
-            stop.stop();
-        })
-    });
-    let settling = {
-        let (commit, stop) = (commit.clone(), stop.clone());
-        host.runtime.spawn(async move { commit.give_up_after(&stop).await })
-    };
-    let reconciler = host.runtime.spawn(reconciler::run(service.clone(), stop.clone()));
-    host.serve(server, service, entry_bytes_max, &stop)?;
-    drop(checkpointer);
-    reconciler.abort();
-    settling.abort();
-    if let Some(deposed) = deposed {
-        deposed.abort();
-    }
-    // Also what nobody waits for any more. The close record then follows only what is flushed and visible, and is not
-    // waited for under the writer's lock, which the flusher needs.
-    let settled = host.runtime.block_on(commit.settled());
+    let tasks = BackgroundTasks::spawn(host, &service, lost);
 
-    // In order: nobody writes any more; the log ends with a record that says so; disk and ROs get it; then the doors close.
-    if settled {
-        match writer.close() {
-            Ok(end) => info!(%end, "the log is closed"),
-            Err(error) => warn!(%error, "the log ends without a close record"),
-        }
-    } else {
-        let (visible, end) = (wal.published(), wal.appended());
-        warn!(%visible, %end, "the log ends without a close record: its last writes still wait for ROs");
-    }
+    host.serve(server, service, entry_bytes_max, &stop)?;
+
+    // The close record must reach the disk and the ROs before the listeners close.
+    drop(checkpointer);
+    tasks.abort();
+    let drained = drain_and_close_wal(host, &wal, &commit);
     flusher.stop();
-    closing.stop();
-    commit.replicas.ring_all();
-    if !settled {
-        // They may not apply the last of the log, and would be waited for in vain.
-        commit.replicas.close_all();
-    }
-    commit.replicas.part();
+    detach_replicas(&commit.replicas, &closing, drained);
     attacher.verbs.shut();
-    if let Some(door) = host_door {
-        // Wakes the listener, which then sees that it is to stop. Where somebody has taken the socket away nothing wakes it: it ends with
-        // the process.
-        match UnixStream::connect(&socket) {
-            Ok(_) => {
-                if door.join().is_err() {
-                    error!("the host's door panicked");
-                }
-                if let Err(error) = std::fs::remove_file(&socket) {
-                    warn!(%error, socket = %socket.display(), "cannot remove the socket");
-                }
-            }
-            Err(error) => {
-                warn!(%error, socket = %socket.display(), "the socket for ROs of this host is gone")
-            }
-        }
+    if let Some(thread) = shm_thread {
+        stop_shm_listener(thread, &socket);
     }
     // Another RW would see to the rest of the archive, but if the whole process stops there may be none.
     if let Some(keeper) = archive.filter(|_| host.stop.is_stopped()) {
-        let finished = async { tokio::time::timeout(ARCHIVE_MAX, keeper.finish()).await };
-        if host.runtime.block_on(finished).is_err() {
-            warn!(archived = %keeper.archived(), end = %wal.published(), "the archive lacks the end of the log: the next start adds it");
-        }
+        finish_archive(host, &wal, &keeper);
     }
     if let Some(archiving) = archiving {
         archiving.abort();
@@ -306,8 +181,85 @@ pub fn reign(
     Ok(if host.stop.is_stopped() { Ended::Stopped } else { Ended::StoodDown })
 }
 
+/// Opens the WAL in a new epoch, with its ring buffer in shared memory.
+fn open_wal(
+    config: &Config,
+    standing: Standing,
+    options: &ReignOptions,
+) -> Result<(Arc<Wal>, Appender), ReignError> {
+    let Standing { dir, identity, log, end, published } = standing;
+    let unconfirmed = config.commit != CommitMode::Local && end.lsn > Lsn::ZERO;
+    let options = ReignOptions { published: unconfirmed.then_some(published), ..options.clone() };
+    // Every record of its log must be able to go by its ring.
+    let ring_bytes = config.ring_bytes.as_u64().max(identity.ring_bytes);
+    let log_region = Region::create("headwater-log", log::RING + (ring_bytes / 8) as usize)?;
+    let (wal, appender) =
+        Wal::reign(dir.clone(), identity, end, &options, log_region, log::RING, ring_bytes)?;
+    info!(
+        dir = %dir.path().display(), cluster = %wal.cluster(), id = %wal.cluster_id(), epoch = %wal.epoch(),
+        recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "the log is open"
+    );
+    Ok((wal, appender))
+}
+
+/// Initializes the timestamp table and the commit state, with no ROs attached.
+fn new_commit(
+    config: &Config,
+    wal: &Arc<Wal>,
+    log: &Arc<ShardLog>,
+    writer: &Arc<Writer>,
+    table_region: &Arc<Region>,
+) -> Arc<Commit> {
+    let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
+    let replicas = Arc::new(Replicas::default());
+    let rules =
+        Rules { default: config.commit, refuse_when_short: config.commit_when_short == WhenShort::Refuse };
+    Arc::new(Commit::new(writer.clone(), table, log.clone(), replicas, wal.clone(), rules))
+}
+
+/// Loads the member list and persists the default commit mode.
+fn open_members(
+    host: &Host,
+    config: &Config,
+    wal: &Wal,
+    replicas: &Arc<Replicas>,
+) -> Result<Arc<Members>, ReignError> {
+    let dir = wal.dir();
+    let (name, address) = (host.common.name.clone(), host.address.clone());
+    let own = Member { node: dir.node(), name, address, counts: false };
+    let (needed, before) = (config.commit.replicas(), dir.commit()?);
+    let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
+    let members =
+        Members::open(dir.clone(), own, wal.history(), replicas.clone(), needed.into(), is_same_mode)?;
+    // Persist the mode last. Otherwise a crash in between would hide a mode change from the next start.
+    dir.set_commit(config.commit).map_err(OpenError::from)?;
+    Ok(Arc::new(members))
+}
+
+/// Starts group commit. Each batch is shipped while it is flushed (W2). A disk failure ends the process (W5).
+fn start_flusher(wal: &Arc<Wal>, commit: &Arc<Commit>) -> Result<Flusher, ReignError> {
+    let (commit, replicas) = (commit.clone(), commit.replicas.clone());
+    // Both run on the flusher's thread, one after the other.
+    let began = Arc::new(Mutex::new((Instant::now(), Span::none())));
+    let begins = began.clone();
+    let on_batch = move || {
+        replicas.ring_all();
+        *begins.lock() = (Instant::now(), debug_span!("flush"));
+    };
+    let on_flushed = move |_| {
+        let (began, _) = std::mem::replace(&mut *began.lock(), (Instant::now(), Span::none()));
+        commit.stages.flush.record_since(began);
+        commit.advance();
+    };
+    let on_failed = |error| {
+        error!(%error, "the disk failed; nothing more is believed or acknowledged, the RW ends here");
+        std::process::exit(EXIT_DISK_FAILED);
+    };
+    spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed).map_err(io_error("cannot start the flusher"))
+}
+
 /// Writes checkpoints of what is visible, and keeps the log that they and the ROs need.
-fn checkpointer(
+fn start_checkpointer(
     host: &Host,
     wal: &Arc<Wal>,
     commit: &Arc<Commit>,
@@ -336,7 +288,7 @@ fn checkpointer(
 }
 
 /// The UNIX socket over which ROs of this host get shared memory; without it they use tcp, and are told why.
-fn host_listener(socket: &Path) -> Option<UnixListener> {
+fn bind_shm_socket(socket: &Path) -> Option<UnixListener> {
     // A socket of a process that is gone: the data directory's lock says that nobody else uses it.
     let _ = std::fs::remove_file(socket);
     match UnixListener::bind(socket) {
@@ -350,4 +302,140 @@ fn host_listener(socket: &Path) -> Option<UnixListener> {
 
 fn absolute(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf()).display().to_string()
+}
+
+/// Builds the template of the RW's replication handshake response.
+fn welcome(
+    host: &Host,
+    config: &Config,
+    wal: &Wal,
+    shm_socket: Option<&Path>,
+) -> Result<Welcome, ReignError> {
+    let layout = config.layout();
+    Ok(Welcome {
+        node: wal.dir().node(),
+        name: host.common.name.clone(),
+        address: host.address.clone(),
+        cluster: wal.cluster().to_owned(),
+        cluster_id: wal.cluster_id(),
+        members: List::default(),
+        commit: config.commit,
+        history: wal.history().clone(),
+        segment_bytes: wal.identity().segment_bytes,
+        ring_bytes: wal.ring().bytes(),
+        shard_slots: layout.shard_slots,
+        page_slots: layout.page_slots,
+        page_entries: layout.page_entries,
+        boot_id: boot_id().map_err(io_error("cannot read the host's boot id"))?,
+        verbs: Vec::new(),
+        no_verbs: String::new(),
+        shm_socket: shm_socket.map(absolute),
+    })
+}
+
+/// Accepts RDMA connections and passes each to the handshake that expects its token.
+fn start_rdma_listener(host: &Host, joining: &Joining) -> Result<RdmaListener, ReignError> {
+    let joining = joining.clone();
+    let came = move |request: Request| {
+        if let Err(error) = joining.came(Uuid::from_bytes(request.token), Second::Verbs(request)) {
+            warn!(%error, "an RDMA connection is turned down");
+        }
+    };
+    RdmaListener::open(Rdma::from(&*host.common.rdma), came)
+        .map_err(io_error("cannot start the door for RDMA"))
+}
+
+fn start_shm_listener(listener: UnixListener, attacher: Arc<Attacher>) -> thread::JoinHandle<()> {
+    thread::spawn(move || attach::listen_on_host(listener, &attacher))
+}
+
+/// Tasks that run while the RW serves clients.
+struct BackgroundTasks {
+    reconciler: JoinHandle<()>,
+    /// Limits how long pending writes wait for ROs once shutdown begins.
+    drain_timeout: JoinHandle<()>,
+    /// Steps down when the etcd leader lease is lost.
+    lease_watcher: Option<JoinHandle<()>>,
+}
+
+impl BackgroundTasks {
+    fn spawn(host: &Host, rw: &Arc<Rw>, lease_lost: Option<BoxFuture<'static, ()>>) -> BackgroundTasks {
+        let lease_watcher = lease_lost.map(|lost| {
+            let (commit, stop) = (rw.commit.clone(), rw.stop.clone());
+            host.runtime.spawn(async move {
+                lost.await;
+                warn!("the right to reign is lost: this node stands down");
+                commit.writer.refuse();
+                commit.give_up();
+                stop.stop();
+            })
+        });
+        let (commit, stop) = (rw.commit.clone(), rw.stop.clone());
+        let drain_timeout = host.runtime.spawn(async move { commit.give_up_after(&stop).await });
+        let reconciler = host.runtime.spawn(reconciler::run(rw.clone(), rw.stop.clone()));
+        BackgroundTasks { reconciler, drain_timeout, lease_watcher }
+    }
+
+    fn abort(&self) {
+        self.reconciler.abort();
+        self.drain_timeout.abort();
+        if let Some(lease_watcher) = &self.lease_watcher {
+            lease_watcher.abort();
+        }
+    }
+}
+
+/// Waits for pending writes and appends the close record if all of them commit. Returns whether they did.
+fn drain_and_close_wal(host: &Host, wal: &Wal, commit: &Commit) -> bool {
+    // This includes writes whose clients have left. The close record then follows only committed records,
+    // so appending it does not wait under the writer lock, which the flusher needs.
+    let drained = host.runtime.block_on(commit.settled());
+    if drained {
+        match commit.writer.close() {
+            Ok(end) => info!(%end, "the log is closed"),
+            Err(error) => warn!(%error, "the log ends without a close record"),
+        }
+    } else {
+        let (visible, end) = (wal.published(), wal.appended());
+        warn!(%visible, %end, "the log ends without a close record: its last writes still wait for ROs");
+    }
+    drained
+}
+
+/// Stops the shippers. After a complete drain, the ROs first get a grace period to apply the rest of the log.
+fn detach_replicas(replicas: &Replicas, closing: &Stop, drained: bool) {
+    closing.stop();
+    replicas.ring_all();
+    if !drained {
+        // The ROs cannot apply the uncommitted tail, so waiting for them would only time out.
+        replicas.close_all();
+    }
+    replicas.part();
+}
+
+/// Wakes the listener with a connection, joins it and removes its socket.
+///
+/// If the socket file was deleted, the thread cannot be woken and ends with the process.
+fn stop_shm_listener(thread: thread::JoinHandle<()>, socket: &Path) {
+    match UnixStream::connect(socket) {
+        Ok(_) => {
+            if thread.join().is_err() {
+                error!("the host's door panicked");
+            }
+            if let Err(error) = std::fs::remove_file(socket) {
+                warn!(%error, socket = %socket.display(), "cannot remove the socket");
+            }
+        }
+        Err(error) => {
+            warn!(%error, socket = %socket.display(), "the socket for ROs of this host is gone")
+        }
+    }
+}
+
+/// Archives the rest of the log, waiting at most [`ARCHIVE_MAX`].
+fn finish_archive(host: &Host, wal: &Wal, keeper: &Keeper) {
+    let finished = async { tokio::time::timeout(ARCHIVE_MAX, keeper.finish()).await };
+    if host.runtime.block_on(finished).is_err() {
+        warn!(archived = %keeper.archived(), end = %wal.published(), "the archive lacks the end of the log: the next start adds it");
+    }
 }

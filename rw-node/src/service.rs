@@ -11,7 +11,7 @@ use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{Doors, NodeStatus, Positions, Role};
-use headwater_protocol::{Consistency, Error, LastRecord, Served};
+use headwater_protocol::{CommitMode, Consistency, Error, LastRecord, Served};
 use headwater_security::{Identity, Wire};
 use headwater_wal::{HEADER_BYTES, Wal, flushing_is_off};
 use tokio::task::block_in_place;
@@ -20,7 +20,8 @@ use tracing::{info, warn};
 use crate::lease::leader::{Holds, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
 use crate::write::commit::Commit;
-use crate::write::condition::ros;
+use crate::write::condition::{CommitCondition, ros};
+use crate::write::writer::{Decided, Writer};
 
 /// A close record is a header.
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
@@ -46,15 +47,30 @@ pub(crate) struct Rw {
 
 impl Service for Rw {
     fn call(self: &Arc<Self>, Call { request, deadline, .. }: Call) -> Answer {
-        match Query::of(request) {
-            Ok((query, consistency)) => {
+        match request {
+            Request::CompareAndSet { shard, expected, data, commit } => {
+                self.write(commit, deadline, |writer, condition| {
+                    writer.compare_and_set(shard, expected, data, condition)
+                })
+            }
+            Request::Begin { shard, seqno, data, commit } => {
+                self.write(commit, deadline, |writer, condition| writer.begin(shard, seqno, data, condition))
+            }
+            Request::Truncate { shard, cut, commit } => {
+                self.write(commit, deadline, |writer, condition| writer.truncate(shard, cut, condition))
+            }
+            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => {
+                let Ok((query, consistency)) = Query::of(request) else { unreachable!("a query") };
                 let answer = self.read(query, consistency, deadline);
                 if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
             }
-            Err(
-                request @ (Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. }),
-            ) => self.guarded(self.other(request, deadline)),
-            Err(request) => self.other(request, deadline),
+            Request::Watch { shard, from } => match self.unconfirmed() {
+                Some(refused) => Answer::Now(refused),
+                None => Answer::Many(watch(self.commit.log.clone(), shard, from)),
+            },
+            Request::Unwatch { .. } => unreachable!("the session answers it"),
+            Request::Status => Answer::Now(self.status()),
+            Request::Order(json) => self.order(&json, deadline),
         }
     }
 
@@ -84,30 +100,14 @@ impl Rw {
         guarded(holds, answer, move || commit.visible().get())
     }
 
-    fn other(self: &Arc<Self>, request: Request, deadline: Instant) -> Answer {
-        match request {
-            Request::CompareAndSet { shard, expected, data, commit } => {
-                self.commit.answer(commit, deadline, |writer, condition| {
-                    writer.compare_and_set(shard, expected, data, condition)
-                })
-            }
-            Request::Begin { shard, seqno, data, commit } => {
-                self.commit
-                    .answer(commit, deadline, |writer, condition| writer.begin(shard, seqno, data, condition))
-            }
-            Request::Truncate { shard, cut, commit } => {
-                self.commit
-                    .answer(commit, deadline, |writer, condition| writer.truncate(shard, cut, condition))
-            }
-            Request::Watch { shard, from } => match self.unconfirmed() {
-                Some(refused) => Answer::Now(refused),
-                None => Answer::Many(watch(self.commit.log.clone(), shard, from)),
-            },
-            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => unreachable!("a query"),
-            Request::Unwatch { .. } => unreachable!("the session answers it"),
-            Request::Status => Answer::Now(self.status()),
-            Request::Order(json) => self.order(&json, deadline),
-        }
+    /// Executes a write. Its response waits for the commit and requires the etcd leader lease, if any.
+    fn write(
+        &self,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
+    ) -> Answer {
+        self.guarded(self.commit.answer(mode, deadline, decide))
     }
 
     fn read(self: &Arc<Self>, query: Query, consistency: Consistency, deadline: Instant) -> Answer {
