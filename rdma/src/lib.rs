@@ -25,6 +25,8 @@
 //! back from a process that has mapped it: a deposed writer that resumes still writes. An owner that turns to
 //! another peer therefore abandons its region and makes a new one for each handshake (E3).
 
+#![cfg_attr(headwater_loom, allow(dead_code, reason = "the network transports are not built for loom"))]
+
 #[cfg(not(all(target_endian = "little", target_pointer_width = "64", target_os = "linux")))]
 compile_error!("regions are shared as little-endian words of 64 bits, by memfd and futex");
 
@@ -38,7 +40,9 @@ mod error;
 mod closing;
 mod announce;
 pub mod shm;
+#[cfg(not(headwater_loom))]
 pub mod tcp;
+#[cfg(not(headwater_loom))]
 #[cfg_attr(not(feature = "verbs"), path = "verbs/absent.rs")]
 pub mod verbs;
 
