@@ -1,0 +1,43 @@
+//! The JSON messages of protocol 1: the replication handshake, control commands and node status.
+
+use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::replication::{ToRo, ToRw};
+use headwater_protocol::status::NodeStatus;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::support::fixture_lines;
+
+/// Whether `new` equals `old` except for additional fields, which the release ignores.
+fn extends(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (_, Value::Object(old)) => {
+            old.iter().all(|(key, old)| new.get(key).is_some_and(|new| extends(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+fn round_trip<M: Serialize + DeserializeOwned>(json: &str) {
+    let encoded = serde_json::to_value(serde_json::from_str::<M>(json).expect(json)).unwrap();
+    assert!(extends(&encoded, &serde_json::from_str(json).unwrap()), "{json} became {encoded}");
+}
+
+#[test]
+fn every_message_decodes_and_encodes() {
+    for line in fixture_lines("messages.txt") {
+        let (name, json) = line.split_once(' ').unwrap();
+        match name.split('/').next().unwrap() {
+            "to-rw" => round_trip::<ToRw>(json),
+            "to-ro" => round_trip::<ToRo>(json),
+            "order" => round_trip::<Order>(json),
+            "obeyed" => round_trip::<Obeyed>(json),
+            "status" => round_trip::<NodeStatus>(json),
+            other => panic!("unknown message type {other}"),
+        }
+    }
+}
