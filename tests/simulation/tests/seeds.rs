@@ -28,3 +28,19 @@ fn a_seed_replays_exactly() {
     assert!(first.contains("digest"), "{first}");
     assert_eq!(first, run());
 }
+
+/// In a new PID namespace, thread ids are small enough to equal a doorbell's count.
+#[test]
+fn a_seed_does_not_depend_on_thread_ids() {
+    let unshare = |program| {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--pid", "--net", "--fork", program]);
+        command
+    };
+    if !unshare("true").status().is_ok_and(|status| status.success()) {
+        return eprintln!("skipped: this user cannot create namespaces");
+    }
+    let args = ["--seed", "2", "--turns", "2"];
+    let inside = unshare(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
+    assert_eq!(simulate(&args), (true, String::from_utf8(inside.stdout).unwrap()));
+}

@@ -150,7 +150,8 @@ fn futex(mut look: Look, call: &Call) -> isize {
             };
             let bits = if has_bits { call.args[5] as u32 } else { u32::MAX };
             // Who joins a thread sleeps on a word that the kernel changes when the thread is gone.
-            let joins = op & libc::FUTEX_PRIVATE_FLAG == 0 && look.has_thread(value as i32);
+            // A doorbell's count can equal a thread id too, but only a join waits without a timeout.
+            let joins = op & libc::FUTEX_PRIVATE_FLAG == 0 && time.is_none() && look.has_thread(value as i32);
             let waits_for = if joins { Waits::Thread(value as i32) } else { Waits::Word(on, bits) };
             if look.wait(waits_for, until).1 { 0 } else { error(libc::ETIMEDOUT) }
         }

@@ -260,17 +260,9 @@ pub(crate) fn exists(path: &CStr) -> bool {
 /// Has this process, after its next `exec`, find everything at the same addresses each time, and run on one processor.
 pub(crate) fn fix_addresses() {
     let mut processors = [0_u64; 16];
-    // SAFETY: the kernel writes within the array.
-    let bytes = unsafe {
-        call(
-            libc::SYS_sched_getaffinity,
-            [0, size_of_val(&processors), processors.as_mut_ptr() as usize, 0, 0, 0],
-        )
-    };
-    let able: Vec<usize> = (0..1024).filter(|i| processors[i / 64] >> (i % 64) & 1 == 1).collect();
-    assert!(bytes > 0 && !able.is_empty(), "there is a processor");
-    let one = able[std::process::id() as usize % able.len()];
-    processors = [0; 16];
+    // The kernel started this process on the least busy CPU, so parallel seeds do not share one.
+    // SAFETY: no memory is involved.
+    let one = usize::try_from(unsafe { libc::sched_getcpu() }).expect("the current CPU is known");
     processors[one / 64] = 1 << (one % 64);
     // SAFETY: the kernel reads within the array.
     unsafe {
