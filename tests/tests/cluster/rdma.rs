@@ -1,6 +1,6 @@
 //! A cluster over RDMA, on one host with two devices: the RW on the first, the ROs on the second.
 //!
-//! `scripts/test-in-soft-roce -p headwater-tests --test rdma -- --ignored`
+//! `scripts/test-in-soft-roce -p headwater-tests --test cluster rdma:: -- --ignored`
 
 use std::process::{Child, Command};
 use std::time::Instant;
@@ -139,7 +139,7 @@ fn command(words: &[&str]) -> Child {
 
 /// One RW and two ROs, each on a host of its own; each host runs this test, and `HOST` says which it is.
 ///
-/// `scripts/test-in-soft-roce --hosts 3 -p headwater-tests --test rdma -- --ignored three_hosts`
+/// `scripts/test-in-soft-roce --hosts 3 -p headwater-tests --test cluster -- --ignored three_hosts`
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs three hosts with RDMA devices: scripts/test-in-soft-roce --hosts 3"]
 async fn three_hosts() {

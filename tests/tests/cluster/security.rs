@@ -315,7 +315,7 @@ fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A scan: `cargo test -p headwater-tests --test locks stranger_hears -- --nocapture` prints it.
+/// A scan: `cargo test -p headwater-tests --test cluster stranger_hears -- --nocapture` prints it.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_that_a_stranger_hears_at_each_port() {
     let locks = Locks::new();
