@@ -23,7 +23,7 @@ fn node(dir: &Path, name: &str) -> Node {
     for flag in ["segment-bytes", "ring-bytes", "entry-bytes-max", "checkpoint-bytes"] {
         node.set(flag, settings[flag.replace('-', "_")].as_str().unwrap());
     }
-    node.set("lease", "500ms").run(if name.starts_with("ro") { "ro-node" } else { "rw-node" });
+    node.run(if name.starts_with("ro") { "ro-node" } else { "rw-node" });
     node
 }
 
@@ -98,21 +98,17 @@ async fn open_alone(name: &str, role: Role, removed: fn(&str) -> bool) {
 
 #[tokio::test]
 async fn each_data_directory_opens_alone() {
-    tokio::join!(
-        open_alone("rw", Role::Ro, |_| false),
-        open_alone("ro1", Role::Rw, |_| false),
-        open_alone("ro2", Role::Ro, |_| false),
-        open_alone("ro3", Role::Ro, |_| false),
-    );
+    open_alone("rw", Role::Ro, |_| false).await;
+    open_alone("ro1", Role::Rw, |_| false).await;
+    open_alone("ro2", Role::Ro, |_| false).await;
+    open_alone("ro3", Role::Ro, |_| false).await;
 }
 
 /// The fixture holds its entries in both, so either could hide a failure to read the other.
 #[tokio::test]
 async fn wal_and_checkpoint_each_suffice() {
-    tokio::join!(
-        open_alone("ro1", Role::Rw, |file| file.ends_with(".checkpoint")),
-        open_alone("ro1", Role::Rw, |file| file < "00000000000000655360.wal"),
-    );
+    open_alone("ro1", Role::Rw, |file| file.ends_with(".checkpoint")).await;
+    open_alone("ro1", Role::Rw, |file| file < "00000000000000655360.wal").await;
 }
 
 #[tokio::test]
