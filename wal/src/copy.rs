@@ -100,7 +100,7 @@ impl LogCopy {
         };
         let (theirs, mut on_persisted) = (shared.clone(), on_persisted);
         let run = move || {
-            while let Some(stretches) = theirs.take() {
+            while let Some(stretches) = theirs.take(GATHERING) {
                 mark.set(writer.end);
                 let written = stretches.iter().try_for_each(|stretch| writer.write(stretch));
                 match written.and_then(|()| writer.files.sync()) {
@@ -186,12 +186,12 @@ impl Drop for LogCopy {
 
 impl Shared {
     /// Waits for something to write, and for more of it while nobody is in a hurry. None: nothing comes any more.
-    fn take(&self) -> Option<VecDeque<Stretch>> {
+    fn take(&self, batch_window: Duration) -> Option<VecDeque<Stretch>> {
         let mut waiting = self.waiting.lock();
         while waiting.stretches.is_empty() && !waiting.stopping {
             self.changed.wait(&mut waiting);
         }
-        let until = Instant::now() + GATHERING;
+        let until = Instant::now() + batch_window;
         while !waiting.hurry
             && !waiting.stopping
             && waiting.bytes < GATHERED_BYTES_MAX
@@ -319,4 +319,24 @@ fn trying_on(
         thread::sleep(SHORTAGE_RETRY);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// E4: a record that a commit depends on goes to disk without waiting for a batch.
+    #[test]
+    fn an_awaited_record_skips_the_batch_window() {
+        let last = LastRecord::default();
+        let stretch = Stretch { at: Lsn::ZERO, epoch: Epoch::new(1), ring_bytes: 0, words: vec![7], last };
+        let waiting = Mutex::new(Waiting { stretches: [stretch].into(), ..Waiting::default() });
+        let shared = Arc::new(Shared { waiting, changed: Condvar::new(), persisted: AtomicU64::new(0) });
+        let copy = LogCopy { shared: shared.clone(), thread: None };
+        let (sender, batches) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(shared.take(Duration::from_secs(3600))));
+        copy.hurry();
+        let batch = batches.recv_timeout(Duration::from_secs(30)).expect("the batch is released");
+        assert_eq!(batch.unwrap()[0].words, [7]);
+    }
 }
