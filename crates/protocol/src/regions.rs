@@ -50,10 +50,16 @@ pub mod log {
     /// The RW's clock, µs, when it wrote the clocks: at least every quarter of a lease. The RO gives it back unread, at once, and with that
     /// says that it follows this RW (E3).
     pub const CLOCK: usize = CLOCK_ECHO + 1;
+    /// The duration of read leases, µs. Written once, before [`EPOCH`]. An RW without read leases leaves it 0 (L13).
+    pub const READ_LEASE_US: usize = CLOCK + 1;
+    /// The last [`REQUEST`](super::progress::REQUEST) that the RW granted (L4); 0 while the RO holds no lease.
+    pub const GRANT: usize = READ_LEASE_US + 1;
+    /// When this changes, the RO releases its read lease. It requests none until its clock reaches this value, µs (L5).
+    pub const SUSPENDED_UNTIL: usize = GRANT + 1;
     /// First word of the ring.
     pub const RING: usize = 512;
 
-    const _: () = assert!(CLOCK < RING);
+    const _: () = assert!(SUSPENDED_UNTIL < RING);
 }
 
 /// What the RW says of itself in [`log::STATE`].
@@ -66,7 +72,7 @@ pub mod state {
     pub const STOPPING: u64 = 2;
 }
 
-/// The progress region of one RO, written in one go.
+/// The progress region of one RO: its positions and clocks in one write, its read lease words in another.
 pub mod progress {
     use super::BELL_WORDS;
 
@@ -84,10 +90,14 @@ pub mod progress {
     pub const CLOCK_ECHO: usize = RECEIVED + 4;
     /// Words written in one go, from [`RECEIVED`] on.
     pub const PROGRESS_WORDS: usize = 5;
+    /// The RO's clock, µs, when it last requested a read lease; 0 if it never did.
+    pub const REQUEST: usize = RECEIVED + PROGRESS_WORDS;
+    /// The RO no longer uses any grant up to this [`REQUEST`] (L7).
+    pub const RELEASED: usize = REQUEST + 1;
     /// Words of the whole region.
     pub const WORDS: usize = 512;
 
-    const _: () = assert!(RECEIVED + PROGRESS_WORDS <= WORDS);
+    const _: () = assert!(RELEASED < WORDS);
 
     /// The bit of [`log::AWAITED`](super::log::AWAITED) for the position in that word.
     pub const fn bit(word: usize) -> u64 {

@@ -1,5 +1,7 @@
 //! What a node says of itself: the answer to [`Request::Status`](crate::request::Request::Status), as JSON.
 
+mod report;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -7,6 +9,9 @@ use uuid::Uuid;
 
 use crate::replication::Members;
 use crate::{CommitMode, Epoch, Lsn};
+pub use report::{
+    LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,
+};
 
 /// What a node does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
