@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::time::{Instant, sleep_until};
@@ -205,6 +205,12 @@ impl Client {
 
     /// What every node known, named or discovered, says of itself; also with the RW down (E5).
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, ClientError>)> {
+        let reports = self.reports().await.into_iter();
+        reports.map(|(address, report)| (address, report.map(|report| report.status))).collect()
+    }
+
+    /// Like [`Client::status`], with each node's complete status, including read leases.
+    pub async fn reports(&self) -> Vec<(String, Result<NodeReport, ClientError>)> {
         let answers = self.nodes.learn(self.expiry()).await;
         answers.into_iter().map(|(node, status)| (node.address.clone(), status)).collect()
     }

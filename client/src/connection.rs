@@ -7,7 +7,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{Consistency, Lsn, Malformed, Seqno, ShardName};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -260,6 +260,11 @@ impl Connection {
 
     /// What the node is and how it does.
     pub async fn status(&self, deadline: Duration) -> Result<NodeStatus, ClientError> {
+        Ok(self.report(deadline).await?.status)
+    }
+
+    /// The node's complete status, including read leases.
+    pub async fn report(&self, deadline: Duration) -> Result<NodeReport, ClientError> {
         Ok(self.perform(operation::status(), deadline).await?.0)
     }
 

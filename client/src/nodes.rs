@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_protocol::request::Request;
-use headwater_protocol::status::{NodeStatus, Role};
+use headwater_protocol::status::{NodeReport, Role};
 use headwater_protocol::{Error, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -152,7 +152,7 @@ pub(crate) struct Nodes {
     turn: AtomicUsize,
 }
 
-type Answers = Vec<(Arc<Node>, Result<NodeStatus, ClientError>)>;
+type Answers = Vec<(Arc<Node>, Result<NodeReport, ClientError>)>;
 
 impl Nodes {
     /// None of them asked yet.
@@ -289,7 +289,7 @@ impl Nodes {
         });
         let rw = rw.or(upstream);
         // One that its RW does not reach can serve little.
-        let is_connected = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| rw.connected);
+        let is_connected = |status: &NodeReport| status.upstream.as_ref().is_some_and(|rw| rw.connected);
         let connected = of_role(Role::Ro).filter(|(_, status)| is_connected(status));
         let mut ros: Vec<_> = connected.map(|(node, _)| node.clone()).collect();
         if ros.is_empty() {
@@ -318,8 +318,8 @@ impl Nodes {
     fn of_one_cluster(
         &self,
         node: &Node,
-        status: Result<NodeStatus, ClientError>,
-    ) -> Result<NodeStatus, ClientError> {
+        status: Result<NodeReport, ClientError>,
+    ) -> Result<NodeReport, ClientError> {
         let status = status?;
         if let Some(cluster) = status.cluster_id
             && *self.cluster.get_or_init(|| cluster) != cluster
@@ -342,13 +342,13 @@ impl Nodes {
 }
 
 /// Whether both are one node's, reached by two addresses.
-fn is_same(one: &Result<NodeStatus, ClientError>, other: &Result<NodeStatus, ClientError>) -> bool {
-    let who = |status: &NodeStatus| (status.role, status.name.clone(), status.address.clone());
+fn is_same(one: &Result<NodeReport, ClientError>, other: &Result<NodeReport, ClientError>) -> bool {
+    let who = |status: &NodeReport| (status.role, status.name.clone(), status.address.clone());
     matches!((one, other), (Ok(one), Ok(other)) if who(one) == who(other))
 }
 
 /// The addresses of other nodes in a node's status.
-fn mentioned_by(status: &NodeStatus) -> impl Iterator<Item = &str> {
+fn mentioned_by(status: &NodeReport) -> impl Iterator<Item = &str> {
     let replicas = status.replicas.iter().map(|replica| &replica.address[..]);
     let members = status.members.nodes.iter().map(|member| &member.address[..]);
     replicas

@@ -5,7 +5,7 @@ use headwater_protocol::limits::{ENTRY_BYTES_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYT
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::{Reflects, Response};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::NodeReport;
 use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, ShardName};
 
 use crate::ClientError;
@@ -141,7 +141,7 @@ pub(crate) fn truncate(shard: &ShardName, cut: Seqno, commit: Option<CommitMode>
     }
 }
 
-pub(crate) fn status() -> Operation<NodeStatus> {
+pub(crate) fn status() -> Operation<NodeReport> {
     Operation {
         request: Request::Status,
         answer: |response| match response {

@@ -5,7 +5,7 @@ use headwater_protocol::Error;
 use headwater_protocol::order::Order;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use parking_lot::RwLock;
 
 use crate::service::{Kind, traced};
@@ -49,6 +49,11 @@ impl Current {
 
     /// What the node says of itself; none while it has no role.
     pub async fn status(&self, patience: Duration) -> Option<NodeStatus> {
+        Some(self.report(patience).await?.status)
+    }
+
+    /// The node's complete status, including read leases; none while it has no role.
+    pub async fn report(&self, patience: Duration) -> Option<NodeReport> {
         match self.ask_now(Request::Status, patience).await {
             Response::Status(json) => serde_json::from_slice(&json).ok(),
             _ => None,
