@@ -1,4 +1,4 @@
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeStatus, SERVED_BY_LEASE};
 use headwater_protocol::{self as protocol};
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 pub(crate) struct Counters {
     /// Strong reads answered.
     pub(crate) strong_reads: u64,
-    /// Timestamps fetched from the RW.
+    /// Round trips to the RW for timestamps.
     pub(crate) fetches: u64,
     /// Reads that were not served in time.
     pub(crate) timed_out: u64,
@@ -22,6 +22,8 @@ pub(crate) struct Served {
     pub(crate) rw: u64,
     /// By an RO that was asked for no more than it had.
     pub(crate) local: u64,
+    /// Under a read lease, without a fetch or a wait.
+    pub(crate) lease: u64,
     /// By the global timestamp of another read's fetch.
     pub(crate) reused: u64,
     /// By the global timestamp, fetched for the read.
@@ -45,6 +47,7 @@ impl Counters {
             sum.timed_out += node.timed_out;
             sum.served.rw += served(protocol::Served::Rw);
             sum.served.local += served(protocol::Served::Local);
+            sum.served.lease += node.served.get(SERVED_BY_LEASE).copied().unwrap_or(0);
             sum.served.reused += served(protocol::Served::ReusedGlobal);
             sum.served.global += served(protocol::Served::FetchedGlobal);
             sum.served.shard += served(protocol::Served::Shard);
@@ -64,6 +67,7 @@ impl Counters {
             served: Served {
                 rw: now.rw.saturating_sub(then.rw),
                 local: now.local.saturating_sub(then.local),
+                lease: now.lease.saturating_sub(then.lease),
                 reused: now.reused.saturating_sub(then.reused),
                 global: now.global.saturating_sub(then.global),
                 shard: now.shard.saturating_sub(then.shard),

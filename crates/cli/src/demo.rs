@@ -52,9 +52,39 @@ pub(crate) struct DemoArgs {
     /// By which transport both ROs attach [default: one by shm, one by tcp]
     #[arg(long, value_name = "auto|shm|verbs|tcp", value_parser = ["auto", "shm", "verbs", "tcp"])]
     transport: Option<String>,
+    /// Whether ROs on tcp and verbs links hold read leases, and so serve strong reads without a fetch
+    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], default_value = "off")]
+    read_lease: String,
+    /// Duration of the read leases; raise it if a busy machine suspends the holder [default: the nodes' default]
+    #[arg(long, value_name = "TIME")]
+    read_lease_duration: Option<humantime::Duration>,
     /// Leave the cluster up until Ctrl-C or SIGTERM
     #[arg(long)]
     hold: bool,
+}
+
+impl DemoArgs {
+    fn uses_read_leases(&self) -> bool {
+        self.read_lease == "on"
+    }
+
+    /// The flags for every node. Rejects options that would have no effect.
+    fn node_flags(&self) -> Result<Vec<(&'static str, String)>, Failure> {
+        if !self.uses_read_leases() {
+            return match self.read_lease_duration {
+                Some(_) => Err(Failure::Usage("--read-lease-duration requires `--read-lease on`".into())),
+                None => Ok(Vec::new()),
+            };
+        }
+        if matches!(self.transport.as_deref(), Some("shm" | "auto")) {
+            return Err(Failure::Usage(
+                "both ROs would use shared memory, which needs no read lease; pass `--transport tcp`".into(),
+            ));
+        }
+        let mut flags = vec![("read-lease", self.read_lease.clone())];
+        flags.extend(self.read_lease_duration.map(|duration| ("read-lease-duration", duration.to_string())));
+        Ok(flags)
+    }
 }
 
 /// Starts a cluster here, imports logs, writes and reads, verifies, and cleans up.
@@ -73,12 +103,13 @@ pub(crate) async fn run(out: Output, args: DemoArgs) -> Result<Exit, Failure> {
 }
 
 async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Exit), Failure> {
+    let flags = args.node_flags()?;
     let logs = args.dir.as_deref().map_or_else(|| Ok(builtin::logs()), logs::read)?;
     let ros = match args.transport.as_deref() {
         Some(transport) => [("ro-1", transport), ("ro-2", transport)],
         None => [("ro-shm", "shm"), ("ro-tcp", "tcp")],
     };
-    let mut nodes = LocalCluster::start(&std::env::temp_dir(), "demo", &ros).await?;
+    let mut nodes = LocalCluster::start_with_flags(&std::env::temp_dir(), "demo", &ros, &flags).await?;
     match exercise(out, args, &logs, &nodes).await {
         Ok(exit) => Ok((nodes, exit)),
         // A node that ended is the reason for whatever else went wrong.

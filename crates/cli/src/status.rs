@@ -4,7 +4,7 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::Cell;
 use headwater_client::{ClientError, ReadFrom};
-use headwater_protocol::status::{NodeStatus, Role, UpstreamStatus};
+use headwater_protocol::status::{NodeReport, NodeStatus, Role, SERVED_BY_LEASE, UpstreamStatus};
 use headwater_protocol::{CommitMode, Lsn, Served};
 use serde::Serialize;
 
@@ -13,6 +13,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Output, Verdict};
 use crate::units;
+
+mod read_leases;
 
 /// How to show it.
 #[derive(Args, Debug)]
@@ -26,7 +28,7 @@ pub(crate) struct StatusArgs {
 #[derive(Serialize, Debug)]
 #[serde(untagged)]
 enum Node {
-    Known { address: String, status: Box<NodeStatus> },
+    Known { address: String, status: Box<NodeReport> },
     Silent { address: String, error: String },
 }
 
@@ -41,7 +43,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
     let mut second = tokio::time::interval(Duration::from_secs(1));
     loop {
         second.tick().await;
-        let report = Report::of(client.status().await);
+        let report = Report::of(client.reports().await);
         out.emit(&report, || {
             let clear = if args.watch && out.is_terminal() { "\x1b[H\x1b[2J" } else { "" };
             format!("{clear}{}", report.people(out))
@@ -53,7 +55,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
 }
 
 impl Report {
-    fn of(answers: Vec<(String, Result<NodeStatus, ClientError>)>) -> Report {
+    fn of(answers: Vec<(String, Result<NodeReport, ClientError>)>) -> Report {
         let mut nodes: Vec<Node> = answers
             .into_iter()
             .map(|(address, answer)| match answer {
@@ -72,7 +74,7 @@ impl Report {
         self.nodes.iter().any(|node| matches!(node, Node::Known { .. }))
     }
 
-    fn known(&self) -> impl Iterator<Item = &NodeStatus> {
+    fn known(&self) -> impl Iterator<Item = &NodeReport> {
         self.nodes.iter().filter_map(|node| match node {
             Node::Known { status, .. } => Some(&**status),
             Node::Silent { .. } => None,
@@ -80,7 +82,9 @@ impl Report {
     }
 
     fn people(&self, out: Output) -> String {
-        format!("{}\n\n{}\n\n{}", self.nodes(out), self.positions(out), self.reads(out))
+        let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
+        tables.extend(read_leases::table(out, &Vec::from_iter(self.known())));
+        tables.join("\n\n")
     }
 
     fn nodes(&self, out: Output) -> String {
@@ -236,11 +240,12 @@ fn transport(upstream: &UpstreamStatus) -> String {
     }
 }
 
-/// The ways that were used, in the order of [`Served::ALL`].
+/// The ways that were used: the read lease, then in the order of [`Served::ALL`].
 fn served(reads: &BTreeMap<String, u64>) -> String {
-    let used = Served::ALL.iter().filter_map(|way| {
-        let reads = reads.get(way.name()).copied().filter(|reads| *reads > 0)?;
-        Some(format!("{} {}", way.name(), units::count(reads)))
+    let ways = [SERVED_BY_LEASE].into_iter().chain(Served::ALL.map(Served::name));
+    let used = ways.filter_map(|way| {
+        let reads = reads.get(way).copied().filter(|reads| *reads > 0)?;
+        Some(format!("{way} {}", units::count(reads)))
     });
     used.collect::<Vec<_>>().join(", ")
 }
@@ -251,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    fn node(role: &str, upstream: Value) -> NodeStatus {
+    fn node(role: &str, upstream: Value) -> NodeReport {
         let status = json!({
             "role": role, "name": role, "address": "b:2", "cluster": "c", "cluster_id": null, "version": "0.1.0",
             "uptime_s": 5, "epoch": 1, "positions": { "applied": 4096 }, "shards": 1, "entries": 2, "data_bytes": 3,
@@ -277,6 +282,43 @@ mod tests {
         let json = serde_json::to_value(&report).unwrap();
         assert!(json["nodes"][0]["error"].as_str().unwrap().contains("refused"));
         assert_eq!(json["nodes"][1]["status"]["positions"]["applied"], 4096);
+    }
+
+    fn ro_with_lease(state: &str) -> NodeReport {
+        let mut ro = node("ro", Value::Null);
+        ro.read_lease = serde_json::from_value(json!({ "state": state, "remaining_ms": 0 })).unwrap();
+        ro
+    }
+
+    fn text_of<const N: usize>(nodes: [NodeReport; N]) -> String {
+        Report::of(nodes.map(|node| (node.address.clone(), Ok(node))).into()).people(Output::new(false))
+    }
+
+    #[test]
+    fn read_leases_are_shown_for_nodes_of_any_version() {
+        let mut rw = node("rw", Value::Null);
+        let holder = json!({ "name": "far", "address": "b:2", "remaining_ms": 90 });
+        let grants = json!({ "duration_ms": 100, "holders": [holder], "suspensions": 1, "expirations": 2 });
+        rw.read_lease_grants = serde_json::from_value(grants).unwrap();
+        let mut holder = ro_with_lease("held");
+        holder.status.served.insert(SERVED_BY_LEASE.into(), 5);
+        let text = text_of([rw, holder, ro_with_lease("a-later-state"), node("ro", Value::Null)]);
+        for expected in [
+            "commits wait for far",
+            "100ms, 1 suspension, 2 expirations",
+            "lease 5, local 7",
+            "held: ",
+            "unknown: ",
+            "not in this node's version",
+        ] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+    }
+
+    #[test]
+    fn unused_read_leases_are_not_shown() {
+        let text = text_of([node("rw", Value::Null), ro_with_lease("off")]);
+        assert!(!text.contains("read lease"), "{text}");
     }
 
     #[test]

@@ -110,7 +110,8 @@ impl Report {
         if self.read.is_some() {
             let fetches = self.fetches_per_strong_read.map_or_else(|| "no".into(), |f| format!("{f:.3}"));
             text += &format!(
-                "served: {} reused, {} global, {} shard, {} page, {} waited, {} local, {} rw; {fetches} fetches a strong read\n",
+                "served: {} lease, {} reused, {} global, {} shard, {} page, {} waited, {} local, {} rw; {fetches} fetches a strong read\n",
+                units::count(served.lease),
                 units::count(served.reused),
                 units::count(served.global),
                 units::count(served.shard),

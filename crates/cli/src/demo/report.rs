@@ -23,6 +23,8 @@ pub(crate) struct Report {
     entries: u64,
     /// How long it wrote and read.
     seconds: u64,
+    /// Whether the ROs requested read leases.
+    read_lease: bool,
     /// Compare-and-sets a second.
     cas_per_s: f64,
     /// Compare-and-sets.
@@ -33,7 +35,7 @@ pub(crate) struct Report {
     eventual: Summary,
     /// Reads on the ROs by how they were served.
     served: Served,
-    /// Timestamps fetched for each strong read; none if there was none.
+    /// Round trips to the RW for each strong read; none if there was none.
     fetches_per_strong_read: Option<f64>,
     /// The ROs' lag.
     pub(crate) lag: Lag,
@@ -103,6 +105,7 @@ impl Report {
             shards: import.complete().count() as u64,
             entries: import.complete().map(|shard| shard.entries).sum(),
             seconds: args.seconds,
+            read_lease: args.uses_read_leases(),
             cas_per_s: 0.0,
             cas: Summary::default(),
             strong: Summary::default(),
@@ -163,7 +166,7 @@ impl Report {
     pub(crate) fn people(&self, out: Output) -> String {
         let mut text = format!("{}\n", self.import.people(out));
         if self.seconds > 0 {
-            text.push_str(&format!("\n{}\n{}\n", self.load_table(out), self.reads()));
+            text.push_str(&format!("\n{}\n{}\n{}\n", self.load_table(out), self.reads(), self.read_leases()));
         }
         text + &format!("\n{}", self.verdict_table(out))
     }
@@ -198,6 +201,16 @@ impl Report {
             units::bytes(self.lag.bytes_max),
             self.lag.ms_max,
         )
+    }
+
+    fn read_leases(&self) -> String {
+        if self.read_lease {
+            let reads = units::of(self.served.lease, "strong read", "strong reads");
+            format!("read leases: {reads} served under a lease, with no fetch and no wait")
+        } else {
+            "read leases: off; pass `--read-lease on` to serve strong reads over tcp or verbs without a fetch"
+                .into()
+        }
     }
 
     fn verdict_table(&self, out: Output) -> String {

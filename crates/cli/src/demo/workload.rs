@@ -15,11 +15,14 @@ use headwater_harness::bench::load::{Kind, Work};
 /// How long one read may take.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Every how manieth strong read is a scan.
+/// Of this many strong reads, one scans the newest entries and one scans older entries.
 const SCAN_EVERY: u64 = 4;
 
-/// Entries of such a scan before the acknowledged head.
+/// How far before the acknowledged head a scan of the newest entries starts.
 const SCAN_BACK: u64 = 8;
+
+/// The most entries that a scan returns.
+const SCAN_LIMIT: u64 = 2 * SCAN_BACK;
 
 /// Bytes of an entry, about.
 const ENTRY_BYTES: usize = 256;
@@ -155,22 +158,25 @@ impl Work for StrongReader {
         self.step += 1;
         let shard = (self.step % self.ledger.shards.len() as u64) as usize;
         let (name, acknowledged) = &self.ledger.shards[shard];
-        // Looked at before the read is sent: from here on the answer must have all of these.
+        // Looked at before the read is sent: from here on the answer must reflect all of these.
         let acknowledged = acknowledged.load(SeqCst);
-        let is_scan = (self.step / self.ledger.shards.len() as u64).is_multiple_of(SCAN_EVERY);
-        let from =
-            if is_scan { acknowledged.saturating_sub(SCAN_BACK) } else { acknowledged.saturating_sub(1) };
-        let entries = if is_scan {
+        let scan_from = match (self.step / self.ledger.shards.len() as u64) % SCAN_EVERY {
+            0 => Some(acknowledged.saturating_sub(SCAN_BACK)),
+            // Appends do not change old pages, so the page timestamps can serve this scan.
+            1 => Some(acknowledged / 2),
+            _ => None,
+        };
+        let required = scan_from.map_or(acknowledged, |from| acknowledged.min(from + SCAN_LIMIT));
+        let entries = if let Some(from) = scan_from {
             let from = Seqno::new(from).expect("below a seqno that was written");
-            let limit = 2 * SCAN_BACK as u32;
-            self.node.scan(name, from, limit, Consistency::Strong, DEADLINE).await?.entries
+            self.node.scan(name, from, SCAN_LIMIT as u32, Consistency::Strong, DEADLINE).await?.entries
         } else {
             let head = self.node.head(name, Consistency::Strong, DEADLINE).await?;
             head.entry.into_iter().collect()
         };
         self.ledger.reads.fetch_add(1, Relaxed);
         let reached = entries.last().map_or(0, |entry| entry.seqno.get() + 1);
-        if reached < acknowledged {
+        if reached < required {
             self.ledger.violation(&self.ledger.stale, || {
                 format!(
                     "a strong read at {} reached {reached} entries of {name}; {acknowledged} were acknowledged before",
@@ -179,7 +185,9 @@ impl Work for StrongReader {
             });
         }
         for (i, entry) in entries.iter().enumerate() {
-            if is_scan && entry.seqno.get() != from + i as u64 {
+            if let Some(from) = scan_from
+                && entry.seqno.get() != from + i as u64
+            {
                 self.ledger.violation(&self.ledger.wrong, || {
                     format!("a scan of {name} from {from} has {} in place {i}", entry.seqno)
                 });

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::status::Doors;
+use headwater_protocol::status::{Doors, NodeReport, ReadLeaseState};
 use tempfile::TempDir;
 
 use super::error::LaunchError;
@@ -35,15 +35,25 @@ impl LocalCluster {
     /// Starts the cluster `name` in a new directory under `parent`, with an RO for each `(name, transport)`,
     /// and waits until all are attached.
     pub async fn start(parent: &Path, name: &str, ros: &[(&str, &str)]) -> Result<LocalCluster, LaunchError> {
+        LocalCluster::start_with_flags(parent, name, ros, &[]).await
+    }
+
+    /// Like [`LocalCluster::start`], with `flags` set on every node. Also waits for requested read leases.
+    pub async fn start_with_flags(
+        parent: &Path,
+        name: &str,
+        ros: &[(&str, &str)],
+        flags: &[(&'static str, String)],
+    ) -> Result<LocalCluster, LaunchError> {
         let dir = tempfile::Builder::new().prefix(&format!("headwater-{name}-")).tempdir_in(parent);
         let dir = dir.map_err(LaunchError::file("create a directory in", parent))?;
         let mut cluster = LocalCluster { members: Vec::new(), dir };
         let rw = Node::with_defaults("rw-node", cluster.dir.path(), "rw");
-        cluster.members.push(Member::start(rw, name).await?);
+        cluster.members.push(Member::start(rw, name, flags).await?);
         for (ro_name, transport) in ros {
             let mut ro = Node::with_defaults("ro-node", cluster.dir.path(), ro_name);
             ro.set("rw", cluster.rw().node.address()).set("transport", transport);
-            cluster.members.push(Member::start(ro, name).await?);
+            cluster.members.push(Member::start(ro, name, flags).await?);
         }
         Ok(cluster)
     }
@@ -79,27 +89,41 @@ impl Drop for LocalCluster {
 }
 
 impl Member {
-    async fn start(mut node: Node, cluster: &str) -> Result<Member, LaunchError> {
+    async fn start(
+        mut node: Node,
+        cluster: &str,
+        flags: &[(&'static str, String)],
+    ) -> Result<Member, LaunchError> {
+        for (flag, value) in flags {
+            node.set(flag, value);
+        }
         node.set("cluster", cluster).try_spawn()?;
         node.serves().await.map_err(|why| failed(&node, why))?;
         node.read_address()?;
         let started = Instant::now();
         loop {
-            let status = async { node.open(ATTACH_TIMEOUT).await?.status(ATTACH_TIMEOUT).await }.await;
-            let status = status.map_err(|source| LaunchError::Status {
+            let report = async { node.open(ATTACH_TIMEOUT).await?.report(ATTACH_TIMEOUT).await }.await;
+            let report = report.map_err(|source| LaunchError::Status {
                 node: format!("node {} at {}", node.name(), node.address()),
                 source,
             })?;
-            match status.upstream.filter(|upstream| !upstream.connected) {
-                None => return Ok(Member { node, listeners: status.doors }),
-                Some(upstream) if started.elapsed() > ATTACH_TIMEOUT => {
-                    let why = format!("{} does not attach to its RW: {}", node.name(), upstream.why);
-                    return Err(failed(&node, why));
-                }
+            match why_not_ready(&report) {
+                None => return Ok(Member { node, listeners: report.status.doors }),
+                Some(why) if started.elapsed() > ATTACH_TIMEOUT => return Err(failed(&node, why)),
                 Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
+}
+
+fn why_not_ready(report: &NodeReport) -> Option<String> {
+    let upstream = report.upstream.as_ref()?;
+    if !upstream.connected {
+        return Some(format!("{} does not attach to its RW: {}", report.name, upstream.why));
+    }
+    let state = report.read_lease.as_ref()?.state;
+    matches!(state, ReadLeaseState::Waiting | ReadLeaseState::Suspended)
+        .then(|| format!("{} has no read lease: it is {}", report.name, state.name()))
 }
 
 fn failed(node: &Node, why: String) -> LaunchError {

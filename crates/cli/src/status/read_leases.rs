@@ -1,0 +1,60 @@
+//! The table of read leases.
+
+use std::time::Duration;
+
+use comfy_table::Cell;
+use headwater_protocol::status::{NodeReport, ReadLeaseGrants, ReadLeaseState};
+
+use crate::output::{Output, Verdict};
+use crate::units;
+
+/// One row per node; none if the cluster does not use read leases.
+pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
+    if !nodes.iter().any(|node| uses_leases(node)) {
+        return None;
+    }
+    let mut table = out.table(["node", "read lease"], &[]);
+    for node in nodes {
+        let cell = match (&node.read_lease_grants, &node.read_lease) {
+            (Some(grants), _) => Cell::new(describe_grants(grants)),
+            (None, Some(lease)) => {
+                let (verdict, meaning) = describe_state(lease.state);
+                out.verdict(verdict, format!("{}: {meaning}", lease.state.name()))
+            }
+            (None, None) => Cell::new("not in this node's version"),
+        };
+        table.add_row([Cell::new(&node.name), cell]);
+    }
+    Some(table.to_string())
+}
+
+fn uses_leases(node: &NodeReport) -> bool {
+    let has_granted =
+        |rw: &ReadLeaseGrants| !rw.holders.is_empty() || rw.suspensions > 0 || rw.expirations > 0;
+    node.read_lease.as_ref().is_some_and(|lease| lease.state != ReadLeaseState::Off)
+        || node.read_lease_grants.as_ref().is_some_and(has_granted)
+}
+
+fn describe_grants(grants: &ReadLeaseGrants) -> String {
+    let names: Vec<_> = grants.holders.iter().map(|holder| holder.name.as_str()).collect();
+    let holders =
+        if names.is_empty() { "no holders".into() } else { format!("commits wait for {}", names.join(", ")) };
+    format!(
+        "{holders}; duration {}, {}, {}",
+        humantime::format_duration(Duration::from_millis(grants.duration_ms)),
+        units::of(grants.suspensions, "suspension", "suspensions"),
+        units::of(grants.expirations, "expiration", "expirations"),
+    )
+}
+
+fn describe_state(state: ReadLeaseState) -> (Verdict, &'static str) {
+    match state {
+        ReadLeaseState::Off => (Verdict::Ok, "strong reads fetch timestamps"),
+        ReadLeaseState::Held => (Verdict::Ok, "serves strong reads locally"),
+        ReadLeaseState::Unneeded => (Verdict::Ok, "the link uses shared memory"),
+        ReadLeaseState::Waiting => (Verdict::Warn, "fetches until the RW grants a lease"),
+        ReadLeaseState::Suspended => (Verdict::Warn, "delayed commits; fetches until it may rejoin"),
+        ReadLeaseState::Unsupported => (Verdict::Warn, "fetches until the RW is upgraded"),
+        _ => (Verdict::Warn, "upgrade this command to see the state"),
+    }
+}
