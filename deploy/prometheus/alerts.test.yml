@@ -71,3 +71,30 @@ tests:
         exp_samples: [
           { labels: 'ALERTS{alertname="HeadwaterSlowFlush", alertstate="firing", severity="ticket", instance="a"}', value: 1 },
         ]
+
+  - name: an attached RO has no read lease, across a change of state
+    interval: 1m
+    input_series:
+      - { series: 'headwater_read_lease_state{instance="slow", state="waiting"}', values: 1x5 0x9 }
+      - { series: 'headwater_read_lease_state{instance="slow", state="suspended"}', values: 0x5 1x9 }
+      - { series: 'headwater_upstream_connected{instance="slow"}', values: 1x15 }
+      - { series: 'headwater_read_lease_state{instance="holder", state="held"}', values: 1x15 }
+      - { series: 'headwater_read_lease_state{instance="holder", state="waiting"}', values: 0x15 }
+      - { series: 'headwater_upstream_connected{instance="holder"}', values: 1x15 }
+      - { series: 'headwater_read_lease_state{instance="cut", state="waiting"}', values: 1x15 }
+      - { series: 'headwater_upstream_connected{instance="cut"}', values: 0x15 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="HeadwaterReadLeaseMissing", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{ labels: '{instance="slow"}', value: 1 }]
+
+  - name: read leases are lost repeatedly; a single loss does not alert
+    interval: 1m
+    input_series:
+      - { series: 'headwater_read_lease_suspensions_total{instance="slow"}', values: 0+1x15 }
+      - { series: 'headwater_read_lease_expirations_total{instance="crashing"}', values: 0+1x15 }
+      - { series: 'headwater_read_lease_expirations_total{instance="once"}', values: 0x5 1x9 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="HeadwaterReadLeaseUnstable", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{instance="slow"}', value: 1 }, { labels: '{instance="crashing"}', value: 1 }]

@@ -74,6 +74,23 @@ groups:
           description: It keeps no log, or a member that is away has not heard of it; `headwater status` says which.
           runbook: docs/operations.md#promotion
 
+      - alert: HeadwaterReadLeaseMissing
+        expr: sum by (instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1 and on (instance) headwater_upstream_connected == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: '{{ $labels.instance }} requests a read lease and has none'
+          description: Its strong reads cost a round trip to the RW. `headwater status` shows the lease state.
+          runbook: docs/monitoring.md#read-leases
+
+      - alert: HeadwaterReadLeaseUnstable
+        expr: increase(headwater_read_lease_suspensions_total[15m]) > 5 or increase(headwater_read_lease_expirations_total[15m]) > 5
+        labels: { severity: ticket }
+        annotations:
+          summary: Read lease holders repeatedly delay commits on {{ $labels.instance }}
+          description: Find the RO with `headwater status`. Fix its link or load, or turn its read_lease off.
+          runbook: docs/monitoring.md#read-leases
+
       - alert: HeadwaterSlowFlush
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(headwater_commit_stage_duration_seconds_bucket{stage="flush"}[5m]))) > 0.1
         for: 10m

@@ -21,7 +21,7 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use headwater_node::{Current, Host, Stop, accept};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::NodeReport;
 use headwater_security::Identity;
 use tokio::net::TcpListener;
 
@@ -49,8 +49,8 @@ struct Node {
 
 impl Node {
     /// What it says of itself; none while it has no role.
-    async fn status(&self) -> Option<NodeStatus> {
-        self.current.status(STATUS_MAX).await
+    async fn status(&self) -> Option<NodeReport> {
+        self.current.report(STATUS_MAX).await
     }
 }
 

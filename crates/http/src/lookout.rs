@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use headwater_client::{Client, Options};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::NodeReport;
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -41,7 +41,7 @@ struct View<'a> {
 struct Seen {
     address: String,
     /// What it said of itself last.
-    status: Option<Box<NodeStatus>>,
+    status: Option<Box<NodeReport>>,
     /// Since when it does not answer, as far as was looked; ms since 1970.
     silent_since_ms: Option<u64>,
     /// Why it does not.
@@ -85,7 +85,7 @@ impl Lookout {
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.seen.receiver_count() > 0 {
             second.tick().await;
-            let answers = client.status().await;
+            let answers = client.reports().await;
             let now = now_ms();
             let answers =
                 answers.into_iter().map(|(address, status)| (address, status.map_err(|e| e.to_string())));
@@ -101,7 +101,7 @@ impl Lookout {
 /// What was seen before stays, where a node does not answer now.
 fn take_in(
     nodes: &mut BTreeMap<String, Seen>,
-    answers: BTreeMap<String, Result<NodeStatus, String>>,
+    answers: BTreeMap<String, Result<NodeReport, String>>,
     now_ms: u64,
 ) {
     nodes.retain(|address, seen| {
@@ -142,16 +142,16 @@ fn now_ms() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use headwater_protocol::status::Role;
+    use headwater_protocol::status::{NodeStatus, Role};
     use uuid::Uuid;
 
     use super::*;
     use crate::metrics::tests::status;
 
-    type Answer = (String, Result<NodeStatus, String>);
+    type Answer = (String, Result<NodeReport, String>);
 
     fn answers(address: &str, node: u128) -> Answer {
-        (address.into(), Ok(NodeStatus { node: Uuid::from_u128(node), ..status(Role::Ro) }))
+        (address.into(), Ok(NodeStatus { node: Uuid::from_u128(node), ..status(Role::Ro) }.into()))
     }
 
     fn is_silent(address: &str) -> Answer {

@@ -1,7 +1,9 @@
 //! The node's status as Prometheus reads it. There is no second bookkeeping: what is not in the status is not here.
 
+mod read_leases;
+
 use headwater_protocol::CommitMode;
-use headwater_protocol::status::{NodeStatus, ReplicaStatus, Timing, UpstreamStatus};
+use headwater_protocol::status::{NodeReport, NodeStatus, ReplicaStatus, Timing, UpstreamStatus};
 use metrics::{Key, Label};
 use metrics_exporter_prometheus::LabelSet;
 use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
@@ -14,7 +16,7 @@ const READ_STAGES: [&str; 3] = ["fetch", "wait", "serve"];
 const REQUESTS: [&str; 2] = ["read", "write"];
 
 /// Everything that the node says of itself; of one without a role only that it has none.
-pub(crate) fn text(status: Option<&NodeStatus>) -> String {
+pub(crate) fn text(status: Option<&NodeReport>) -> String {
     let mut text = Text::default();
     text.gauge(
         "headwater_serving",
@@ -28,6 +30,12 @@ pub(crate) fn text(status: Option<&NodeStatus>) -> String {
         text.replicas(status);
         if let Some(upstream) = &status.upstream {
             text.upstream(upstream);
+        }
+        if let Some(lease) = &status.read_lease {
+            text.read_lease(lease);
+        }
+        if let Some(grants) = &status.read_lease_grants {
+            text.read_lease_grants(grants);
         }
     }
     text.0
@@ -103,7 +111,7 @@ impl Text {
         );
         self.counter(
             "headwater_timestamp_fetches_total",
-            "Timestamps that an RO fetched for them.",
+            "Round trips from an RO to the RW for timestamps; each can carry several.",
             status.fetches,
         );
         self.counter(
@@ -322,8 +330,12 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Of a node that has everything that one of its role can have.
     pub(crate) fn status(role: Role) -> NodeStatus {
+        report(role).status
+    }
+
+    /// Of a node that has everything that one of its role can have.
+    fn report(role: Role) -> NodeReport {
         let timing = json!({ "counts": [2, 0, 1], "sum_s": 0.5 });
         let mut status = json!({
             "role": role, "name": "a \"node\"", "address": "a:1", "cluster": "c", "cluster_id": null, "version": "0.1.0",
@@ -335,6 +347,10 @@ pub(crate) mod tests {
             Role::Rw => json!({
                 "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
                 "timings": { "write": timing, "flush": timing },
+                "read_lease_grants": {
+                    "duration_ms": 100, "suspensions": 2, "expirations": 3,
+                    "holders": [{ "name": "ro", "address": "b:2", "remaining_ms": 90 }],
+                },
                 "replicas": [{
                     "name": "ro", "address": "b:2", "transport": "shm", "why": "", "shipped": 8, "source": "ring",
                     "received": 8, "applied": 8, "persisted": 8, "uncounted": "", "lag_bytes": 1016, "silent_ms": 20,
@@ -343,6 +359,7 @@ pub(crate) mod tests {
             Role::Ro => json!({
                 "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
                 "timings": { "read": timing, "fetch": timing },
+                "read_lease": { "state": "held", "remaining_ms": 80 },
                 "upstream": {
                     "address": "a:1", "connected": true, "transport": "tcp", "why": "", "lease_ms": 400,
                     "lag_bytes": 1024, "lag_ms": 30,
@@ -355,7 +372,7 @@ pub(crate) mod tests {
     }
 
     fn exported() -> BTreeSet<String> {
-        let text = text(Some(&status(Role::Rw))) + &text(Some(&status(Role::Ro)));
+        let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
         let names = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
         names.map(String::from).collect()
     }
@@ -387,7 +404,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_histogram_counts_upwards_and_labels_are_escaped() {
-        let text = text(Some(&status(Role::Rw)));
+        let text = text(Some(&report(Role::Rw)));
         for line in [
             r#"headwater_commit_stage_duration_seconds_bucket{stage="flush",le="0.000001"} 2"#,
             r#"headwater_commit_stage_duration_seconds_bucket{stage="flush",le="0.000002"} 2"#,
@@ -403,11 +420,28 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn read_leases_are_exported() {
+        let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+        let samples = text.lines().filter_map(|line| line.strip_prefix("headwater_read_lease_"));
+        let nonzero: Vec<_> = samples.filter(|line| !line.ends_with(" 0")).collect();
+        assert_eq!(
+            nonzero,
+            [
+                "duration_seconds 0.1",
+                "holders 1",
+                "suspensions_total 2",
+                "expirations_total 3",
+                r#"state{state="held"} 1"#
+            ]
+        );
+    }
+
+    #[test]
     fn two_ros_of_one_name_are_told_apart() {
         let mut status = status(Role::Rw);
         let other = ReplicaStatus { address: "c:3".into(), ..status.replicas[0].clone() };
         status.replicas.push(other);
-        let text = text(Some(&status));
+        let text = text(Some(&status.into()));
         let series: Vec<_> = text.lines().filter_map(|line| line.rsplit_once(' ')).collect();
         let names: BTreeSet<_> = series.iter().map(|(name, _)| name).collect();
         assert!(text.contains(r#"headwater_replica_counts{replica="ro",address="c:3"} 1"#), "{text}");
