@@ -1,12 +1,13 @@
 //! Headwater's protocol, small enough that every state of it can be looked at.
 //!
-//! Three models, each of what the others leave out. Rules have the numbers of `docs/architecture.md`, beside the steps that keep them.
+//! Four models, each of what the others leave out. Rules have the numbers of `docs/architecture.md`, beside the steps that keep them.
 //!
 //! | model | what goes on | rules |
 //! | --- | --- | --- |
 //! | [`reads`] | one reign: writes on their way to an RO, strong reads that share timestamps | W1, W3, W4, S3, R1 to R4 |
 //! | [`epochs`] | restarts, promotions, nodes that are lost or join | W4, W8, S3, E1, E2, E4 |
 //! | [`leases`] | clocks and pledges: who may answer strongly | E3 |
+//! | [`read_leases`] | strong reads without a fetch | L1 to L12 of `docs/read-leases.md` |
 //!
 //! Each is held against one abstract log, to which every operation happens at one moment. Each has *mutants*, rules that can be broken one at a time: that
 //! a model finds nothing wrong says something only if it finds what is.
@@ -14,6 +15,7 @@
 pub mod epochs;
 pub mod leases;
 pub mod log;
+pub mod read_leases;
 pub mod reads;
 
 use std::fmt::Debug;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use headwater_model::{check, epochs::Epochs, leases::Leases, reads::Reads};
+use headwater_model::{check, epochs::Epochs, leases::Leases, read_leases::ReadLeases, reads::Reads};
 use stateright::Model;
 
 #[derive(Parser)]
@@ -27,6 +27,8 @@ enum Which {
     Epochs(Epochs),
     /// Clocks and pledges: who may answer strongly.
     Leases(Leases),
+    /// Read leases: strong reads without a fetch.
+    ReadLeases(ReadLeases),
 }
 
 fn main() -> ExitCode {
@@ -34,6 +36,7 @@ fn main() -> ExitCode {
     match model {
         Which::Reads(model) => run(model, explore),
         Which::Epochs(model) => run(model, explore),
+        Which::ReadLeases(model) => run(model, explore),
         Which::Leases(model) => run(model, explore),
     }
 }

@@ -7,6 +7,7 @@ use clap::{Parser, ValueEnum};
 use headwater_model::check;
 use headwater_model::epochs::{self, Epochs};
 use headwater_model::leases::{self, Leases};
+use headwater_model::read_leases::{self, ReadLeases};
 use headwater_model::reads::{self, Reads};
 use stateright::Model;
 
@@ -52,6 +53,8 @@ where
 const NO_OTHER_ANSWER: &str = "answers are those of the abstract log";
 const NOTHING_LOST: &str = "no acknowledged write is lost";
 const ONE_LOG: &str = "what nodes show is one log";
+const NOT_STALE: &str = "no strong read is stale";
+const BOUNDED_PAUSE: &str = "the write pause is bounded";
 
 #[test]
 fn reads_fit_one_log_by_every_level_of_timestamps() {
@@ -129,5 +132,57 @@ fn every_broken_rule_of_leases_is_caught() {
         CountedByHearing => ("one RW at a time calls its state the newest", "--ros 1"),
         FromArrival => ("no RO reads strongly by an RW that has a successor", "--ros 1 --replicas 0"),
         NotSetBack => ("no RO reads strongly by an RW that has a successor", "--replicas 2"),
+    });
+}
+
+// Each read lease scenario is checked with the rules intact, and again with the mutants that it exposes.
+const COMMITS: &str = "--records 2 --requests 2 --other-shard";
+const PAUSED_READER: &str = "--pauses --records 2 --requests 2 --releases";
+const RELEASES: &str = "--releases --requests 3";
+const RESETS: &str = "--resets --records 2 --requests 2";
+const DRIFT: &str = "--lease 4 --drift 4 --requests 2";
+const RECOVERY: &str = "--recovered --records 2 --pauses";
+const FAILOVER: &str = "--successor --resets --pauses --records 2";
+const STUCK_HOLDER: &str = "--progress writes --lease 4 --requests 2";
+const LOST_HOLDER: &str = "--progress writes --lease 4 --resets";
+const DISTANT_RO: &str = "--progress joins --records 4";
+
+#[test]
+fn read_leases_serve_no_stale_read() {
+    for scenario in [COMMITS, PAUSED_READER, RELEASES, RESETS, DRIFT, RECOVERY, FAILOVER] {
+        holds::<ReadLeases>(scenario);
+    }
+}
+
+#[test]
+fn read_leases_make_progress() {
+    for scenario in [STUCK_HOLDER, LOST_HOLDER, DISTANT_RO] {
+        holds::<ReadLeases>(scenario);
+    }
+}
+
+#[test]
+fn read_leases_serve_a_stale_read_beyond_the_drift_bound() {
+    let outcome = check(configured::<ReadLeases>("--lease 4 --drift 3"), 1);
+    assert!(outcome.broken.iter().any(|(property, _)| *property == NOT_STALE), "{outcome:#?}");
+}
+
+#[test]
+fn every_broken_rule_of_read_leases_is_caught() {
+    use read_leases::Mutant::*;
+    are_caught::<ReadLeases, read_leases::Mutant>(|mutant| match mutant {
+        OnlyResponseGated | OnlyQuorumGated | EchoAsGrant | GrantOutsideLock => (NOT_STALE, COMMITS),
+        ReportedBeforeStamped | LeaseFromArrival => (NOT_STALE, COMMITS),
+        SlotBeforeLease => (NOT_STALE, PAUSED_READER),
+        GrantSurvivesRelease | AnyReleaseEndsEntry => (NOT_STALE, RELEASES),
+        EntryEndsWithLink | InheritedNotStamped => (NOT_STALE, RESETS),
+        NoDriftMargin => (NOT_STALE, DRIFT),
+        GrantBeforeRecovery => (NOT_STALE, RECOVERY),
+        NoEpochLease | GrantSurvivesLink => (NOT_STALE, FAILOVER),
+        NoSuspension | NoWakeUp => (BOUNDED_PAUSE, STUCK_HOLDER),
+        ExpiryNeedsLink => (BOUNDED_PAUSE, LOST_HOLDER),
+        NoJoinPhase => ("a distant RO gets a lease", DISTANT_RO),
+        PendingWithoutFetch => ("no read waits for a commit", PAUSED_READER),
+        _ => panic!("{mutant:?} has no scenario"),
     });
 }
