@@ -39,6 +39,7 @@ mod export;
 mod error;
 mod closing;
 mod announce;
+mod read_many;
 pub mod shm;
 #[cfg(not(headwater_loom))]
 pub mod tcp;
@@ -58,6 +59,7 @@ pub use error::{LinkError, Violation, Why};
 pub use export::{Access, EXPORTS_MAX, Export, RegionId};
 #[cfg(headwater_loom)]
 pub use place::place;
+pub use read_many::ReadMany;
 pub use region::{Region, RegionError};
 
 /// A step of [`Link::post`].
@@ -122,6 +124,12 @@ pub trait Link: Send + Sync {
     /// Reads one word of the peer's region. The read is on its way when this returns, whether or not the future is polled;
     /// the future may be dropped.
     fn read(&self, region: RegionId, word: usize) -> Read;
+
+    /// Reads several words without waiting between them; over tcp, in one request. Each word is sampled
+    /// separately, as by [`read`](Link::read).
+    fn read_many(&self, region: RegionId, words: &[usize]) -> ReadMany {
+        ReadMany::separate(words.iter().map(|word| self.read(region, *word)).collect())
+    }
 
     /// Whether the link is dead.
     fn closed(&self) -> bool;
@@ -191,10 +199,10 @@ impl Future for Read {
 }
 
 /// Looks for an answer in its channel.
-fn poll_answer(
-    answer: &mut oneshot::Receiver<Result<u64, LinkError>>,
+fn poll_answer<T>(
+    answer: &mut oneshot::Receiver<Result<T, LinkError>>,
     cx: &mut Context<'_>,
-) -> Poll<Result<u64, LinkError>> {
+) -> Poll<Result<T, LinkError>> {
     // A sender that goes without a word is one whose link goes with it.
     Pin::new(answer).poll(cx).map(|received| received.unwrap_or(Err(LinkError::Closed { why: Why::Here })))
 }

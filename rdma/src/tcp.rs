@@ -16,7 +16,6 @@ mod agent;
 mod answers;
 mod frame;
 
-use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +28,13 @@ use tokio::sync::oneshot;
 use crate::closing::{Closing, Threads};
 use crate::error::{LinkError, Why};
 use crate::export::{Export, Extent, RegionId};
-use crate::{Link, Post, Read, Transport, announce};
+use crate::{Link, Post, Read, ReadMany, Transport, announce};
+use answers::{PendingRead, PendingReads};
 use frame::{FRAME_WORDS_MAX, Frame};
 
 /// A payload up to this is copied to be sent together with what comes before and after it: 8 KiB.
 const COPIED_WORDS_MAX: usize = 1024;
-/// Reads in flight on one link at most.
+/// Words being read on one link at most.
 const READS_MAX: usize = 4096;
 
 /// Links with a peer over two connections: `out` for what this side asks of the peer's regions, `agent` for what the peer
@@ -116,10 +116,8 @@ struct Shared {
     peer: Vec<Extent>,
     closing: Closing,
     posting: Mutex<Vec<u64>>,
-    reads: Mutex<VecDeque<Answer>>,
+    reads: Mutex<PendingReads>,
 }
-
-type Answer = oneshot::Sender<Result<u64, LinkError>>;
 
 impl Shared {
     /// Closes the link, unless it is closed already: ends what blocks on the sockets, fails the reads in flight.
@@ -130,9 +128,7 @@ impl Shared {
             let _ = wire.shutdown();
         }
         let reads = std::mem::take(&mut *self.reads.lock());
-        for read in reads {
-            let _ = read.send(Err(error.clone()));
-        }
+        reads.fail(&error);
         error
     }
 
@@ -159,28 +155,20 @@ impl Shared {
         Ok(())
     }
 
-    /// Sends a read and gives where its answer will come.
-    fn send_read(
-        &self,
-        region: RegionId,
-        word: usize,
-    ) -> Result<oneshot::Receiver<Result<u64, LinkError>>, LinkError> {
+    /// Sends reads of one or more words in one call.
+    fn send_read(&self, region: RegionId, words: &[usize], read: PendingRead) -> Result<(), LinkError> {
         self.closing.check()?;
-        self.region(region)?.allows_read(word)?;
+        let extent = self.region(region)?;
+        words.iter().try_for_each(|word| extent.allows_read(*word))?;
         let mut frames = self.posting.lock();
-        let (answer, answered) = oneshot::channel();
         {
             let mut reads = self.reads.lock();
             // Looked at under the lock: a link that closes from now on finds the read and fails it.
             self.closing.check()?;
-            if reads.len() == READS_MAX {
-                return Err(LinkError::TooManyReads(READS_MAX));
-            }
-            reads.push_back(answer);
+            reads.push(words.len(), read)?;
         }
-        frames.extend(Frame::Read { region, word }.encode());
-        self.send(&mut frames, &[])?;
-        Ok(answered)
+        frames.extend(words.iter().flat_map(|&word| Frame::Read { region, word }.encode()));
+        self.send(&mut frames, &[])
     }
 }
 
@@ -236,9 +224,21 @@ impl Link for TcpLink {
     }
 
     fn read(&self, region: RegionId, word: usize) -> Read {
-        match self.shared.send_read(region, word) {
-            Ok(answered) => Read::waiting(answered),
+        let (answer, answered) = oneshot::channel();
+        match self.shared.send_read(region, &[word], PendingRead::One(answer)) {
+            Ok(()) => Read::waiting(answered),
             Err(e) => Read::ready(Err(e)),
+        }
+    }
+
+    fn read_many(&self, region: RegionId, words: &[usize]) -> ReadMany {
+        if words.is_empty() {
+            return ReadMany::separate(Vec::new());
+        }
+        let (answer, answered) = oneshot::channel();
+        match self.shared.send_read(region, words, PendingRead::Many(answer)) {
+            Ok(()) => ReadMany::batched(answered),
+            Err(e) => ReadMany::separate(vec![Read::ready(Err(e))]),
         }
     }
 

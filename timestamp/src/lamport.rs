@@ -20,7 +20,7 @@ pub struct Stamp {
 
 /// One word's timestamps on an RO, shared by all reads: a linear Lamport timestamp. `F` is a fetch: a future that sends it when it is first polled.
 ///
-/// - At most one fetch is under way (R2), and all reads that wait for it carry it on: none of them depends on another's being polled.
+/// - [`Lamport::get`] has at most one fetch under way, and all reads that wait for it carry it on: none of them depends on another's being polled.
 /// - A fetch serves a read if it was *sent* at or after the read's arrival (R1). When it *completed* says nothing:
 ///
 ///   ```text
@@ -64,6 +64,21 @@ impl<F: Future> Lamport<F> {
     /// What the last fetch that completed brought.
     pub fn cached(&self) -> Option<Stamp> {
         self.state.lock().cached
+    }
+
+    /// Caches the result of a fetch that the caller sent itself, unless the cached one was sent later (R2).
+    ///
+    /// This allows several fetches in flight, and several words in one fetch. Do not mix it with [`Lamport::get`].
+    pub fn publish(&self, stamp: Stamp) {
+        let mut state = self.state.lock();
+        if state.cached.is_none_or(|cached| cached.sent_at <= stamp.sent_at) {
+            state.cache(stamp);
+        }
+    }
+
+    /// The cached timestamp, if its fetch was sent at or after `arrival` (R1).
+    pub fn cached_since(&self, arrival: Nanos) -> Option<Stamp> {
+        self.state.lock().cached_since(arrival)
     }
 
     /// The same as [`Lamport::get`] where a fetch is a load, which takes no time of its own.
