@@ -1,3 +1,4 @@
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytesize::ByteSize;
@@ -10,6 +11,12 @@ use serde::{Deserialize, Serialize};
 
 /// The ring holds at least this many entries of the largest size, so that one never fills it.
 const RING_ENTRIES_MIN: u64 = 4;
+
+const READ_LEASE_DURATION: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(10);
+
+fn default_read_lease_duration() -> Duration {
+    Duration::from_millis(100)
+}
 
 /// What an RW is told.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +32,8 @@ pub struct Config {
     pub(crate) lease: Duration,
     pub(crate) commit: CommitMode,
     pub(crate) commit_when_short: WhenShort,
+    #[serde(with = "humantime_serde", default = "default_read_lease_duration")]
+    pub(crate) read_lease_duration: Duration,
 }
 
 /// What to do with a write that waits for more ROs than are attached.
@@ -63,6 +72,13 @@ impl Config {
             "what a write does that waits for more ROs than are attached",
         ),
     ];
+
+    /// Further settings. The length of [`Config::SETTINGS`] is part of its released type.
+    pub const MORE_SETTINGS: &[Setting] = &[Setting(
+        "read_lease_duration",
+        "TIME",
+        "duration of the read leases that this node grants as the RW; a crashed holder pauses writes for up to 1.25 times as long",
+    )];
 
     /// Bytes of the segments of a log that this node begins.
     pub fn segment_bytes(&self) -> u64 {
@@ -115,6 +131,9 @@ impl Config {
         if !LEASE.contains(&self.lease) {
             return wrong(format!("lease: 20ms to 60s, not {:?}", self.lease));
         }
+        if !READ_LEASE_DURATION.contains(&self.read_lease_duration) {
+            return wrong(format!("read_lease_duration: 20ms to 10s, not {:?}", self.read_lease_duration));
+        }
         self.layout().validate().map_err(|e| ConfigError(e.to_string()))
     }
 }
@@ -132,6 +151,7 @@ impl Default for Config {
             lease: Duration::from_millis(500),
             commit: CommitMode::Local,
             commit_when_short: WhenShort::Wait,
+            read_lease_duration: default_read_lease_duration(),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! | `write` | Orders, commits and acknowledges writes. |
 //! | `replication` | Attaches ROs and ships the log to them. |
 //! | `membership` | Maintains the member list that commit and promotion quorums depend on. |
-//! | `lease` | Keeps a superseded RW from returning stale results. |
+//! | `lease` | Keeps a superseded RW from returning stale results, and grants read leases. |
 //!
 //! ```text
 //! service -> write::writer -+-> WAL flush ---------+-> write::commit -> write::response
@@ -157,6 +157,7 @@ pub fn reign(
         holds,
         archive: archive.clone(),
     });
+    let read_lease_timer = host.runtime.spawn(commit.clone().expire_read_leases());
     let tasks = BackgroundTasks::spawn(host, &service, lost);
 
     host.serve(server, service, entry_bytes_max, &stop)?;
@@ -165,6 +166,8 @@ pub fn reign(
     drop(checkpointer);
     tasks.abort();
     let drained = drain_and_close_wal(host, &wal, &commit);
+    // Only now: draining may have to wait for a read lease to expire.
+    read_lease_timer.abort();
     flusher.stop();
     detach_replicas(&commit.replicas, &closing, drained);
     attacher.verbs.shut();
@@ -212,8 +215,11 @@ fn new_commit(
 ) -> Arc<Commit> {
     let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
     let replicas = Arc::new(Replicas::default());
-    let rules =
-        Rules { default: config.commit, refuse_when_short: config.commit_when_short == WhenShort::Refuse };
+    let rules = Rules {
+        default: config.commit,
+        refuse_when_short: config.commit_when_short == WhenShort::Refuse,
+        read_lease_us: config.read_lease_duration.as_micros() as u64,
+    };
     Arc::new(Commit::new(writer.clone(), table, log.clone(), replicas, wal.clone(), rules))
 }
 

@@ -10,7 +10,7 @@ use headwater_node::{Answer, Call, Counters, Query, Service, Stop, Timer, watch}
 use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::{Doors, NodeStatus, Positions, Role};
+use headwater_protocol::status::{Doors, NodeReport, NodeStatus, Positions, Role};
 use headwater_protocol::{CommitMode, Consistency, Error, LastRecord, Served};
 use headwater_security::{Identity, Wire};
 use headwater_wal::{HEADER_BYTES, Wal, flushing_is_off};
@@ -293,7 +293,9 @@ impl Rw {
             upstream: None,
         };
         self.counters.report(&mut status);
-        match serde_json::to_vec(&status) {
+        let mut report = NodeReport::from(status);
+        report.read_lease_grants = Some(commit.read_leases().status());
+        match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
             Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
         }

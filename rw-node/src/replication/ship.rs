@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::lease::leader::Holds;
 use crate::lease::quorum::echo_us;
+use crate::lease::read::Outbox;
 use crate::membership::members::Members;
 use crate::replication::replicas::Replica;
 use crate::write::commit::Commit;
@@ -97,6 +98,8 @@ impl Shipper {
         let (mut clock, mut echoed) = (0, 0);
         let mut positions = [Lsn::ZERO; progress::POSITIONS];
         let mut buffer = Vec::new();
+        let mut read_lease = LeaseRelay::default();
+        link.write(region::LOG, log::READ_LEASE_US, &[commit.rules.read_lease_us])?;
         loop {
             let seen = replica.progress.rings();
             if link.closed() {
@@ -112,11 +115,14 @@ impl Shipper {
                 *replica.heard.lock() = Instant::now();
             }
             let came = replica.positions();
-            if came != positions {
-                positions = came;
-                // Before the words are written that say what is published.
+            let has_moved = std::mem::replace(&mut positions, came) != came;
+            // Before the words are written that say what is published.
+            if read_lease.needs_update(replica, commit, has_moved) {
+                commit.advance();
+            } else if has_moved {
                 commit.moved();
             }
+            read_lease.send(replica)?;
             let [taken, ..] = positions;
 
             // The log first, then the words that speak of it (S1).
@@ -218,6 +224,36 @@ impl Shipper {
         self.wal.read(from, out).map_err(|error| {
             if from < self.wal.oldest() { ShipError::Recycled } else { ShipError::Log(error.to_string()) }
         })
+    }
+}
+
+/// Carries the read lease words between one link and the commit lock.
+#[derive(Default)]
+struct LeaseRelay {
+    /// Set by the RO's first request.
+    outbox: Option<Arc<Outbox>>,
+    received: [u64; 2],
+    sent: [u64; 2],
+}
+
+impl LeaseRelay {
+    /// Whether the RO has requested or released a lease, or has made progress that commits may wait for (L12).
+    fn needs_update(&mut self, replica: &Replica, commit: &Commit, has_moved: bool) -> bool {
+        let words = [progress::REQUEST, progress::RELEASED].map(|word| replica.word(word));
+        if words == [0; 2] {
+            return false;
+        }
+        self.outbox.get_or_insert_with(|| commit.read_leases().register(replica));
+        std::mem::replace(&mut self.received, words) != words || has_moved
+    }
+
+    fn send(&mut self, replica: &Replica) -> Result<(), LinkError> {
+        let words = self.outbox.as_ref().map_or(self.sent, |outbox| outbox.words());
+        if std::mem::replace(&mut self.sent, words) == words {
+            return Ok(());
+        }
+        let write = Post::Write { region: region::LOG, at_word: log::GRANT, words: &words };
+        replica.link.post(&[write, Post::Ring { region: region::LOG }])
     }
 }
 

@@ -11,9 +11,10 @@
 //! older timestamp: a stale strong read. If 2 followed 3, a read on an RO could see what the next read on the
 //! RW does not. If 4 preceded 2, a client could miss its own write on the RW.
 //!
-//! A record commits once it is flushed locally, its commit condition is met and all earlier records have
-//! committed. Three events advance the commit LSN: a flush, RO progress observed by a shipper, and the
-//! deadline of a request that asked for more than the default commit mode. A detaching RO commits nothing.
+//! A record commits once it is flushed locally, its commit condition is met, every read lease holder has
+//! received it (L1) and all earlier records have committed. Four events advance the commit LSN: a flush, RO
+//! progress observed by a shipper, the expiry of a read lease, and the deadline of a request that asked for
+//! more than the default commit mode. A detaching RO commits nothing.
 //! A new RO is noticed when its shipper first checks its progress.
 
 use std::future::poll_fn;
@@ -28,11 +29,12 @@ use headwater_protocol::{CommitMode, Error, LastRecord, Lsn};
 use headwater_shard_log::{Change, ShardLog};
 use headwater_timestamp::{Position, Table};
 use headwater_wal::Wal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug_span, error};
 
 use crate::lease::quorum::QuorumLease;
+use crate::lease::read::{LogPositions, ReadLeases};
 use crate::replication::replicas::Replicas;
 use crate::write::condition::{Applied, CommitCondition, ReplicaPositions};
 use crate::write::stages::Stages;
@@ -54,6 +56,8 @@ pub(crate) struct Rules {
     pub(crate) default: CommitMode,
     /// Whether a write is refused when fewer ROs are attached than its mode waits for.
     pub(crate) refuse_when_short: bool,
+    /// The duration of read leases.
+    pub(crate) read_lease_us: u64,
 }
 
 impl Rules {
@@ -81,8 +85,8 @@ pub(crate) struct Commit {
     pub(crate) stages: Stages,
     /// The last record that is visible: where a checkpoint begins.
     last: Mutex<LastRecord>,
-    /// Held by whoever carries records through the steps.
-    steps: Mutex<()>,
+    /// The commit lock, held while a batch goes through the steps. Read leases change only under it (L4).
+    steps: Mutex<ReadLeases>,
 }
 
 impl Commit {
@@ -99,7 +103,8 @@ impl Commit {
         let last = Mutex::new(wal.first_record());
         let lease = Duration::from_millis(wal.history().current().map_or(0, |epoch| epoch.lease_ms));
         let quorum_lease = QuorumLease::new(rules.default, replicas.clone(), lease, wal.recovered());
-        let (given_up, steps, stages) = (Stop::default(), Mutex::new(()), Stages::default());
+        let steps = Mutex::new(ReadLeases::new(rules.read_lease_us));
+        let (given_up, stages) = (Stop::default(), Stages::default());
         // Before an RO can attach.
         writer.awaited.note(&rules.recovered(), wal.recovered());
         Commit {
@@ -157,7 +162,7 @@ impl Commit {
         asked: Option<CommitMode>,
         deadline: Instant,
     ) -> Result<CommitCondition, Error> {
-        let Rules { default, refuse_when_short } = self.rules;
+        let Rules { default, refuse_when_short, .. } = self.rules;
         let mode = asked.unwrap_or(default);
         let needed = u32::from(mode.replicas());
         if refuse_when_short && needed > 0 {
@@ -181,7 +186,7 @@ impl Commit {
     /// Carries every record whose condition holds through W3, up to the first whose does not. Ends the process where the state machine
     /// refuses what was decided: then the log and the state disagree, and nothing more may be answered.
     pub(crate) fn advance(&self) {
-        let _steps = self.steps.lock();
+        let mut read_leases = self.steps.lock();
         // Before the notes: of what is flushed they are all there.
         let flushed = self.wal.flushed();
         let positions =
@@ -189,15 +194,36 @@ impl Commit {
         if !self.is_confirmed() && self.rules.recovered().hold(self.wal.recovered(), &positions) {
             self.carry(Vec::new(), self.wal.recovered());
         }
+        let committed = self.is_confirmed().then(|| self.published());
+        let gate = read_leases.update(LogPositions { flushed, committed });
         if self.is_confirmed() {
-            let (batch, to) =
-                self.writer.take(flushed, |record| record.condition.hold(record.lsn, &positions));
+            let (batch, to) = self.writer.take(flushed, |record| {
+                gate.is_none_or(|gate| record.lsn <= gate) && record.condition.hold(record.lsn, &positions)
+            });
             if let Some(to) = to.filter(|to| *to > self.published()) {
                 debug_span!(target: LOG_TARGET, "stamp", records = batch.len(), %to)
                     .in_scope(|| self.carry(batch, to));
             }
         }
         self.applied.advance(&positions);
+    }
+
+    /// Takes the commit lock.
+    pub(crate) fn read_leases(&self) -> MutexGuard<'_, ReadLeases> {
+        self.steps.lock()
+    }
+
+    /// Resumes commits whenever a read lease expires (L6). A shipper cannot: it may have ended, or be blocked in
+    /// a send. Never returns.
+    pub(crate) async fn expire_read_leases(self: Arc<Self>) {
+        let joined = self.read_leases().joined.clone();
+        loop {
+            let next = self.read_leases().next_expiry();
+            tokio::select! {
+                () = joined.notified() => {}
+                () = sleep(next.unwrap_or_default()), if next.is_some() => self.advance(),
+            }
+        }
     }
 
     /// The steps, for records that end at or before `to`.
@@ -284,7 +310,7 @@ impl Commit {
             match timeout(patience, all_visible).await {
                 Ok(()) => return true,
                 Err(_) if self.awaited() != 0 => return false,
-                // It is the disk that takes long.
+                // The disk is slow, or a read lease has yet to expire.
                 Err(_) => {}
             }
         }

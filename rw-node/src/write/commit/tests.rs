@@ -51,7 +51,7 @@ impl Test {
             log,
             Arc::new(Replicas::default()),
             wal.clone(),
-            Rules { default, refuse_when_short },
+            Rules { default, refuse_when_short, read_lease_us: 600_000_000 },
         ));
         let flusher = {
             let commit = commit.clone();
