@@ -3,11 +3,20 @@
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use headwater_node::Query;
+use headwater_protocol::regions::region;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Lsn, Served};
 use headwater_shard_log::ShardLog;
+use tokio::time::timeout_at;
+
+use crate::read::levels::{Blocked, Levels};
+use crate::read::queue::Interrupted;
+use crate::read::strong::Source;
+use crate::replication::upstream::Upstream;
+use crate::state::State;
 
 /// Whether anything can be left out.
 pub(crate) const BUILT: bool = cfg!(feature = "ablations");
@@ -38,4 +47,35 @@ pub(crate) fn judge_wait(log: &ShardLog, query: &Query, found: Lsn, response: &R
     if reflects.served == Served::Waited && bounds.is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// A strong read without reuse: it sends its own fetch and ignores those of other reads.
+pub(crate) async fn read_alone(
+    state: &State,
+    upstream: &Upstream,
+    query: &Query,
+    deadline: Instant,
+) -> Result<Response, Interrupted> {
+    let mut levels = Levels::new(query, &upstream.layout, &state.log);
+    let read = async {
+        loop {
+            let words: Vec<usize> = [upstream.layout.global()].into_iter().chain(levels.words()).collect();
+            state.counters.fetches.fetch_add(1, Ordering::Relaxed);
+            let values = upstream.link.read_many(region::TIMESTAMPS, &words).await;
+            let values = values.map_err(|_| Interrupted::LinkClosed)?;
+            if upstream.lease_left_us() == 0 {
+                return Err(Interrupted::EpochLeaseExpired);
+            }
+            state.catch_up(upstream, Lsn::new(values[0]));
+            let timestamp = |word: usize| Some(Lsn::new(values[words.iter().position(|at| *at == word)?]));
+            loop {
+                match state.serve(&mut levels, Source::OwnFetch, timestamp) {
+                    Ok(response) => return Ok(response),
+                    Err(Blocked::OnApply) => state.reaches(levels.awaited().unwrap_or_default()).await,
+                    Err(Blocked::OnTimestamp) => break,
+                }
+            }
+        }
+    };
+    timeout_at(deadline.into(), read).await.unwrap_or(Err(Interrupted::Deadline))
 }

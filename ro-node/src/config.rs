@@ -7,6 +7,17 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     pub(crate) rw: Option<String>,
     pub(crate) transport: Choice,
+    #[serde(default)]
+    pub(crate) read_lease: Switch,
+}
+
+/// A setting that is `on` or `off`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Switch {
+    On,
+    #[default]
+    Off,
 }
 
 impl Config {
@@ -16,6 +27,13 @@ impl Config {
         Setting("transport", "auto|shm|verbs|tcp", "how the log and timestamps come"),
     ];
 
+    /// Further settings. The length of [`Config::SETTINGS`] is part of its released type.
+    pub const MORE_SETTINGS: &[Setting] = &[Setting(
+        "read_lease",
+        "on|off",
+        "as an RO over tcp or verbs, serve strong reads without a round trip to the RW; every commit then waits for this node to receive it",
+    )];
+
     /// Where it is told to attach at first.
     pub fn rw(&self) -> Option<&str> {
         self.rw.as_deref()
@@ -24,6 +42,6 @@ impl Config {
 
 impl Default for Config {
     fn default() -> Config {
-        Config { rw: None, transport: Choice::Auto }
+        Config { rw: None, transport: Choice::Auto, read_lease: Switch::Off }
     }
 }

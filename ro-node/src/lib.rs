@@ -6,18 +6,20 @@
 //! | --- | --- |
 //! | `service` | Routes client requests and serves each read at its consistency level. |
 //! | `read` | Decides when the applied state is current enough for a strong read. |
+//! | `lease` | Requests the read lease and tracks the received records for it. |
 //! | `replication` | Attaches to the RW, applies its log and executes failover commands. |
 //! | `state`, `positions` | Hold the state shared by the follower thread and client sessions. |
 //!
 //! ```text
 //! log    RW -> ring buffer -> replication::pipeline -> shard log, and the local WAL
-//! read   service -> read::strong -> replication::upstream (timestamps, epoch lease) -> shard log
+//! read   service -> read::strong -> replication::upstream (timestamps, leases) -> shard log
 //! ```
 
 mod config;
 mod initial_state;
 mod positions;
 mod state;
+mod lease;
 mod replication;
 mod read;
 mod ablations;
@@ -38,6 +40,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 pub use crate::config::Config;
+use crate::config::Switch;
 pub use crate::initial_state::{Beginning, Kept};
 use crate::replication::apply::Held;
 use crate::replication::follower::{FollowError, Follower, FollowerTask};
@@ -133,12 +136,15 @@ pub fn follow(
     let peer = Peer { rw, hello, at_least: Epoch::NONE, rdma, identity: identity_here };
     let archive =
         beginning.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
-    let task = FollowerTask { state: state.clone(), peer, transport: config.transport, kept, archive };
+    let read_lease = config.read_lease == Switch::On;
+    let task =
+        FollowerTask { state: state.clone(), peer, transport: config.transport, read_lease, kept, archive };
     let held = Held { applied: beginning.applied, pending: beginning.tail };
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
         doors: host.doors.clone(),
+        read_lease,
         state: state.clone(),
         node,
         name: host.common.name.clone(),
@@ -149,10 +155,14 @@ pub fn follow(
         Some(dir) => Some(checkpointer(host, dir, &state)?),
         None => None,
     };
+    let fetcher = host.runtime.spawn(state.clone().run_fetcher());
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
+    let stopped = follower.stop();
+    // Only now: the follower has closed the read queue, so no read depends on its timer.
+    fetcher.abort();
     // Its error is the cause of everything else that went wrong.
-    let (held, identity) = match follower.stop() {
+    let (held, identity) = match stopped {
         Ok(left) => left,
         Err(FollowError::Attach(error)) if error.is_divergence() => {
             return Ok(Ended::Diverged(error.to_string()));

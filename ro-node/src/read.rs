@@ -1,4 +1,11 @@
-//! The read path: [`strong`] implements linearizable reads, and [`stages`] records read latency.
+//! The read path.
+//!
+//! A [`strong`] read compares the applied LSN with three [`levels`] of timestamps. If they are not at hand, it
+//! waits in the link's [`queue`]. The [`fetcher`] fetches them for all waiting reads, as often as [`pacing`] allows.
 
 pub(crate) mod stages;
-mod strong;
+pub(crate) mod levels;
+mod pacing;
+pub(crate) mod queue;
+mod fetcher;
+pub(crate) mod strong;

@@ -9,7 +9,10 @@ use headwater_node::{Answer, Call, Counters, Query, Service, watch};
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::{Doors, NodeStatus, Positions, Role, UpstreamStatus};
+use headwater_protocol::status::{
+    Doors, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role, SERVED_BY_LEASE,
+    UpstreamStatus,
+};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_security::Wire;
 use headwater_timestamp::Nanos;
@@ -29,6 +32,8 @@ pub(crate) struct Ro {
     /// Where others than native clients reach it.
     pub(crate) doors: Doors,
     pub(crate) cluster: String,
+    /// The setting `read_lease`.
+    pub(crate) read_lease: bool,
 }
 
 impl Service for Ro {
@@ -85,12 +90,8 @@ impl Ro {
         if has_it {
             return Answer::Now(state.answer(&query, Served::Local));
         }
-        let state = self.state.clone();
         match consistency {
-            Consistency::AtLeast(lsn) => self.later(deadline, async move {
-                state.reaches(lsn).await;
-                state.answer(&query, Served::Waited)
-            }),
+            Consistency::AtLeast(lsn) => self.at_least(query, lsn, deadline),
             // A read that may be so old is a strong one that arrived so much earlier.
             Consistency::Bounded(age) => {
                 let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
@@ -100,42 +101,25 @@ impl Ro {
         }
     }
 
-    /// Where a fetch is a load the answer comes at once. Else the read gives way before it asks: what else has arrived is then taken in first, and
-    /// served by the same timestamp.
-    fn strong(self: &Arc<Self>, query: Query, arrival: Nanos, deadline: Instant) -> Answer {
-        if self.state.upstream.borrow().as_ref().is_some_and(|upstream| upstream.reads_at_once())
-            && let Some(response) = self.state.strong_at_once(&query, arrival)
-        {
+    fn strong(&self, query: Query, arrival: Nanos, deadline: Instant) -> Answer {
+        if let Some(response) = self.state.strong_at_once(&query, arrival) {
             return Answer::Now(response);
         }
-        let this = self.clone();
-        Answer::AfterTurn(Box::new(move || match this.state.strong_at_once(&query, arrival) {
-            Some(response) => Answer::Now(response),
-            None => {
-                let state = this.state.clone();
-                this.later(deadline, async move { state.strong(&query, arrival).await })
-            }
-        }))
+        let state = self.state.clone();
+        let read =
+            async move { state.strong(&query, arrival, deadline).await.unwrap_or_else(|| timed_out(&state)) };
+        Answer::Later(read.boxed())
     }
 
-    /// Waits for `answer`, at most until `deadline`; then says what it waited for.
-    fn later(
-        self: &Arc<Self>,
-        deadline: Instant,
-        answer: impl Future<Output = Response> + Send + 'static,
-    ) -> Answer {
+    fn at_least(&self, query: Query, lsn: Lsn, deadline: Instant) -> Answer {
         let state = self.state.clone();
-        let bounded = async move {
-            match tokio::time::timeout_at(deadline.into(), answer).await {
-                Ok(response) => response,
-                Err(_) => {
-                    state.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                    let applied = state.positions.applied.get();
-                    Response::Error(Error::ReplicaBehind { applied, why: not_in_time(&state) })
-                }
+        let read = async move {
+            match tokio::time::timeout_at(deadline.into(), state.reaches(lsn)).await {
+                Ok(()) => state.answer(&query, Served::Waited),
+                Err(_) => timed_out(&state),
             }
         };
-        Answer::Later(bounded.boxed())
+        Answer::Later(read.boxed())
     }
 
     fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Answer {
@@ -218,7 +202,15 @@ impl Ro {
             let false_waits = ablations::FALSE_WAITS.load(Ordering::Relaxed);
             status.served.insert("waited-falsely".into(), false_waits);
         }
-        match serde_json::to_vec(&status) {
+        status.served.insert(SERVED_BY_LEASE.into(), state.lease_reads.load(Ordering::Relaxed));
+        let mut lease = ReadLeaseStatus::default();
+        if self.read_lease {
+            (lease.state, lease.remaining_ms) =
+                upstream.map_or((ReadLeaseState::Waiting, 0), |upstream| upstream.read_lease_status());
+        }
+        let mut report = NodeReport::from(status);
+        report.read_lease = Some(lease);
+        match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
             Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
         }
@@ -227,6 +219,12 @@ impl Ro {
 
 fn fresh_enough(state: &State, age: Duration) -> bool {
     state.age_us().is_some_and(|us| u128::from(us) <= age.as_micros())
+}
+
+/// Counts and reports a read whose deadline has passed.
+fn timed_out(state: &State) -> Response {
+    state.counters.timed_out.fetch_add(1, Ordering::Relaxed);
+    Response::Error(Error::ReplicaBehind { applied: state.positions.applied.get(), why: not_in_time(state) })
 }
 
 /// Why a read was not served in time.

@@ -1,6 +1,6 @@
 //! What an RO's threads share.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
@@ -49,6 +49,8 @@ pub(crate) struct State {
     pub(crate) upstream: watch::Sender<Option<Arc<Upstream>>>,
     pub(crate) about: Mutex<About>,
     pub(crate) counters: Arc<Counters>,
+    /// Strong reads served under a read lease without waiting.
+    pub(crate) lease_reads: AtomicU64,
     /// How long reads take, and with what.
     pub(crate) stages: Stages,
     pub(crate) timer: Timer,
@@ -102,6 +104,7 @@ impl State {
                 why: "not attached yet".into(),
             }),
             counters: Arc::default(),
+            lease_reads: AtomicU64::new(0),
             stages: Stages::default(),
             timer,
         }
@@ -112,7 +115,23 @@ impl State {
     pub(crate) fn turn_to(&self, upstream: Option<Arc<Upstream>>, tell: impl FnOnce(&mut About)) {
         let mut about = self.about.lock();
         tell(&mut about);
-        self.upstream.send_replace(upstream);
+        if let Some(previous) = self.upstream.send_replace(upstream) {
+            previous.queue.close();
+        }
+    }
+
+    /// Waits for a link to the RW.
+    pub(crate) async fn attached(&self) -> Arc<Upstream> {
+        let mut upstreams = self.upstream.subscribe();
+        let upstream = upstreams.wait_for(Option::is_some).await.ok().and_then(|upstream| upstream.clone());
+        upstream.expect("`self` owns the sender")
+    }
+
+    /// Returns when the RO is no longer attached by `upstream`.
+    pub(crate) async fn replaced(&self, upstream: &Arc<Upstream>) {
+        let other = |now: &Option<Arc<Upstream>>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, upstream));
+        // It fails only without a sender, which is `self`.
+        let _ = self.upstream.subscribe().wait_for(other).await;
     }
 
     /// Returns when this node has been without its RW for so long that a client that waits for entries should look elsewhere.

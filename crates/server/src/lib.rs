@@ -111,7 +111,9 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
     let settings = [
         &Common::SETTINGS[..],
         &headwater_rw_node::Config::SETTINGS,
+        headwater_rw_node::Config::MORE_SETTINGS,
         &headwater_ro_node::Config::SETTINGS,
+        headwater_ro_node::Config::MORE_SETTINGS,
         &Config::SETTINGS,
     ];
     Ok(load(clap::Command::new(program.name()).about(about), args, &settings, &defaults)?)

@@ -1,13 +1,17 @@
 //! Verifies records from the ring buffer and applies them, never past the commit LSN (S3).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
+use headwater_timestamp::Layout;
 use headwater_wal::{LogCopy, Received, Receiver, Record, Unverified};
 use thiserror::Error;
+
+use crate::lease::table::ReceivedTable;
 
 /// Records taken from the ring in one go before what is flushed of them is applied.
 const BATCH: usize = 1024;
@@ -39,6 +43,8 @@ pub(crate) struct Applier {
     /// Up to there a checkpoint has some of the changes already.
     whole: Lsn,
     unverified_since: Option<Instant>,
+    /// Covers every received record before [`Applier::received`] is reported (L8).
+    table: Option<Arc<ReceivedTable>>,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -64,7 +70,14 @@ impl Held {
 impl Applier {
     /// Goes on after what is held; `copy`, if the RO keeps one, ends there, too. The state is of one place from `whole` on.
     pub(crate) fn new(receiver: Receiver, held: Held, whole: Lsn, copy: Option<LogCopy>) -> Applier {
-        Applier { receiver, copy, held, whole, unverified_since: None }
+        Applier { receiver, copy, held, whole, unverified_since: None, table: None }
+    }
+
+    /// Starts a table for a read lease. Records inherited from an earlier link are not received again, and a
+    /// checkpoint is inconsistent before `whole`, so every slot starts after both (L8).
+    pub(crate) fn track_received(&mut self, layout: Layout) -> Arc<ReceivedTable> {
+        let floor = self.held.stand().received.lsn.max(self.whole);
+        self.table.insert(Arc::new(ReceivedTable::new(layout, floor))).clone()
     }
 
     pub(crate) fn applied(&self) -> LastRecord {
@@ -112,6 +125,9 @@ impl Applier {
                     if let Some(copy) = &self.copy {
                         let (header, body) = self.receiver.words();
                         copy.push(&record, header, body);
+                    }
+                    if let (Some(table), Record::Change(change)) = (&self.table, &record.record) {
+                        table.stamp(change, record.end, log);
                     }
                     self.held.pending.push_back(record);
                     moved = true;

@@ -10,7 +10,7 @@ use headwater_node::{EXIT_DISK_FAILED, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Stand, Welcome};
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_rdma::Region;
+use headwater_rdma::{Region, Transport};
 use headwater_wal::{FileError, LogCopy, LogIdentity, OpenError, Received, Receiver};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use crate::initial_state::Kept;
+use crate::lease::ReadLease;
 use crate::replication::apply::{Applier, ApplyError, Held};
 use crate::replication::pipeline::ApplyPipeline;
 use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
@@ -57,6 +58,8 @@ pub(crate) struct FollowerTask {
     pub(crate) state: Arc<State>,
     pub(crate) peer: Peer,
     pub(crate) transport: Choice,
+    /// The setting `read_lease`.
+    pub(crate) read_lease: bool,
     pub(crate) kept: Option<Kept>,
     /// Where checkpoints are that the RW need not send.
     pub(crate) archive: Option<ArchiveSource>,
@@ -331,9 +334,11 @@ impl FollowerTask {
         );
         let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
         let lease_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
-        let pipeline =
-            ApplyPipeline::new(log_region.clone(), epoch, Applier::new(receiver, held, whole, copy));
-        let upstream = Arc::new(Upstream::new(link, layout, lease_us, pipeline));
+        let mut applier = Applier::new(receiver, held, whole, copy);
+        let read_lease = (self.read_lease && link.transport() != Transport::Shm)
+            .then(|| ReadLease::new(log_region.clone(), applier.track_received(layout)));
+        let pipeline = ApplyPipeline::new(log_region.clone(), epoch, applier);
+        let upstream = Arc::new(Upstream::new(link, layout, lease_us, pipeline, read_lease));
         *shared.region.lock() = Some(log_region.clone());
         self.state.turn_to(Some(upstream.clone()), |told| *told = about);
         if self.state.control.at_least() > epoch {
@@ -344,6 +349,7 @@ impl FollowerTask {
         let mut stream =
             LogStream::new(&self.state, &upstream, &log_region, stand, welcome.ring_bytes, lease);
         let mut ended = stream.run(&shared.stop, TransportProber::new(peer, better, better_retry));
+        stream.release_read_lease();
         if matches!(ended, Err(Lost::Link(_)) | Ok(SILENT))
             && let Err(error) = stream.drain()
         {

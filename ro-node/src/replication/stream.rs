@@ -1,4 +1,4 @@
-//! Log streaming over one link: drives the apply pipeline, reports progress and probes for a better transport.
+//! Log streaming over one link: drives the apply pipeline, reports progress, renews leases and probes for a better transport.
 
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -11,12 +11,16 @@ use headwater_protocol::regions::{log, progress, region, state};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
 use headwater_rdma::{LinkError, Post, Region};
 
+use crate::lease::ReadLease;
+use crate::lease::requester::Requester;
 use crate::replication::apply::ApplyError;
 use crate::replication::upstream::Upstream;
 use crate::state::State;
 
 /// How long this node's disk may take nothing of what is left in the ring of a link that has ended.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// How long a leaving RO waits for the RW to confirm the release of its read lease.
+const RELEASE_MAX: Duration = Duration::from_secs(1);
 /// After a record the thread looks again this many times, giving way each time, before it sleeps.
 const LOOKS: u32 = 4;
 /// The RW hears of the room in the ring at the latest when one in so many parts of it has become free.
@@ -94,6 +98,7 @@ pub(crate) struct LogStream<'a> {
     silence_max: Duration,
     /// The RW's clock, and when it changed.
     heard: (u64, Instant),
+    requester: Requester,
 }
 
 impl<'a> LogStream<'a> {
@@ -121,6 +126,7 @@ impl<'a> LogStream<'a> {
             beat: None,
             silence_max: lease * SILENT_LEASES,
             heard: (0, Instant::now()),
+            requester: Requester::default(),
         }
     }
 
@@ -159,10 +165,53 @@ impl<'a> LogStream<'a> {
                 looks -= 1;
                 std::thread::yield_now();
             } else {
-                let since = self.beat.map_or(self.heartbeat, |beat| beat.elapsed());
-                self.region.sleep(seen, self.heartbeat.saturating_sub(since).max(Duration::from_millis(1)));
+                self.region.sleep(seen, self.until_next_report().max(Duration::from_millis(1)));
             }
         }
+    }
+
+    /// The time until a heartbeat or a read lease request is due.
+    fn until_next_report(&self) -> Duration {
+        let heartbeat =
+            self.beat.map_or(Duration::ZERO, |beat| self.heartbeat.saturating_sub(beat.elapsed()));
+        let until = |at: u64| Duration::from_micros(at.saturating_sub(lease_clock_us()));
+        self.requester.next_request().map_or(heartbeat, |at| until(at).min(heartbeat))
+    }
+
+    /// Releases the read lease, so that commits need not wait for its expiry (L7). Closing the link could discard
+    /// the release, so this waits for the RW to withdraw the grant.
+    pub(crate) fn release_read_lease(&mut self) {
+        let Some(lease) = &self.upstream.read_lease else { return };
+        let until =
+            Instant::now() + Duration::from_micros(lease.remaining_us(lease_clock_us())).min(RELEASE_MAX);
+        if self.update_read_lease(lease, Requester::release).is_err() {
+            return;
+        }
+        loop {
+            let seen = self.region.rings();
+            let left = until.saturating_duration_since(Instant::now());
+            if lease.offer().grant == 0 || self.upstream.link.closed() || left.is_zero() {
+                return;
+            }
+            self.region.sleep(seen, left);
+        }
+    }
+
+    /// Applies `change` to reads first, and only then tells the RW (L7).
+    fn update_read_lease(
+        &mut self,
+        lease: &ReadLease,
+        change: impl FnOnce(&mut Requester),
+    ) -> Result<(), LinkError> {
+        let before = self.requester.words();
+        change(&mut self.requester);
+        lease.set_expiry(self.requester.expiry());
+        let words = self.requester.words();
+        if words == before {
+            return Ok(());
+        }
+        let write = Post::Write { region: region::PROGRESS, at_word: progress::REQUEST, words: &words };
+        self.upstream.link.post(&[write, Post::Ring { region: region::PROGRESS }])
     }
 
     /// Takes what had come before the link ended: its writers may have been answered.
@@ -205,6 +254,10 @@ impl<'a> LogStream<'a> {
         {
             self.report()?;
         }
+        // After the report, so that the RW judges the request by current progress.
+        if let Some(lease) = &self.upstream.read_lease {
+            self.update_read_lease(lease, |requester| requester.step(lease.offer(), lease_clock_us()))?;
+        }
         Ok(stepped.moved)
     }
 
@@ -216,7 +269,8 @@ impl<'a> LogStream<'a> {
     /// Whether a position that the RW waits for has moved since its bell was last rung. The RW says what it waits for no later than the tail that makes a
     /// position move, but a step may have seen the tail first: the ring that follows both makes it look again.
     fn is_awaited(&self) -> bool {
-        let awaited = self.word(log::AWAITED);
+        let for_lease = if self.requester.is_requesting() { progress::bit(progress::RECEIVED) } else { 0 };
+        let awaited = self.word(log::AWAITED) | for_lease;
         let mut moved = self.positions().into_iter().zip(self.rung).map(|(now, then)| now > then).enumerate();
         moved.any(|(bit, moved)| moved && awaited >> bit & 1 == 1)
     }

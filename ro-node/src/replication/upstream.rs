@@ -1,38 +1,22 @@
-//! State tied to one link to the RW: cached modification timestamps, the epoch lease and the apply pipeline.
+//! State tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use futures_util::FutureExt;
-use headwater_node::{Histogram, lease_clock_us};
+use headwater_node::lease_clock_us;
 use headwater_protocol::Lsn;
-use headwater_protocol::regions::region;
-use headwater_rdma::{Link, LinkError, Transport};
+use headwater_protocol::status::ReadLeaseState;
+use headwater_rdma::{Link, LinkError, Read, Transport};
 use headwater_timestamp::{Lamport, Layout, Nanos, Stamp};
 use tokio::sync::Notify;
-use tracing::{Instrument, debug_span};
 
-use crate::ablations;
+use crate::lease::ReadLease;
+use crate::lease::table::ReceivedTable;
+use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
 use crate::replication::pipeline::ApplyPipeline;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::upstream";
-
-/// Why a timestamp cannot be used.
-#[derive(Debug)]
-pub(crate) enum NoTimestamp {
-    /// The link is gone; another may come.
-    LinkGone,
-    /// The RO's right to read strongly has run out (E3, R6); it may be renewed.
-    NoRight,
-    /// More fetches are under way than the link takes.
-    Busy,
-}
-
-/// A read of a timestamp, by whoever waits for it.
-type Fetch = Pin<Box<dyn Future<Output = Result<u64, LinkError>> + Send>>;
+/// RDMA READs that a queue pair has in flight at most. More would take another round trip.
+const VERBS_READS_MAX: usize = 16;
 
 /// One link's timestamps and lease.
 ///
@@ -44,7 +28,12 @@ pub(crate) struct Upstream {
     pub(crate) layout: Layout,
     /// Where its log comes in.
     pub(crate) pipeline: ApplyPipeline,
-    lamports: Box<[Lamport<Fetch>]>,
+    pub(crate) queue: ReadQueue,
+    /// Set if the RO requests a read lease on this link.
+    pub(crate) read_lease: Option<ReadLease>,
+    /// Whether the last fetch returned a global timestamp that was not applied.
+    pub(crate) is_behind: AtomicBool,
+    lamports: Box<[Lamport<Read>]>,
     lease_us: u64,
     lease_until_us: AtomicU64,
     renewed: Notify,
@@ -56,10 +45,14 @@ impl Upstream {
         layout: Layout,
         lease_us: u64,
         pipeline: ApplyPipeline,
+        read_lease: Option<ReadLease>,
     ) -> Upstream {
         Upstream {
             link,
             pipeline,
+            queue: ReadQueue::new(&layout),
+            read_lease,
+            is_behind: AtomicBool::new(false),
             lamports: (0..layout.words()).map(|_| Lamport::new()).collect(),
             layout,
             lease_us,
@@ -100,60 +93,53 @@ impl Upstream {
         self.lamports[self.layout.global()].cached().map(|stamp| stamp.lsn).unwrap_or_default()
     }
 
-    /// Whether the global timestamp for a read that arrived then is to be had without waiting: it is here, or a fetch is a load.
-    pub(crate) fn has_global_at_once(&self, arrival: Nanos) -> bool {
-        self.reads_at_once() || self.has_global(arrival)
+    /// The read lease's table, if the read lease and the epoch lease are both valid now (L9, L11).
+    pub(crate) fn leased_table(&self) -> Option<&ReceivedTable> {
+        let read_lease = self.read_lease.as_ref()?;
+        let now = lease_clock_us();
+        read_lease.table(now).filter(|_| now < self.lease_until_us.load(Ordering::Acquire))
     }
 
-    /// Whether a fetch is a load and takes no time of its own.
-    pub(crate) fn reads_at_once(&self) -> bool {
-        self.link.transport() == Transport::Shm
+    /// The read lease's state and remaining ms, given that the setting is on.
+    pub(crate) fn read_lease_status(&self) -> (ReadLeaseState, u64) {
+        let Some(read_lease) = &self.read_lease else { return (ReadLeaseState::Unneeded, 0) };
+        let now = lease_clock_us();
+        match read_lease.remaining_us(now) {
+            us if us > 0 && self.lease_left_us() > 0 => (ReadLeaseState::Held, us.div_ceil(1000)),
+            _ => (read_lease.why_not_held(now), 0),
+        }
     }
 
-    /// Whether a global timestamp is here that will do for a read that arrived then.
-    pub(crate) fn has_global(&self, arrival: Nanos) -> bool {
-        self.lamports[self.layout.global()].cached().is_some_and(|stamp| stamp.sent_at >= arrival)
+    /// How many words a fetch may carry before reads know that they need more than the global one. Over tcp a
+    /// word adds 24 bytes to the exchange. Over verbs it is a READ of its own, worthwhile only for a lagging RO.
+    pub(crate) fn speculative_words_max(&self) -> usize {
+        match self.link.transport() {
+            Transport::Verbs if self.is_behind.load(Ordering::Relaxed) => VERBS_READS_MAX,
+            Transport::Verbs => 1,
+            Transport::Tcp | Transport::Shm => FETCH_WORDS_MAX,
+        }
     }
 
-    /// The timestamp in `word`, by a fetch sent at or after `arrival` (R1), and whether it was somebody else's.
-    pub(crate) async fn timestamp(
+    /// Caches a fetched word.
+    pub(crate) fn publish(&self, word: usize, stamp: Stamp) {
+        self.lamports[word].publish(stamp);
+    }
+
+    /// The timestamp in `word` from a fetch sent at or after `arrival` (R1), and whether it was cached. Over
+    /// shared memory a fetch is a load, which this call performs by `load`.
+    pub(crate) fn timestamp(
         &self,
         word: usize,
         arrival: Nanos,
         now: impl Fn() -> Nanos,
-        fetches: &AtomicU64,
-        took: &Arc<Histogram>,
-    ) -> Result<(Stamp, bool), NoTimestamp> {
-        let alone;
-        let lamport = if ablations::shares() {
-            &self.lamports[word]
+        load: impl FnOnce() -> Result<u64, LinkError>,
+    ) -> Option<(Lsn, bool)> {
+        let (stamp, is_cached) = if self.link.transport() == Transport::Shm {
+            self.lamports[word].load(arrival, now, load).ok()?
         } else {
-            alone = Lamport::new();
-            &alone
+            (self.lamports[word].cached_since(arrival)?, true)
         };
-        let fetch = || {
-            fetches.fetch_add(1, Ordering::Relaxed);
-            let (link, took) = (self.link.clone(), took.clone());
-            async move {
-                let began = Instant::now();
-                let stamp = link
-                    .read(region::TIMESTAMPS, word)
-                    .instrument(debug_span!(target: LOG_TARGET, "fetch"))
-                    .await;
-                took.record_since(began);
-                stamp
-            }
-        };
-        let stamp = if self.reads_at_once() {
-            lamport.load(arrival, now, || fetch().now_or_never().expect("a load is ready at once"))
-        } else {
-            lamport.get(arrival, now, || fetch().boxed()).await
-        };
-        let stamp = stamp.map_err(|error| match error {
-            LinkError::TooManyReads(_) => NoTimestamp::Busy,
-            _ => NoTimestamp::LinkGone,
-        })?;
         // After the sample, never before.
-        if self.lease_left_us() == 0 { Err(NoTimestamp::NoRight) } else { Ok(stamp) }
+        (self.lease_left_us() > 0).then_some((stamp.lsn, is_cached))
     }
 }

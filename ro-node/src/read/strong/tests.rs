@@ -1,13 +1,14 @@
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::regions::{log, region};
-use headwater_protocol::{Epoch, History, Seqno};
+use headwater_protocol::{Epoch, History, Seqno, ShardName};
 use headwater_rdma::{Link, LinkError, Read, Region, RegionId, Transport, Why};
 use headwater_shard_log::Change;
-use headwater_timestamp::{Table, Words};
+use headwater_timestamp::{Layout, Table, Words};
 
 use headwater_wal::Receiver;
 
@@ -113,6 +114,10 @@ impl Pair {
         }
     }
 
+    async fn strong(&self, query: &Query, arrival: Nanos) -> Response {
+        self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap()
+    }
+
     fn now(&self) -> Nanos {
         Nanos(self.state.timer.nanos(Instant::now()))
     }
@@ -129,8 +134,8 @@ fn table(state: &State, layout: Layout, lease_us: u64) -> Table {
     let receiver = Receiver::new(region.clone(), log::RING, 4096, History::default(), Lsn::ZERO, 0);
     let pipeline =
         ApplyPipeline::new(region, Epoch::new(1), Applier::new(receiver, Held::default(), Lsn::ZERO, None));
-    let upstream = Upstream::new(link, layout, lease_us, pipeline);
-    state.upstream.send_replace(Some(Arc::new(upstream)));
+    let upstream = Upstream::new(link, layout, lease_us, pipeline, None);
+    state.turn_to(Some(Arc::new(upstream)), |_| {});
     table
 }
 
@@ -174,21 +179,21 @@ async fn r3_the_first_level_that_suffices_serves() {
     let pair = Pair::new(LAYOUT);
     pair.written("a", 9);
     let now = pair.now();
-    assert_eq!(served(&pair.state.strong(&head("a"), now).await), Served::FetchedGlobal);
-    assert_eq!(served(&pair.state.strong(&head("a"), now).await), Served::ReusedGlobal);
+    assert_eq!(served(&pair.strong(&head("a"), now).await), Served::FetchedGlobal);
+    assert_eq!(served(&pair.strong(&head("a"), now).await), Served::ReusedGlobal);
 
     // Another shard is written and not applied here: the global timestamp no longer suffices, the shard's does.
     let _ = pair.append("b", 0, 200);
-    assert_eq!(served(&pair.state.strong(&head("a"), pair.now()).await), Served::Shard);
+    assert_eq!(served(&pair.strong(&head("a"), pair.now()).await), Served::Shard);
 
     // The shard itself is written, in a page that this scan cannot touch.
     let _ = pair.append("a", 10, 300);
-    let response = pair.state.strong(&scan("a", 0, 3), pair.now()).await;
+    let response = pair.strong(&scan("a", 0, 3), pair.now()).await;
     assert_eq!((served(&response), seqnos(&response)), (Served::Page, vec![0, 1, 2]));
 
     // What it does touch is waited for: and only the least of it.
     let query = head("a");
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending());
     let change = pair.append("b", 0, 200);
     pair.apply(change, 200);
@@ -208,8 +213,9 @@ fn r3_a_read_that_need_not_wait_does_not() {
     let now = pair.now();
     assert_eq!(at_once(now), Some(Served::FetchedGlobal));
     assert_eq!(at_once(now), Some(Served::ReusedGlobal));
-    // Anything that is not applied here is for the other levels, which may wait.
-    let appended = pair.append("b", 0, 200);
+    let _ = pair.append("b", 0, 100);
+    assert_eq!(at_once(pair.now()), Some(Served::Shard));
+    let appended = pair.append("a", 4, 200);
     assert_eq!(at_once(pair.now()), None);
     pair.apply(appended, 200);
     assert!(at_once(pair.now()).is_some());
@@ -225,7 +231,7 @@ async fn r3_pages_that_a_moved_range_newly_touches_are_checked() {
     let first = pair.truncate("a", 0, 4, 300);
     let second = pair.truncate("a", 4, 8, 400);
     let query = scan("a", 0, 2);
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending());
     // The page that it touched at first is now as fresh as it must be; but the range has moved to the next one.
     pair.apply(first, 300);
@@ -241,7 +247,7 @@ async fn r3_a_scan_past_the_head_waits_for_the_next_append() {
     pair.written("a", 2);
     let appended = pair.append("a", 3, 300);
     let query = scan("a", 3, 10);
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending());
     pair.apply(appended, 300);
     let Poll::Ready(response) = settle(&mut read).await else { panic!("everything is applied") };
@@ -254,7 +260,7 @@ async fn r3_a_shard_never_written_here_is_waited_for() {
     pair.written("a", 0);
     let appended = pair.append("new", 7, 100);
     let query = head("new");
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending());
     pair.apply(appended, 100);
     assert!(settle(&mut read).await.is_ready());
@@ -267,7 +273,7 @@ async fn r4_one_slot_for_everything_is_still_right() {
     // Everything collides: a read of `a` waits for `b`, and is served when that is applied.
     let appended = pair.append("b", 0, 100);
     let query = scan("a", 0, 1);
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending());
     pair.apply(appended, 100);
     assert!(settle(&mut read).await.is_ready());
@@ -282,7 +288,7 @@ async fn r6_a_lease_that_ran_out_gives_no_strong_read() {
     table.stamp_global(Lsn::new(5));
     pair.upstream().renew(lease_clock_us().saturating_sub(1000));
     let query = head("a");
-    let mut read = pin!(pair.state.strong(&query, pair.now()));
+    let mut read = pin!(pair.strong(&query, pair.now()));
     assert!(settle(&mut read).await.is_pending(), "the lease had run out");
     // What the RW gives back renews it.
     pair.upstream().renew(lease_clock_us() + FAR_US);
@@ -294,11 +300,11 @@ async fn r6_nothing_fetched_under_an_earlier_epoch_is_used() {
     let pair = Pair::new(LAYOUT);
     pair.written("a", 0);
     let arrival = pair.now();
-    assert_eq!(served(&pair.state.strong(&head("a"), arrival).await), Served::FetchedGlobal);
+    assert_eq!(served(&pair.strong(&head("a"), arrival).await), Served::FetchedGlobal);
     // The RW comes back with more in its log than the old table said.
     pair.upstream().link.close();
     let query = head("a");
-    let mut read = pin!(pair.state.strong(&query, arrival));
+    let mut read = pin!(pair.strong(&query, arrival));
     let table = table(&pair.state, LAYOUT, FAR_US);
     table.stamp_global(Lsn::new(1000));
     table.stamp_append("a", Seqno::ZERO, Lsn::new(1000));

@@ -1,0 +1,71 @@
+//! The RO's read lease on one link. `docs/read-leases.md` states the rules.
+//!
+//! The apply pipeline fills the [`table`], the follower thread runs the [`requester`], and reads use both.
+
+pub(crate) mod requester;
+pub(crate) mod table;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use headwater_protocol::regions::log;
+use headwater_protocol::status::ReadLeaseState;
+use headwater_rdma::Region;
+
+use requester::Offer;
+use table::ReceivedTable;
+
+/// Invariant: before `until_us`, the table covers every record that this link's RW has committed.
+pub(crate) struct ReadLease {
+    log_region: Arc<Region>,
+    table: Arc<ReceivedTable>,
+    until_us: AtomicU64,
+}
+
+impl ReadLease {
+    pub(crate) fn new(log_region: Arc<Region>, table: Arc<ReceivedTable>) -> ReadLease {
+        ReadLease { log_region, table, until_us: AtomicU64::new(0) }
+    }
+
+    /// The table, if the lease is valid. Reads have no other way to it, so they check before they load (L9).
+    /// A later check could pair a slot from before a grant with that grant.
+    pub(crate) fn table(&self, now_us: u64) -> Option<&ReceivedTable> {
+        (self.remaining_us(now_us) > 0).then_some(&self.table)
+    }
+
+    pub(crate) fn remaining_us(&self, now_us: u64) -> u64 {
+        self.until_us.load(Ordering::SeqCst).saturating_sub(now_us)
+    }
+
+    /// Only the follower thread calls this. `SeqCst` makes a release visible here before the RW receives it (L7).
+    pub(crate) fn set_expiry(&self, until_us: u64) {
+        if self.until_us.load(Ordering::Relaxed) != until_us {
+            self.until_us.store(until_us, Ordering::SeqCst);
+        }
+    }
+
+    /// The RW's lease words.
+    pub(crate) fn offer(&self) -> Offer {
+        Offer {
+            duration_us: self.word(log::READ_LEASE_US),
+            grant: self.word(log::GRANT),
+            suspended_until: self.word(log::SUSPENDED_UNTIL),
+        }
+    }
+
+    /// Why the RO holds no lease, given that it holds none.
+    pub(crate) fn why_not_held(&self, now_us: u64) -> ReadLeaseState {
+        // The RW writes the duration before the epoch.
+        if self.word(log::EPOCH) != 0 && self.word(log::READ_LEASE_US) == 0 {
+            ReadLeaseState::Unsupported
+        } else if now_us < self.word(log::SUSPENDED_UNTIL) {
+            ReadLeaseState::Suspended
+        } else {
+            ReadLeaseState::Waiting
+        }
+    }
+
+    fn word(&self, word: usize) -> u64 {
+        self.log_region.words()[word].load(Ordering::Acquire)
+    }
+}

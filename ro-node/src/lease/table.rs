@@ -1,0 +1,49 @@
+//! Modification timestamps of the records that a lease holder has received, committed or not (L8).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use headwater_node::Query;
+use headwater_protocol::{Epoch, Lsn, Seqno};
+use headwater_shard_log::{Change, ShardLog};
+use headwater_timestamp::{Layout, Table};
+
+/// Invariant: each slot is at least the LSN of every received change that the RW will stamp into the same slot.
+pub(crate) struct ReceivedTable {
+    words: Arc<Vec<AtomicU64>>,
+    table: Table,
+    /// The last record that may create a shard. Shards are never removed, so listings depend on nothing else.
+    created: AtomicU64,
+}
+
+impl ReceivedTable {
+    /// `floor` must cover the records that will not be stamped.
+    pub(crate) fn new(layout: Layout, floor: Lsn) -> ReceivedTable {
+        let words: Arc<Vec<AtomicU64>> = Arc::new((0..layout.words()).map(|_| AtomicU64::new(0)).collect());
+        let table = Table::new(words.clone(), layout, Epoch::NONE, floor);
+        ReceivedTable { words, table, created: AtomicU64::new(floor.get()) }
+    }
+
+    /// Stamps a change that ends at `lsn`. `log` may lack earlier changes, which only stamps more slots.
+    pub(crate) fn stamp(&self, change: &Change, lsn: Lsn, log: &ShardLog) {
+        match change {
+            Change::Append { shard, seqno, .. } => {
+                self.table.stamp_append(shard.as_str(), *seqno, lsn);
+                if log.bounds(shard.as_str()).is_none() {
+                    self.created.fetch_max(lsn.get(), Ordering::Relaxed);
+                }
+            }
+            Change::Truncate { shard, cut } => {
+                let lo = log.bounds(shard.as_str()).map_or(Seqno::ZERO, |bounds| bounds.lo);
+                self.table.stamp_truncate(shard.as_str(), lo..*cut, lsn);
+            }
+        }
+        self.table.stamp_global(lsn);
+    }
+
+    /// The timestamp that `query` needs from `word` of the layout.
+    pub(crate) fn timestamp(&self, query: &Query, word: usize) -> Lsn {
+        let slot = if matches!(query, Query::Shards(..)) { &self.created } else { &self.words[word] };
+        Lsn::new(slot.load(Ordering::Acquire))
+    }
+}

@@ -1,0 +1,123 @@
+//! Decides from global, shard and page timestamps whether the applied state is current for one read (R3).
+//!
+//! The timestamps may come from a fetch or from a lease holder's own table. Any that is valid for the read is
+//! sufficient, so the read keeps the smallest and never chases later writes.
+
+use std::ops::RangeInclusive;
+
+use headwater_node::Query;
+use headwater_protocol::{Lsn, Served};
+use headwater_shard_log::{Bounds, ShardLog};
+use headwater_timestamp::{Layout, Position};
+
+use crate::ablations;
+
+/// A scan that can touch more pages than this is not tracked by page: so many timestamps cost more than a wait.
+const PAGES_MAX: u64 = 16;
+
+/// The state is current for the read.
+pub(crate) struct Current {
+    /// The level that sufficed. The global level is always `ReusedGlobal` here.
+    pub(crate) served: Served,
+    /// If set, only these pages are current.
+    pub(crate) pages: Option<RangeInclusive<u64>>,
+}
+
+/// Why the state is not known to be current.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Blocked {
+    /// A missing timestamp may still show that it is.
+    OnTimestamp,
+    /// Every level is ahead of the applied LSN.
+    OnApply,
+}
+
+/// What one read has learned on one link.
+pub(crate) struct Levels<'a> {
+    pub(crate) query: &'a Query,
+    layout: &'a Layout,
+    log: &'a ShardLog,
+    /// An LSN that suffices whatever the read touches.
+    any: Option<Lsn>,
+    /// An LSN that suffices for these pages.
+    pages: Option<(RangeInclusive<u64>, Lsn)>,
+}
+
+impl<'a> Levels<'a> {
+    pub(crate) fn new(query: &'a Query, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
+        Levels { query, layout, log, any: None, pages: None }
+    }
+
+    /// Tries the levels in order. `timestamp` returns a word's value if it has one that is valid for this read.
+    pub(crate) fn check(
+        &mut self,
+        applied: &Position,
+        mut timestamp: impl FnMut(usize) -> Option<Lsn>,
+    ) -> Result<Current, Blocked> {
+        if self.any.is_some_and(|lsn| applied.get() >= lsn) {
+            return Ok(Current { served: Served::Waited, pages: None });
+        }
+        if let Some((pages, _)) = self.pages.take_if(|(_, lsn)| applied.get() >= *lsn) {
+            return Ok(Current { served: Served::Waited, pages: Some(pages) });
+        }
+        let mut timestamp = |word: usize| timestamp(word).ok_or(Blocked::OnTimestamp);
+        if self.suffices(timestamp(self.layout.global())?, applied) {
+            return Ok(Current { served: Served::ReusedGlobal, pages: None });
+        }
+        let shard = self.shard().ok_or(Blocked::OnApply)?;
+        if self.suffices(timestamp(self.layout.shard(shard))?, applied) {
+            return Ok(Current { served: Served::Shard, pages: None });
+        }
+        let pages = self.touched(self.log.bounds(shard)).ok_or(Blocked::OnApply)?;
+        let mut newest = Lsn::ZERO;
+        for word in self.layout.page_words(shard, pages.clone()) {
+            newest = newest.max(timestamp(word)?);
+        }
+        if applied.get() >= newest {
+            return Ok(Current { served: Served::Page, pages: Some(pages) });
+        }
+        if self.pages.as_ref().is_none_or(|(known, lsn)| *known != pages || newest < *lsn) {
+            self.pages = Some((pages, newest));
+        }
+        Err(Blocked::OnApply)
+    }
+
+    /// The smallest LSN that is worth waiting for.
+    pub(crate) fn awaited(&self) -> Option<Lsn> {
+        self.any.into_iter().chain(self.pages.as_ref().map(|(_, lsn)| *lsn)).min()
+    }
+
+    /// The shard and page words that the read may need.
+    pub(crate) fn words(&self) -> impl Iterator<Item = usize> + use<'a> {
+        let (layout, shard) = (self.layout, self.shard());
+        let pages =
+            shard.and_then(|shard| Some(layout.page_words(shard, self.touched(self.log.bounds(shard))?)));
+        shard.map(|shard| layout.shard(shard)).into_iter().chain(pages.into_iter().flatten())
+    }
+
+    /// Whether a response read from a shard with these bounds touches only `pages`. Bounds move during a read, so
+    /// this must be checked for the state that is served.
+    pub(crate) fn stays_within(&self, pages: &RangeInclusive<u64>, bounds: Option<Bounds>) -> bool {
+        self.touched(bounds).is_some_and(|now| pages.contains(now.start()) && pages.contains(now.end()))
+    }
+
+    fn suffices(&mut self, lsn: Lsn, applied: &Position) -> bool {
+        self.any = Some(self.any.map_or(lsn, |any| any.min(lsn)));
+        applied.get() >= lsn
+    }
+
+    fn shard(&self) -> Option<&'a str> {
+        self.query.shard().filter(|_| ablations::tracks()).map(|shard| shard.as_str())
+    }
+
+    /// The pages that the read can touch; none for an unknown shard or too many pages.
+    fn touched(&self, bounds: Option<Bounds>) -> Option<RangeInclusive<u64>> {
+        let Bounds { lo, head, .. } = bounds?;
+        let pages = match self.query {
+            Query::Head(_) => self.layout.head_pages(head),
+            Query::Scan(_, from, limit, _) => self.layout.scan_pages((lo, head), *from, *limit),
+            Query::Shards(..) => return None,
+        };
+        (pages.end() - pages.start() < PAGES_MAX).then_some(pages)
+    }
+}
