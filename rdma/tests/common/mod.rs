@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use headwater_rdma::{Export, Link, LinkError, Read, shm, tcp};
+use headwater_rdma::{Export, Link, LinkError, shm, tcp};
 
 /// Longer than anything here takes, unless it is broken.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
@@ -104,6 +104,6 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// The read's outcome.
-pub(crate) fn value(read: Read) -> Result<u64, LinkError> {
+pub(crate) fn value<T>(read: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(read)
 }

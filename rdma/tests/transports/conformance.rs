@@ -164,6 +164,24 @@ fn reads_in_flight_get_each_its_own_answer(connect: Connect) {
     }
 }
 
+fn batched_reads_return_their_words_in_order(connect: Connect) {
+    let table = table(256);
+    for (i, word) in table.region.words().iter().enumerate().skip(BELL_WORDS) {
+        word.store(i as u64, Ordering::SeqCst);
+    }
+    let (_owner, reader) = connect(vec![table], vec![]);
+    let words: Vec<usize> = (BELL_WORDS..256).rev().collect();
+    drop(reader.read_many(TABLE, &[9, 10]));
+    let (refused, empty) = (reader.read_many(TABLE, &[9, 256]), reader.read_many(TABLE, &[]));
+    let (batch, single) = (reader.read_many(TABLE, &words), reader.read(TABLE, 11));
+    assert_eq!(value(single).unwrap(), 11);
+    assert_eq!(value(batch).unwrap(), (BELL_WORDS as u64..256).rev().collect::<Vec<_>>());
+    assert!(matches!(value(refused), Err(LinkError::OutOfBounds { .. })));
+    assert!(value(empty).unwrap().is_empty());
+    reader.close();
+    assert!(matches!(value(reader.read_many(TABLE, &words)), Err(LinkError::Closed { .. })));
+}
+
 fn both_sides_reach_each_other(connect: Connect) {
     let (log, table) = (log(64), table(64));
     let (table_owner, log_owner) = connect(vec![table.clone()], vec![log.clone()]);
@@ -411,6 +429,7 @@ conformance! {
     a_write_now_is_a_write_and_a_ring_or_nothing
     reads_return_what_is_there
     reads_in_flight_get_each_its_own_answer
+    batched_reads_return_their_words_in_order
     both_sides_reach_each_other
     what_was_not_exported_is_refused_and_nothing_happens
     a_ring_wakes_the_sleeper_after_the_writes_before_it

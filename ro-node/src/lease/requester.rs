@@ -55,3 +55,43 @@ impl Requester {
         [self.request, self.released]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(grant: u64, suspended_until: u64) -> Offer {
+        Offer { duration_us: 100, grant, suspended_until }
+    }
+
+    #[test]
+    fn l4_a_lease_runs_from_its_request() {
+        let mut requester = Requester::default();
+        requester.step(offer(0, 0), 1000);
+        assert_eq!((requester.expiry(), requester.next_request()), (0, Some(1025)));
+        requester.step(offer(1000, 0), 1090);
+        assert_eq!((requester.expiry(), requester.words()), (1100, [1090, 0]));
+        requester.step(offer(5000, 0), 1091);
+        assert_eq!(requester.expiry(), 0, "that grant was never requested");
+    }
+
+    #[test]
+    fn l7_a_grant_that_arrives_after_the_release_is_void() {
+        let mut requester = Requester::default();
+        requester.step(offer(0, 0), 1000);
+        requester.step(offer(1000, 0), 1025);
+        requester.step(offer(1000, 2000), 1030);
+        requester.step(offer(1025, 2000), 1060);
+        assert_eq!((requester.expiry(), requester.words()), (0, [1025, 1025]));
+        requester.step(offer(0, 2000), 2000);
+        requester.step(offer(2000, 2000), 2001);
+        assert_eq!(requester.expiry(), 2100);
+    }
+
+    #[test]
+    fn l13_an_rw_without_leases_gets_no_request() {
+        let mut requester = Requester::default();
+        requester.step(Offer::default(), 1000);
+        assert_eq!((requester.words(), requester.next_request()), ([0, 0], None));
+    }
+}

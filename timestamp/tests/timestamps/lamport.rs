@@ -382,3 +382,12 @@ mod woken {
         });
     }
 }
+
+#[test]
+fn r2_of_several_published_fetches_the_one_sent_last_stays() {
+    let word = Word::new();
+    let [early, late] = [1, 2].map(|n| Stamp { lsn: Lsn::new(n * 10), sent_at: Nanos(n) });
+    word.publish(late);
+    word.publish(early);
+    assert_eq!((word.cached_since(Nanos(2)), word.cached_since(Nanos(3))), (Some(late), None));
+}

@@ -1,3 +1,6 @@
+mod fetches;
+mod leases;
+
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll, Waker};
@@ -14,6 +17,7 @@ use headwater_wal::Receiver;
 
 use super::*;
 use crate::initial_state::Beginning;
+use crate::lease::ReadLease;
 use crate::replication::apply::{Applier, Held};
 use crate::replication::pipeline::ApplyPipeline;
 use crate::replication::seeds::SeedAddresses;
@@ -23,11 +27,14 @@ use headwater_node::lease_clock_us;
 struct TableLink {
     words: Words,
     closed: AtomicBool,
+    transport: Transport,
+    /// When each word was read.
+    sampled: parking_lot::Mutex<Vec<Instant>>,
 }
 
 impl Link for TableLink {
     fn transport(&self) -> Transport {
-        Transport::Shm
+        self.transport
     }
 
     fn write(&self, _: RegionId, _: usize, _: &[u64]) -> Result<(), LinkError> {
@@ -47,6 +54,7 @@ impl Link for TableLink {
         if self.closed() {
             return Read::ready(Err(LinkError::Closed { why: Why::Here }));
         }
+        self.sampled.lock().push(Instant::now());
         Read::ready(Ok((*self.words).as_ref()[word].load(Ordering::SeqCst)))
     }
 
@@ -63,12 +71,17 @@ impl Link for TableLink {
 struct Pair {
     state: Arc<State>,
     table: Table,
+    link: Arc<TableLink>,
 }
 
 const FAR_US: u64 = 3600 * 1_000_000;
 
 impl Pair {
     fn new(layout: Layout) -> Pair {
+        Pair::over(Transport::Shm, layout)
+    }
+
+    fn over(transport: Transport, layout: Layout) -> Pair {
         let state = Arc::new(State::new(
             String::new(),
             headwater_node::Timer::start(),
@@ -78,7 +91,8 @@ impl Pair {
             Default::default(),
             Default::default(),
         ));
-        let pair = Pair { table: table(&state, layout, FAR_US), state };
+        let (table, link) = attach(&state, transport, layout, FAR_US);
+        let pair = Pair { table, link, state };
         pair.upstream().renew(lease_clock_us());
         pair
     }
@@ -118,6 +132,20 @@ impl Pair {
         self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap()
     }
 
+    /// Runs the fetcher until `reads` are done.
+    async fn fetching<R>(&self, reads: impl Future<Output = R>) -> R {
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(Duration::from_secs(20)) => panic!("the reads hang"),
+            result = reads => result,
+            () = self.state.clone().run_fetcher() => unreachable!(),
+        }
+    }
+
+    fn fetches(&self) -> u64 {
+        self.state.counters.fetches.load(Ordering::Relaxed)
+    }
+
     fn now(&self) -> Nanos {
         Nanos(self.state.timer.nanos(Instant::now()))
     }
@@ -125,18 +153,24 @@ impl Pair {
 
 /// A new RW's table, and the link to it in the RO's state.
 fn table(state: &State, layout: Layout, lease_us: u64) -> Table {
+    attach(state, Transport::Shm, layout, lease_us).0
+}
+
+fn attach(state: &State, transport: Transport, layout: Layout, lease_us: u64) -> (Table, Arc<TableLink>) {
     let words: Vec<std::sync::atomic::AtomicU64> = (0..layout.words()).map(|_| Default::default()).collect();
     let words: Words = Arc::new(words);
     let table = Table::new(words.clone(), layout, Epoch::new(1), Lsn::ZERO);
-    let link = Arc::new(TableLink { words, closed: AtomicBool::new(false) });
+    let link =
+        Arc::new(TableLink { words, closed: AtomicBool::new(false), transport, sampled: Default::default() });
     // Nothing comes in by it: what is applied is the test's to say.
     let region = Region::create("test", log::RING + 512).unwrap();
     let receiver = Receiver::new(region.clone(), log::RING, 4096, History::default(), Lsn::ZERO, 0);
-    let pipeline =
-        ApplyPipeline::new(region, Epoch::new(1), Applier::new(receiver, Held::default(), Lsn::ZERO, None));
-    let upstream = Upstream::new(link, layout, lease_us, pipeline, None);
+    let mut applier = Applier::new(receiver, Held::default(), Lsn::ZERO, None);
+    let read_lease = ReadLease::new(region.clone(), applier.track_received(layout));
+    let pipeline = ApplyPipeline::new(region, Epoch::new(1), applier);
+    let upstream = Upstream::new(link.clone(), layout, lease_us, pipeline, Some(read_lease));
     state.turn_to(Some(Arc::new(upstream)), |_| {});
-    table
+    (table, link)
 }
 
 const LAYOUT: Layout = Layout { shard_slots: 1024, page_slots: 4096, page_entries: 4 };

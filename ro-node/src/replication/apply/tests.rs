@@ -133,3 +133,23 @@ fn e2_what_is_pending_goes_on_only_where_the_next_rw_has_it() {
         assert_eq!(log.head("a").unwrap().0.seqno, Seqno::new(1).unwrap());
     }
 }
+
+#[test]
+fn l8_the_table_covers_received_and_inherited_records_and_the_checkpoint() {
+    let layout = Layout { shard_slots: 8, page_slots: 8, page_entries: 4 };
+    let query = headwater_node::Query::Head(ShardName::new("a").unwrap());
+    let slot = |table: &ReceivedTable| table.timestamp(&query, layout.shard("a"));
+    let mut rw = Rw::new();
+    let (start, end) = (rw.wal.recovered(), rw.append(0));
+
+    let mut applier = rw.applier(rw.wal.history());
+    let table = applier.track_received(layout);
+    applier.step(end, start, false, &ShardLog::new()).unwrap();
+    assert_eq!(slot(&table), end);
+
+    let mut next_link = Applier { held: applier.close().0, ..rw.applier(rw.wal.history()) };
+    assert_eq!(slot(&next_link.track_received(layout)), end);
+
+    let mut rebuilt = Applier { whole: end, ..rw.applier(rw.wal.history()) };
+    assert_eq!(slot(&rebuilt.track_received(layout)), end);
+}

@@ -179,3 +179,6 @@ enum Lag {
     Late,
     Unknown,
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,3 +1,5 @@
+mod read_leases;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use bytes::Bytes;

@@ -1,0 +1,85 @@
+//! Reads over a network link. The tests poll the fetcher, so they decide when fetches are sent.
+
+use futures_util::future::join_all;
+
+use super::*;
+
+#[tokio::test]
+async fn r2_one_fetch_serves_all_waiting_reads_at_every_level() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    pair.written("a", 9);
+    let _ = pair.append("a", 10, 300);
+    let queries = [head("b"), scan("a", 0, 3), head("b")];
+    let reads = join_all(queries.iter().map(|query| pair.strong(query, pair.now())));
+    let levels: Vec<_> = pair.fetching(reads).await.iter().map(served).collect();
+    assert_eq!(levels, [Served::Shard, Served::Page, Served::Shard]);
+    assert_eq!(pair.fetches(), 1);
+    assert_eq!(pair.link.sampled.lock().len(), 4, "the global word, two shards and one page");
+}
+
+#[tokio::test]
+async fn r1_a_fetch_does_not_serve_a_read_that_arrived_while_it_was_in_flight() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    let (query, before) = (head("a"), pair.now());
+    assert_eq!(served(&pair.fetching(pair.strong(&query, before)).await), Served::FetchedGlobal);
+    let during = Nanos(pair.state.timer.nanos(pair.link.sampled.lock()[0]) + 1);
+    assert!(pair.state.strong_at_once(&query, before).is_some());
+    assert!(pair.state.strong_at_once(&query, during).is_none());
+}
+
+#[tokio::test]
+async fn verbs_fetches_shard_words_in_advance_only_while_the_ro_lags() {
+    let pair = Pair::over(Transport::Verbs, LAYOUT);
+    let query = head("a");
+    pair.fetching(pair.strong(&query, pair.now())).await;
+    assert_eq!(pair.link.sampled.lock().len(), 1);
+    let _ = pair.append("b", 0, 100);
+    for fetches in [3, 4] {
+        assert_eq!(served(&pair.fetching(pair.strong(&query, pair.now())).await), Served::Shard);
+        assert_eq!(pair.fetches(), fetches);
+    }
+}
+
+#[tokio::test]
+async fn reads_that_overflow_a_fetch_are_served_by_later_ones() {
+    let pair = Pair::over(Transport::Tcp, Layout { shard_slots: 1 << 14, ..LAYOUT });
+    pair.table.stamp_global(Lsn::new(100));
+    let queries: Vec<_> = (0..2 * FETCH_WORDS_MAX).map(|n| head(&n.to_string())).collect();
+    let mut reads: Vec<_> = queries.iter().map(|query| Box::pin(pair.strong(query, pair.now()))).collect();
+    for read in &mut reads {
+        assert!(settle(&mut read.as_mut()).await.is_pending());
+    }
+    assert!(pair.fetching(join_all(reads)).await.iter().all(|response| served(response) == Served::Shard));
+    assert!(pair.fetches() > 1);
+}
+
+#[tokio::test]
+async fn one_timer_expires_each_read_at_its_own_deadline() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    let appended = pair.append("a", 0, 100);
+    let query = head("a");
+    pair.fetching(async {
+        let mut patient = pin!(pair.strong(&query, pair.now()));
+        assert!(settle(&mut patient).await.is_pending());
+        let read = async |ms| {
+            let deadline = Instant::now() + Duration::from_millis(ms);
+            assert!(pair.state.strong(&query, pair.now(), deadline).await.is_none());
+            assert!(Instant::now() >= deadline);
+        };
+        tokio::join!(read(40), read(10));
+        pair.apply(appended, 100);
+        assert_eq!(served(&patient.await), Served::Waited);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_waiting_read_moves_to_the_next_link() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    let query = head("a");
+    let mut read = pin!(pair.strong(&query, pair.now()));
+    assert!(settle(&mut read).await.is_pending());
+    table(&pair.state, LAYOUT, FAR_US);
+    pair.upstream().renew(lease_clock_us());
+    assert!(settle(&mut read).await.is_ready());
+}

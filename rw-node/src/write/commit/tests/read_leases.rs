@@ -1,0 +1,63 @@
+//! The commit path with read lease holders.
+
+use super::*;
+use crate::lease::read::Outbox;
+
+/// An RO outside the commit quorum that has requested a lease.
+fn holder(test: &Test) -> (Ro, Arc<Outbox>) {
+    let replica = test.commit.replicas.add_fake(false);
+    replica.says(progress::RECEIVED, test.wal.flushed().get());
+    replica.says(progress::REQUEST, 1);
+    let outbox = test.commit.read_leases().register(&replica);
+    test.commit.advance();
+    (Ro { commit: test.commit.clone(), replica }, outbox)
+}
+
+#[tokio::test]
+async fn l1_a_write_is_invisible_until_every_holder_has_received_it() {
+    let test = Test::new(CommitMode::Local, false);
+    let holders = [holder(&test), holder(&test)];
+    let answer = test.write(None, None, LONG).await;
+    for (ro, outbox) in &holders {
+        assert_eq!(outbox.words(), [1, 0]);
+        assert_eq!((test.head(), test.commit.table.global()), (None, test.wal.recovered()));
+        ro.replica.says(progress::RECEIVED, test.wal.flushed().get());
+        test.commit.advance();
+    }
+    assert_eq!(test.head(), Some(0));
+    committed(answer).await;
+}
+
+#[tokio::test]
+async fn l1_neither_a_deadline_nor_a_shutdown_bypasses_a_holder() {
+    let test = Test::new(CommitMode::Local, false);
+    let _holder = holder(&test);
+    unknown(test.write(None, Some(CommitMode::Received(1)), Duration::ZERO).await).await;
+    test.commit.give_up();
+    test.commit.advance();
+    assert_eq!(test.head(), None);
+}
+
+#[tokio::test]
+async fn l2_a_holder_gates_commits_after_its_link_has_closed() {
+    let test = Test::new(CommitMode::Local, false);
+    let (ro, outbox) = holder(&test);
+    ro.leaves();
+    drop(outbox);
+    test.commit.advance();
+    test.write(None, None, LONG).await;
+    assert_eq!(test.head(), None);
+    assert_eq!(test.commit.read_leases().status().holders.len(), 1);
+}
+
+#[tokio::test]
+async fn l6_the_timer_resumes_commits_without_a_shipper() {
+    let test = Test::new(CommitMode::Local, false);
+    *test.commit.read_leases() = ReadLeases::new(200_000);
+    tokio::spawn(test.commit.clone().expire_read_leases());
+    tokio::task::yield_now().await;
+    holder(&test).0.leaves();
+    committed(test.write(None, None, Duration::from_secs(20)).await).await;
+    let status = test.commit.read_leases().status();
+    assert_eq!((status.holders.len(), status.expirations), (0, 1));
+}
