@@ -1,6 +1,7 @@
 //! Nodes as processes: started, killed, paused, stopped, started again on the same data and address.
 
 mod error;
+mod lease_reads;
 mod local;
 mod node;
 mod ports;
@@ -15,6 +16,7 @@ use headwater_protocol::status::{NodeStatus, Role};
 use tempfile::TempDir;
 
 pub use self::error::LaunchError;
+pub use self::lease_reads::{LeaseReadTally, lease_reads};
 pub use self::local::{LocalCluster, Member};
 pub use self::node::{Node, rdma_addresses};
 pub use self::ports::free_port;

@@ -214,9 +214,10 @@ async fn pump(
     let mut buffer = vec![0; 64 << 10];
     let mut carried = 0;
     loop {
-        let read = from.read(&mut buffer).await?;
-        // Also the end of the stream is not seen through a black hole.
+        let read = from.read(&mut buffer).await;
+        // A black hole also hides a reset and the end of the stream.
         let _ = mode.wait_for(|mode| !is_held(*mode, carried)).await;
+        let read = read?;
         if read == 0 {
             return Ok(());
         }
