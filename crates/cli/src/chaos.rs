@@ -4,7 +4,8 @@ use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clap::{Args, ValueEnum};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{ArgAction, Args, ValueEnum};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use headwater_harness::history::History;
@@ -52,6 +53,10 @@ pub(crate) struct ChaosArgs {
     /// What writes wait for; without ROs to wait for, nobody is promoted by force, as writes would be lost
     #[arg(long, value_name = "MODE", default_value_t = CommitMode::Received(2))]
     commit: CommitMode,
+    /// Whether the ROs on tcp links request read leases
+    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
+    #[arg(value_parser = PossibleValuesParser::new(["on", "off"]).map(|value| value == "on"))]
+    read_lease: bool,
     /// Only these faults
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_enum)]
     only: Vec<Fault>,
@@ -77,7 +82,8 @@ pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
     let mut chaos = Chaos::new(out, &args, seed, dir.path()).await;
     chaos.check_only()?;
-    chaos.say(format!("seed {seed}, commit mode {}", args.commit));
+    let leases = if args.read_lease { ", read leases on" } else { "" };
+    chaos.say(format!("seed {seed}, commit mode {}{leases}", args.commit));
     let judged = tokio::select! {
         judged = chaos.exercise_and_judge(args.seconds) => Some(judged),
         () = signals.next() => None,
@@ -116,17 +122,21 @@ impl Chaos {
     async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Chaos {
         let history: Arc<History> = Arc::default();
         let load = Load::new(history.clone(), SHARDS);
+        let mut cluster = Cluster::new(dir, args.commit, &history).await;
+        if args.read_lease {
+            cluster.enable_read_leases();
+        }
         Chaos {
             out,
             rng: Rng::with_seed(seed),
             commit: args.commit,
             only: args.only.clone(),
-            cluster: Cluster::new(dir, args.commit, &history).await,
+            cluster,
             load: Some(load),
             history,
             began: Instant::now(),
             said: Vec::new(),
-            report: Report::new(seed, args.commit),
+            report: Report::new(seed, args.commit, args.read_lease),
         }
     }
 
@@ -189,6 +199,8 @@ impl Chaos {
             *self.report.faults.entry(fault).or_default() += 1;
             rw = self.heal().await?;
             self.undisturbed().await?;
+            // The next fault may reset the nodes' counters.
+            self.report.lease_reads = self.cluster.sample_lease_reads().await;
             if judged * JUDGING_PART < self.began.elapsed() {
                 let began = Instant::now();
                 self.judge().await?;
@@ -365,7 +377,14 @@ mod tests {
 
     async fn chaos(only: &[Fault], dir: &Path) -> Chaos {
         let only = only.to_vec();
-        let args = ChaosArgs { seconds: 1, seed: None, commit: CommitMode::Local, only, keep: false };
+        let args = ChaosArgs {
+            seconds: 1,
+            seed: None,
+            commit: CommitMode::Local,
+            read_lease: false,
+            only,
+            keep: false,
+        };
         Chaos::new(Output::new(true), &args, 7, dir).await
     }
 

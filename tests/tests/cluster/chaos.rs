@@ -5,10 +5,10 @@ use std::process::Command;
 use headwater_tests::cluster::program;
 use serde_json::Value;
 
-#[test]
-fn chaos_loses_nothing_and_shows_nothing_stale() {
+/// Runs it, asserts that it did some work and found no violation, and returns its report.
+fn run_chaos(args: &[&str]) -> Value {
     let mut chaos = Command::new(program("headwater"));
-    let output = chaos.args(["chaos", "--seconds", "20", "--seed", "8", "--json"]).output().unwrap();
+    let output = chaos.args(["chaos", "--seed", "8", "--json"]).args(args).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let report: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
     assert_eq!(output.status.code(), Some(0), "{report:#}");
@@ -23,4 +23,27 @@ fn chaos_loses_nothing_and_shows_nothing_stale() {
     }
     assert!(!report["faults"].as_object().unwrap().is_empty(), "{report:#}");
     assert!(report["without_writes_ms_max"].as_u64() > Some(0), "somebody reigned throughout: {report:#}");
+    report
+}
+
+#[test]
+fn chaos_loses_nothing_and_shows_nothing_stale() {
+    let report = run_chaos(&["--seconds", "20"]);
+    assert_eq!((&report["read_lease"], &report["lease_reads"]), (&false.into(), &0.into()));
+}
+
+#[test]
+fn chaos_with_read_leases_shows_nothing_stale() {
+    let report = run_chaos(&["--seconds", "15", "--read-lease", "on"]);
+    assert_eq!(report["read_lease"], true);
+    assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
+}
+
+#[test]
+fn chaos_rejects_an_invalid_read_lease_value() {
+    let output =
+        Command::new(program("headwater")).args(["chaos", "--read-lease", "maybe"]).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{error}");
+    assert!(error.contains("--read-lease") && error.contains("on, off"), "{error}");
 }

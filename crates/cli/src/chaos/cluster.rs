@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{join_all, try_join_all};
 use headwater_archive::{Archive, Until};
 use headwater_client::{Client, ClientError, Options, ReadFrom};
-use headwater_harness::cluster::Node;
+use headwater_harness::cluster::{LeaseReadTally, Node};
 use headwater_harness::history::History;
 use headwater_harness::proxy::{Mode, Proxy};
 use headwater_harness::small_disk::SmallDisk;
@@ -43,6 +43,7 @@ pub(super) struct Cluster {
     disk: Result<SmallDisk, String>,
     /// Where the nodes' folders are, and the archive.
     dir: PathBuf,
+    lease_reads: LeaseReadTally,
 }
 
 impl Cluster {
@@ -77,7 +78,23 @@ impl Cluster {
         let none = [false; TRANSPORTS.len()];
         let opens = nodes.iter().map(|_| None).collect();
         let (ended, dir) = (Vec::new(), dir.to_owned());
-        Cluster { nodes, proxies, opens, paused: none, running: none, ended, disk, dir }
+        let lease_reads = LeaseReadTally::default();
+        Cluster { nodes, proxies, opens, paused: none, running: none, ended, disk, dir, lease_reads }
+    }
+
+    /// Makes every node request a read lease while it is an RO. Call it before [`Cluster::start`].
+    pub(super) fn enable_read_leases(&mut self) {
+        for node in &mut self.nodes {
+            node.set("read-lease", "on");
+        }
+    }
+
+    /// Samples the nodes' counters, and returns a lower bound on the lease reads of the whole run.
+    pub(super) async fn sample_lease_reads(&mut self) -> u64 {
+        for status in join_all(self.nodes.iter().map(status)).await.iter().flatten() {
+            self.lease_reads.sample(status);
+        }
+        self.lease_reads.total()
     }
 
     /// Starts them for the first time.

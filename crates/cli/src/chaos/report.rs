@@ -21,6 +21,10 @@ pub(super) struct Report {
     pub(super) seconds: f64,
     /// What writes waited for.
     commit: CommitMode,
+    /// Whether the ROs requested read leases.
+    read_lease: bool,
+    /// A lower bound on the strong reads served under a read lease: a killed node loses its counters.
+    pub(super) lease_reads: u64,
     /// How often each fault was inflicted.
     pub(super) faults: BTreeMap<Fault, u64>,
     /// Faults that cannot be had here, and why.
@@ -73,11 +77,13 @@ struct Operations {
 
 impl Report {
     /// Before anything was done.
-    pub(super) fn new(seed: u64, commit: CommitMode) -> Report {
+    pub(super) fn new(seed: u64, commit: CommitMode, read_lease: bool) -> Report {
         Report {
             seed,
             seconds: 0.0,
             commit,
+            read_lease,
+            lease_reads: 0,
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
             operations: Operations::default(),
@@ -161,10 +167,15 @@ impl Report {
         let Operations { committed, mismatched, unknown, refused, strong_reads, weak_reads } =
             self.operations;
         let faults: u64 = self.faults.values().sum();
+        let by_lease = if self.read_lease {
+            format!(" (at least {} under a read lease)", self.lease_reads)
+        } else {
+            String::new()
+        };
         let mut text = format!(
             "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; none accepted for {} ms at most\n\
-             reads: {strong_reads} strong, {weak_reads} eventual\n{table}",
+             reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n{table}",
             units::of(faults, "fault", "faults"),
             self.seconds,
             self.seed,
