@@ -96,6 +96,11 @@ pub(crate) fn set_cut(a: usize, b: usize, is_cut: bool) {
     outside(|| world().set_cut(a, b, is_cut));
 }
 
+/// Turns packet loss on or off. It is on at first, and delays an occasional packet by 200 ms.
+pub(crate) fn set_packet_loss(is_on: bool) {
+    outside(|| world().network.loses_packets = is_on);
+}
+
 /// Changes what is wrong with a host's disk.
 pub(crate) fn set_disk_faults(host: usize, faults: Faults) {
     outside(|| *world().disks.faults(host) = faults);

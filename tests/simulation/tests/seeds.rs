@@ -18,15 +18,24 @@ fn clusters_keep_their_promises() {
     let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3"]);
     println!("{said}");
     assert!(is_right, "{said}");
+    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    let count = |field: &str| report[field].as_u64().unwrap();
+    assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases: {said}");
+    for fault in ["frozen", "killed"] {
+        assert!(report["write_pause_ms_max"][fault].is_u64(), "no seed timed a {fault} holder: {said}");
+    }
 }
 
 /// What a seed does once it does again, to the last call.
 #[test]
 fn a_seed_replays_exactly() {
-    let run = || simulate(&["--seed", "1000", "--turns", "2"]).1;
-    let first = run();
-    assert!(first.contains("digest"), "{first}");
-    assert_eq!(first, run());
+    // Odd seeds use read leases.
+    for seed in ["1000", "1001"] {
+        let run = || simulate(&["--seed", seed, "--turns", "2"]).1;
+        let first = run();
+        assert!(first.contains("digest"), "{first}");
+        assert_eq!(first, run());
+    }
 }
 
 /// In a new PID namespace, thread ids are small enough to equal a doorbell's count.

@@ -34,6 +34,8 @@ pub(crate) struct Network {
     cut: BTreeSet<(usize, usize)>,
     /// What a packet takes, ns: at least, and how much more at most in most cases.
     latency: (u64, u64),
+    /// Whether an occasional packet is lost and retransmitted.
+    pub(crate) loses_packets: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -118,6 +120,7 @@ impl Network {
             port: PORTS_FROM,
             cut: BTreeSet::new(),
             latency,
+            loses_packets: true,
         }
     }
 
@@ -347,7 +350,7 @@ impl World {
     fn latency(&mut self) -> u64 {
         let (least, more) = self.network.latency;
         // Now and then a packet is lost, and sent again.
-        let lost = if self.chance.u32(..2000) == 0 { 200_000_000 } else { 0 };
+        let lost = if self.network.loses_packets && self.chance.u32(..2000) == 0 { 200_000_000 } else { 0 };
         least + self.chance.u64(..more) + lost
     }
 

@@ -22,6 +22,10 @@ struct Report {
     promotions: u32,
     committed: usize,
     strong_reads: usize,
+    lease_reads: u64,
+    seeds_with_lease_reads: u64,
+    /// The longest write pause that a failed lease holder caused, by fault.
+    write_pause_ms_max: BTreeMap<String, u64>,
     simulated_s: f64,
     took_s: f64,
 }
@@ -82,6 +86,12 @@ impl Report {
                 self.promotions += outcome.promotions;
                 self.committed += outcome.committed;
                 self.strong_reads += outcome.strong_reads;
+                self.lease_reads += outcome.lease_reads;
+                self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);
+                for (fault, pause) in outcome.write_pause_ms {
+                    let longest = self.write_pause_ms_max.entry(fault).or_default();
+                    *longest = pause.max(*longest);
+                }
                 self.simulated_s += outcome.seconds;
                 outcome.wrong
             }

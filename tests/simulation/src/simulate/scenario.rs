@@ -1,5 +1,7 @@
 //! What befalls a simulated cluster, from its seed.
 
+mod read_leases;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::sync::{Arc, OnceLock};
@@ -7,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use headwater_client::{Client, ClientError, Connection, Options, Promotion, ReadFrom};
-use headwater_harness::cluster::Node;
+use headwater_harness::cluster::{LeaseReadTally, Node};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::{Snapshot, snapshot};
@@ -18,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, JoinSet};
 use tracing::info;
 
+use self::read_leases::ReadLeases;
 use crate::kernel::{self, Faults, ProcessState};
 
 /// Nodes of a cluster; each has a host of its own, and the clients have one, too.
@@ -43,6 +46,10 @@ pub(crate) struct Outcome {
     pub(crate) faults: BTreeMap<String, u32>,
     pub(crate) committed: usize,
     pub(crate) strong_reads: usize,
+    /// A lower bound on the strong reads served under a read lease.
+    pub(crate) lease_reads: u64,
+    /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
+    pub(crate) write_pause_ms: BTreeMap<String, u64>,
     pub(crate) promotions: u32,
     /// What is not as promised; nothing, if all is.
     pub(crate) wrong: Vec<String>,
@@ -59,6 +66,8 @@ struct Cluster {
     nodes: Vec<Node>,
     /// By which transport each attaches while it is an RO.
     transports: [&'static str; NODES],
+    read_leases: ReadLeases,
+    lease_reads: LeaseReadTally,
     /// Their present processes.
     processes: Vec<usize>,
     /// Why each of these has ended, if it says so.
@@ -105,6 +114,8 @@ impl Cluster {
             faults: BTreeMap::new(),
             committed: 0,
             strong_reads: 0,
+            lease_reads: 0,
+            write_pause_ms: BTreeMap::new(),
             promotions: 0,
             wrong: Vec::new(),
             seconds: 0.0,
@@ -115,12 +126,16 @@ impl Cluster {
         for node in &mut nodes {
             node.record_in(history);
         }
-        let transports = [(); NODES].map(|()| if chance.bool() { "tcp" } else { "shm" });
+        let read_leases = ReadLeases::draw(seed);
+        let transports =
+            read_leases.requested.map(|holds| if chance.bool() || holds { "tcp" } else { "shm" });
         Cluster {
             chance,
             commit,
             nodes,
             transports,
+            read_leases,
+            lease_reads: LeaseReadTally::default(),
             processes: vec![0; NODES],
             errors: vec![Arc::default(); NODES],
             disks: [Faults::default(); NODES],
@@ -136,6 +151,7 @@ impl Cluster {
             self.start(node);
         }
         self.heal().await?;
+        self.check_write_pause().await?;
         // Many writes at once, or each on its own.
         load.pace(Duration::from_millis([1, 5, 20][self.chance.usize(..3)]));
         let nodes: Vec<&Node> = self.nodes.iter().collect();
@@ -150,6 +166,7 @@ impl Cluster {
         let mut lived = Ok(());
         for _ in 0..turns {
             self.rest(0..200).await;
+            self.sample_lease_reads().await;
             lived = self.disturb().await;
             if lived.is_err() {
                 break;
@@ -158,6 +175,7 @@ impl Cluster {
         }
         let history = load.stop().await;
         lived?;
+        self.sample_lease_reads().await;
         self.end_promotions().await;
         self.heal().await?;
         self.verify(&history).await
@@ -191,6 +209,12 @@ impl Cluster {
         set("log-keep-bytes", "256KiB".into());
         set("lease", format!("{}ms", LEASE.as_millis()));
         set("commit", self.commit.to_string());
+        if self.read_leases.requested[node] {
+            set("read-lease", "on".into());
+        }
+        if let Some(duration) = self.read_leases.durations[node] {
+            set("read-lease-duration", duration.into());
+        }
         self.may_end[node] = self.disks[node].is_full || self.disks[node].fails_to_flush;
         let error: Arc<OnceLock<String>> = Arc::default();
         self.errors[node] = error.clone();
