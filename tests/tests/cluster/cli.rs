@@ -148,9 +148,27 @@ async fn a_demo_is_right() {
     let cluster = Cluster::start(&[], &[]).await;
     let (code, report) = headwater(&cluster, &["demo", "--seconds", "2"]).await;
     assert_eq!(code, 0, "{report}");
+    assert_eq!((&report["read_lease"], &report["served"]["lease"]), (&false.into(), &0.into()));
     assert_eq!((&report["lost_writes"], &report["stale_strong_reads"]), (&0.into(), &0.into()));
     assert!(
         report["cas"]["count"].as_u64() > Some(0) && report["strong"]["count"].as_u64() > Some(0),
         "{report}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_demo_serves_reads_under_a_read_lease() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let args = ["demo", "--seconds", "1", "--read-lease", "on", "--read-lease-duration", "10s"];
+    let (code, report) = headwater(&cluster, &args).await;
+    assert_eq!((code, &report["read_lease"]), (0, &true.into()), "{report}");
+    assert!(report["served"]["lease"].as_u64() > Some(0), "{report}");
+
+    for without_effect in [
+        ["demo", "--read-lease=on", "--transport=shm"],
+        ["demo", "--read-lease=off", "--read-lease-duration=1s"],
+    ] {
+        let (code, report) = headwater(&cluster, &without_effect).await;
+        assert_eq!((code, &report["error"]["code"]), (2, &"usage".into()), "{report}");
+    }
 }

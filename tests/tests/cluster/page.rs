@@ -8,6 +8,10 @@ use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::proxy::{Mode, Proxy};
 
+fn pictures() -> PathBuf {
+    std::env::var("PICTURES").unwrap_or_else(|_| env!("CARGO_TARGET_TMPDIR").into()).into()
+}
+
 async fn page(node: &Node) -> Browser {
     Browser::open(&format!("http://{}/", node.status().await.doors.http.unwrap()))
 }
@@ -20,8 +24,7 @@ async fn until_headline(browser: &mut Browser, says: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_says_what_is_wrong_and_where() {
-    let pictures =
-        PathBuf::from(std::env::var("PICTURES").unwrap_or_else(|_| env!("CARGO_TARGET_TMPDIR").into()));
+    let pictures = pictures();
     let flags = [("http-listen", "127.0.0.1:0"), ("cluster", "orders")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
     let network = Proxy::start(cluster.rw.address()).await;
@@ -71,5 +74,45 @@ async fn the_page_says_what_is_wrong_and_where() {
     until_headline(&mut browser, "This page hears nothing from its node").await;
     cluster.ros[0].resume();
     until_headline(&mut browser, "No node takes writes").await;
+    load.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_shows_read_leases() {
+    const LEASES: &str = "[...document.querySelectorAll('.lease')].map(line => line.textContent).join()";
+    let flags = [
+        ("http-listen", "127.0.0.1:0"),
+        ("cluster", "orders"),
+        ("read-lease", "on"),
+        ("read-lease-duration", "4s"),
+    ];
+    let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    let mut load = cluster.load(8);
+    load.pace(Duration::from_millis(2));
+    load.writer(&cluster.rw, 200).await;
+    for ro in &cluster.ros {
+        load.reader(ro).await;
+    }
+    let mut browser = page(&cluster.rw).await;
+    browser.show(1120, 900, false);
+    until_headline(&mut browser, "All is well").await;
+    browser.until(&format!("{LEASES} === '1 read lease holder,read lease unneeded,read lease held'")).await;
+    browser.until("views.length > 10 && byId('ways').textContent.includes('read lease')").await;
+    browser.picture(&pictures().join("page-read-lease.png"));
+
+    // Replays the latest view with an RW of the release, which reports no lease fields.
+    browser.eval(
+        "events.close();
+        const statuses = views.at(-1).nodes;
+        statuses.get('rw').read_lease_grants = null;
+        statuses.get('ro0').read_lease = null;
+        statuses.get('ro1').read_lease.state = 'unsupported';
+        const nodes = [...statuses.values()].map(status => ({ address: status.address, status, silent_since_ms: null }));
+        show({ at_ms: Date.now(), by: '', nodes });",
+);
+    assert_eq!(browser.eval(LEASES), ",,read lease unsupported");
+    until_headline(&mut browser, "ro1 has no read lease").await;
+    assert_eq!(browser.complaints(), [""; 0]);
     load.stop().await;
 }

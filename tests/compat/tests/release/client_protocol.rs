@@ -13,7 +13,7 @@ use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::{CommitMode, Consistency, Entry, Error, Lsn, Seqno, Served, ShardName};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 
-use crate::support::{fixture, fixture_lines, fixture_value};
+use crate::support::{cluster_with_lease_holder, fixture, fixture_lines, fixture_value};
 
 const ID: u64 = 7;
 
@@ -121,9 +121,23 @@ fn responses() {
 #[tokio::test]
 async fn a_node_serves_a_protocol_1_session() {
     let cluster = Cluster::start(&[], &[]).await;
-    let mut stream = TcpStream::connect(cluster.rw.address()).unwrap();
+    replay(&cluster.rw, "client-session.txt");
+}
+
+#[tokio::test]
+async fn a_lease_holder_serves_a_protocol_1_session() {
+    let cluster = cluster_with_lease_holder().await;
+    let ro = &cluster.ros[0];
+    let committed = cluster.rw.status().await.positions.visible;
+    ro.until("it has applied the log", |status| status.positions.applied >= committed).await;
+    replay(ro, "client-session-read-lease.txt");
+    assert_eq!(ro.status().await.served["lease"], 3);
+}
+
+fn replay(node: &Node, session: &str) {
+    let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    for line in fixture_lines("client-session.txt") {
+    for line in fixture_lines(session) {
         if let Some(request) = line.strip_prefix('>') {
             stream.write_all(&bytes(request)).unwrap();
             continue;

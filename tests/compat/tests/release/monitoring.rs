@@ -8,10 +8,11 @@ use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use serde_json::Value;
 
 use crate::pins::{self, Facts, fields};
-use crate::support::{LONG_LEASE, Process, cli, closed_address, succeed};
+use crate::support::{LONG_LEASE, Process, cli, closed_address, cluster_with_lease_holder, succeed};
 
 /// Labels whose values are a fixed set.
-const ENUMERATED: [&str; 8] = ["error", "le", "position", "request", "role", "served", "stage", "transport"];
+const ENUMERATED: [&str; 9] =
+    ["error", "le", "position", "request", "role", "served", "stage", "state", "transport"];
 
 /// An RW and an RO in a state in which every optional field and metric is present.
 async fn cluster() -> Cluster {
@@ -43,10 +44,18 @@ async fn get(node: &Node, path: &str) -> (String, impl Iterator<Item = String> +
     (format!("{} {}", head[0].split(' ').nth(1).unwrap(), media.unwrap_or("-")), lines)
 }
 
-/// Waits for a report in which both nodes responded, and checks it.
-async fn check_report(section: &str, mut next: impl FnMut() -> Option<Value>) {
+async fn events(node: &Node) -> impl Iterator<Item = Value> + use<> {
+    get(node, "/events").await.1.filter_map(|line| serde_json::from_str(line.strip_prefix("data:")?).ok())
+}
+
+/// Waits for a report in which both nodes responded.
+async fn complete_report(mut next: impl FnMut() -> Option<Value>) -> Value {
     let is_complete = |report: &Value| (0..2).all(|i| report["nodes"][i]["status"].is_object());
-    let mut report = eventually("both nodes report their status", async || next().filter(is_complete)).await;
+    eventually("both nodes report their status", async || next().filter(is_complete)).await
+}
+
+async fn check_report(section: &str, next: impl FnMut() -> Option<Value>) {
+    let mut report = complete_report(next).await;
     for node in report["nodes"].as_array_mut().unwrap() {
         let status = Value::Object(std::mem::take(node["status"].as_object_mut().unwrap()));
         for section in ["any node", status["name"].as_str().unwrap()] {
@@ -62,8 +71,7 @@ async fn status_fields() {
     let status = |args: &str| Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), args));
     check_report("status", || status("status").next_json()).await;
     check_report("status", || status("status --watch").next_json()).await;
-    let (_, lines) = get(&cluster.rw, "/events").await;
-    let mut events = lines.filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data:")?).ok());
+    let mut events = events(&cluster.rw).await;
     check_report("/events", || events.next()).await;
 
     // Paused and not killed, so that no other process can take over its port.
@@ -77,6 +85,19 @@ async fn status_fields() {
     pins::check("status.txt", "status, unresponsive node", &node);
     let node = eventually("/events reports the RO as failed", async || failed(events.next()?)).await;
     pins::check("status.txt", "/events, unresponsive node", &node);
+}
+
+#[tokio::test]
+async fn read_lease_fields() {
+    let cluster = cluster_with_lease_holder().await;
+    let status = || Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), "status")).next_json();
+    let mut events = events(&cluster.rw).await;
+    for report in [complete_report(status).await, complete_report(|| events.next()).await] {
+        for node in report["nodes"].as_array().unwrap() {
+            let section = format!("{}, read lease", node["status"]["name"].as_str().unwrap());
+            pins::check("status.txt", &section, &fields(&node["status"]));
+        }
+    }
 }
 
 #[tokio::test]

@@ -11,8 +11,8 @@ use crate::support::fixture_lines;
 pub(crate) type Facts = BTreeSet<String>;
 
 /// JSON fields on whose values programs branch. For all other fields, only the type is a fact.
-const DISCRIMINANTS: [&str; 9] =
-    ["code", "commit", "committed", "kind", "ok", "outcome", "role", "transport", "workload"];
+const DISCRIMINANTS: [&str; 10] =
+    ["code", "commit", "committed", "kind", "ok", "outcome", "role", "state", "transport", "workload"];
 
 pub(crate) fn check(file: &str, section: &str, facts: &Facts) {
     let header = format!("[{section}]");

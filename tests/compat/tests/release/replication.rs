@@ -5,14 +5,20 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Instant;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_protocol::status::{ReadLeaseState, SERVED_BY_LEASE};
+use headwater_protocol::{Consistency, Served, ShardName};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::pins::{self, fields};
-use crate::support::{LONG_LEASE, Process, cli, closed_address, fixture_lines, fixture_value};
+use crate::support::{
+    LONG_LEASE, Process, cli, closed_address, fixture_lines, fixture_value, until_read_lease,
+};
 
 // Operations, regions, and access rights of regions.
 const WRITE: u64 = 1;
@@ -94,13 +100,28 @@ impl Peer {
         while self.memory.get(&at) < Some(&minimum) {
             assert!(start.elapsed() < PATIENCE, "word {at} of region {region} did not reach {minimum}");
             let (header, first) = (self.word(), self.word());
-            assert!(header >> 32 == region && [WRITE, NOTIFY].contains(&(header & 0xff)), "{header:x}");
-            for i in 0..(header >> 8) & 0xff_ffff {
-                let word = self.word();
-                self.memory.insert(first + i, word);
-            }
+            self.apply(region, header, first);
         }
         self.memory[&at]
+    }
+
+    fn apply(&mut self, region: u64, header: u64, first: u64) {
+        assert!(header >> 32 == region && [WRITE, NOTIFY].contains(&(header & 0xff)), "{header:x}");
+        for i in 0..(header >> 8) & 0xff_ffff {
+            let word = self.word();
+            self.memory.insert(first + i, word);
+        }
+    }
+
+    /// Executes the RO's next operation as an RW in epoch 1 whose timestamps are all `lsn`.
+    fn serve(&mut self, lsn: u64) {
+        let (header, at) = (self.word(), self.word());
+        if header == READ | TIMESTAMPS << 32 {
+            assert!((8..RW_REGIONS[0][1]).contains(&at), "timestamp word {at}");
+            self.send_words(&[if at == 8 { 1 } else { lsn }]);
+        } else {
+            self.apply(PROGRESS, header, at);
+        }
     }
 }
 
@@ -171,9 +192,8 @@ async fn an_rw_ships_to_a_protocol_1_ro() {
         .await;
 }
 
-#[tokio::test]
-async fn an_ro_follows_a_protocol_1_rw() {
-    let dir = tempfile::tempdir().unwrap();
+/// Starts an RO and ships it the released log. Returns the RO, the incoming and outgoing connections, and the commit LSN.
+async fn ship_to_new_ro(dir: &Path, flags: &[(&'static str, &str)]) -> (Node, Peer, Peer, u64) {
     let log = fixture_lines("shipped-log.txt").join(" ");
     let log: Vec<_> = log.split(' ').map(|word| u64::from_str_radix(word, 16).unwrap()).collect();
     let end = log.len() as u64 * 8;
@@ -182,7 +202,10 @@ async fn an_ro_follows_a_protocol_1_rw() {
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let accept = async || Peer::new(eventually("the RO connects", async || listener.accept().ok()).await.0);
-    let mut ro = Node::ro(dir.path(), "new", &address, "tcp");
+    let mut ro = Node::ro(dir, "new", &address, "tcp");
+    for (flag, value) in flags {
+        ro.set(flag, value);
+    }
     ro.spawn();
     let mut welcome = message("to-ro/welcome");
     welcome["address"] = json!(address);
@@ -203,5 +226,35 @@ async fn an_ro_follows_a_protocol_1_rw() {
     // The RO echoes the RW's clock, which renews the quorum lease.
     outgoing.write(LOG, 13, &[incoming.memory[&11], 1234]);
     assert_eq!(incoming.wait_for(PROGRESS, 12, 1), 1234);
+    (ro, incoming, outgoing, end)
+}
+
+#[tokio::test]
+async fn an_ro_follows_a_protocol_1_rw() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ro, _incoming, _outgoing, _) = ship_to_new_ro(dir.path(), &[]).await;
     assert_eq!(ro.status().await.entries, 2);
+}
+
+#[tokio::test]
+async fn an_ro_fetches_from_an_rw_without_read_leases() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ro, mut incoming, mut outgoing, end) = ship_to_new_ro(dir.path(), &[("read-lease", "on")]).await;
+    until_read_lease(&ro, ReadLeaseState::Unsupported).await;
+    let (connection, shard) = (ro.connect().await, ShardName::new("s").unwrap());
+    let (stop, stopped) = mpsc::channel::<()>();
+    let rw = std::thread::spawn(move || {
+        // The RO echoes each new clock value, so `serve` always has an operation to execute.
+        while stopped.try_recv() == Err(TryRecvError::Empty) {
+            outgoing.write(LOG, 13, &[incoming.memory[&11], incoming.memory[&12] + 1]);
+            incoming.serve(end);
+        }
+    });
+    let head = connection.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "three");
+    assert_eq!(head.reflects.served, Served::FetchedGlobal);
+    let status = ro.status().await;
+    assert_eq!((status.fetches, status.served[SERVED_BY_LEASE]), (1, 0));
+    drop(stop);
+    rw.join().unwrap();
 }

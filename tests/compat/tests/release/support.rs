@@ -5,7 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use headwater_harness::cluster::program;
+use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_protocol::status::ReadLeaseState;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -13,6 +14,23 @@ use tokio::net::TcpSocket;
 
 /// For clusters that never change their RW: no lease expires on a busy machine.
 pub(crate) const LONG_LEASE: (&str, &str) = ("lease", "10s");
+
+/// An RW and an RO that holds a read lease, long enough that a busy machine does not suspend it.
+pub(crate) async fn cluster_with_lease_holder() -> Cluster {
+    let flags =
+        [LONG_LEASE, ("read-lease", "on"), ("read-lease-duration", "10s"), ("http-listen", "127.0.0.1:0")];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    until_read_lease(&cluster.ros[0], ReadLeaseState::Held).await;
+    cluster
+}
+
+pub(crate) async fn until_read_lease(ro: &Node, state: ReadLeaseState) {
+    let connection = ro.connect().await;
+    eventually(&format!("the read lease is {}", state.name()), async || {
+        connection.report(PATIENCE).await.unwrap().read_lease.filter(|lease| lease.state == state)
+    })
+    .await;
+}
 
 pub(crate) fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
