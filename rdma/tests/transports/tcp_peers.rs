@@ -209,6 +209,18 @@ fn a_peer_that_announces_nonsense_is_turned_away() {
 }
 
 #[test]
+fn a_batch_waits_for_the_rest_of_a_split_response() {
+    let peer = rigged(DEADLINE);
+    let (first, batch) = (peer.link.read(TABLE, 8), peer.link.read_many(TABLE, &[9, 10]));
+    assert_eq!(receive(&peer.from_initiator, 6), [8, 9, 10].map(|at| frame(READ, TABLE, at, &[])).concat());
+    let response = [1u64, 2, 3].map(u64::to_le_bytes).concat();
+    (&peer.from_initiator).write_all(&response[..19]).unwrap();
+    assert_eq!(value(first).unwrap(), 1);
+    (&peer.from_initiator).write_all(&response[19..]).unwrap();
+    assert_eq!(value(batch).unwrap(), [2, 3]);
+}
+
+#[test]
 fn an_answer_that_nobody_asked_for_closes_the_link() {
     let peer = rigged(DEADLINE);
     send(&peer.from_initiator, &[1]);

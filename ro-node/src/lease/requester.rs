@@ -1,5 +1,8 @@
 //! The RO's state machine for requesting and releasing a read lease (L4, L5, L7). The caller supplies the clock, in µs.
 
+/// How long an RO makes no request after it found the link too slow for a lease.
+const SLOW_LINK_PAUSE_US: u64 = 5_000_000;
+
 /// The RW's lease words.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Offer {
@@ -14,6 +17,9 @@ pub(crate) struct Requester {
     offer: Offer,
     request: u64,
     released: u64,
+    /// Since when every grant has taken more than half the duration to arrive.
+    slow_since: Option<u64>,
+    paused_until: u64,
 }
 
 impl Requester {
@@ -22,9 +28,23 @@ impl Requester {
         if offer.suspended_until != self.offer.suspended_until {
             self.release();
         }
+        if offer.grant != self.offer.grant {
+            self.time_grant(offer, now);
+        }
         self.offer = offer;
         if self.next_request().is_some_and(|at| now >= at) {
             self.request = now;
+        }
+    }
+
+    /// Gives up on a link that is too slow. The RW cannot detect one while nothing is written, and every
+    /// occasional write would wait for a lease that reads can hardly use.
+    fn time_grant(&mut self, offer: Offer, now: u64) {
+        let is_slow = offer.grant > self.released && now.saturating_sub(offer.grant) > offer.duration_us / 2;
+        self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+        if self.slow_since.take_if(|since| now - *since >= offer.duration_us).is_some() {
+            self.release();
+            self.paused_until = now + SLOW_LINK_PAUSE_US;
         }
     }
 
@@ -42,7 +62,8 @@ impl Requester {
     /// When the next request is due; none if the RW grants no leases.
     pub(crate) fn next_request(&self) -> Option<u64> {
         let Offer { duration_us, suspended_until, .. } = self.offer;
-        (duration_us > 0).then(|| (self.request + duration_us.div_ceil(4)).max(suspended_until))
+        (duration_us > 0)
+            .then(|| (self.request + duration_us.div_ceil(4)).max(suspended_until).max(self.paused_until))
     }
 
     /// Whether commits may be waiting for this RO (L12).
@@ -86,6 +107,17 @@ mod tests {
         requester.step(offer(0, 2000), 2000);
         requester.step(offer(2000, 2000), 2001);
         assert_eq!(requester.expiry(), 2100);
+    }
+
+    #[test]
+    fn l7_an_ro_releases_when_grants_keep_arriving_late() {
+        for (round_trip, keeps_requesting) in [(25, true), (150, false)] {
+            let mut requester = Requester::default();
+            for now in (1000..2000).step_by(25) {
+                requester.step(offer((now - round_trip).min(requester.request), 0), now);
+            }
+            assert_eq!(requester.is_requesting(), keeps_requesting);
+        }
     }
 
     #[test]

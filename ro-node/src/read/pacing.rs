@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-const IN_FLIGHT_MAX: usize = 4;
+pub(super) const IN_FLIGHT_MAX: usize = 4;
 
 #[derive(Default)]
 pub(super) struct Pacing {

@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
 
-use crate::read::pacing::Pacing;
+use crate::read::pacing::{IN_FLIGHT_MAX, Pacing};
 
+/// Words that a tcp or verbs link reads at once. It refuses more.
+const LINK_WORDS_MAX: usize = 4096;
 /// Words in one fetch at most. A read whose words do not fit requests them again if it turns out to need them.
-pub(crate) const FETCH_WORDS_MAX: usize = 1024;
+pub(crate) const FETCH_WORDS_MAX: usize = LINK_WORDS_MAX / IN_FLIGHT_MAX;
 
 /// Numbers the fetches of a link from 1. They complete in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -163,11 +165,12 @@ impl Future for Park<'_> {
         let Park { queue, fetch, deadline, key } = &mut *self;
         let (fetch, deadline) = (*fetch, *deadline);
         let mut inner = queue.inner.lock();
-        if key.is_some_and(|key| inner.parked[key].expired) {
-            return Poll::Ready(Err(Interrupted::Deadline));
-        }
         if fetch.is_some_and(|fetch| fetch <= inner.completed) {
             return Poll::Ready(Ok(()));
+        }
+        // Second: a session under backpressure polls late, and its fetch may have completed in time.
+        if key.is_some_and(|key| inner.parked[key].expired) {
+            return Poll::Ready(Err(Interrupted::Deadline));
         }
         if inner.closed {
             return Poll::Ready(Err(Interrupted::LinkClosed));

@@ -38,14 +38,14 @@ pub(crate) enum Source {
 }
 
 impl State {
-    /// Answers `query` as of `arrival` or later, if that needs no waiting.
+    /// Serves `query` as of `arrival` or later, if that needs no waiting.
     pub(crate) fn strong_at_once(&self, query: &Query, arrival: Nanos) -> Option<Response> {
         let upstream = self.upstream.borrow().clone().filter(|_| ablations::shares())?;
         let mut levels = Levels::new(query, &upstream.layout, &self.log);
         self.attempt(&upstream, &mut levels, arrival, Source::SharedFetch).ok()
     }
 
-    /// Answers `query` as of `arrival` or later; none if `deadline` passes first.
+    /// Serves `query` as of `arrival` or later; none if `deadline` passes first.
     pub(crate) async fn strong(&self, query: &Query, arrival: Nanos, deadline: Instant) -> Option<Response> {
         let found = ablations::BUILT.then(|| self.positions.applied.get());
         loop {
@@ -154,7 +154,7 @@ impl State {
         })
     }
 
-    /// Answers and counts the read if these timestamps show that the state is current.
+    /// Serves and counts the read if these timestamps show that the state is current.
     pub(crate) fn serve(
         &self,
         levels: &mut Levels<'_>,
@@ -198,7 +198,7 @@ impl State {
         self.stages.wait.record_since(began);
     }
 
-    /// Answers from the state as it is now.
+    /// Serves from the state as it is now.
     pub(crate) fn answer(&self, query: &Query, served: Served) -> Response {
         let count = self.counters.served(served);
         self.timed(count, || query.answer(&self.log, self.positions.applied.get(), served).0)

@@ -197,7 +197,7 @@ impl<'a> LogStream<'a> {
         }
     }
 
-    /// Applies `change` to reads first, and only then tells the RW (L7).
+    /// Applies `change` to reads first, and only then sends it to the RW (L7).
     fn update_read_lease(
         &mut self,
         lease: &ReadLease,
@@ -254,7 +254,7 @@ impl<'a> LogStream<'a> {
         {
             self.report()?;
         }
-        // After the report, so that the RW judges the request by current progress.
+        // After the report, so that the RW checks the request against current progress.
         if let Some(lease) = &self.upstream.read_lease {
             self.update_read_lease(lease, |requester| requester.step(lease.offer(), lease_clock_us()))?;
         }

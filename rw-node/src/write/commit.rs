@@ -213,6 +213,11 @@ impl Commit {
         self.steps.lock()
     }
 
+    /// Whether flushed records are uncommitted while a read lease gates commits.
+    pub(crate) fn waits_for_holders(&self) -> bool {
+        self.read_leases().next_expiry().is_some() && self.published() < self.wal.flushed()
+    }
+
     /// Resumes commits whenever a read lease expires (L6). A shipper cannot: it may have ended, or be blocked in
     /// a send. Never returns.
     pub(crate) async fn expire_read_leases(self: Arc<Self>) {
@@ -303,14 +308,15 @@ impl Commit {
     /// Waits until everything that was appended is visible. False if some of it still waits for ROs after [`SETTLE_MAX`]: nobody knows
     /// whether they will come; or at once if they will not.
     pub(crate) async fn settled(&self) -> bool {
+        let waits_for_ros = || self.awaited() != 0 || self.waits_for_holders();
         loop {
             let all_visible = self.visible.reached(self.wal.appended());
-            let in_vain = self.given_up.is_stopped() && self.awaited() != 0;
+            let in_vain = self.given_up.is_stopped() && waits_for_ros();
             let patience = if in_vain { Duration::ZERO } else { SETTLE_MAX };
             match timeout(patience, all_visible).await {
                 Ok(()) => return true,
-                Err(_) if self.awaited() != 0 => return false,
-                // The disk is slow, or a read lease has yet to expire.
+                Err(_) if waits_for_ros() => return false,
+                // It is the disk that takes long.
                 Err(_) => {}
             }
         }

@@ -57,7 +57,7 @@ impl Commit {
         let commit = self.clone();
         let wait = async move {
             if !commit.shows(after, deadline).await || too_late(is_write, &condition) {
-                return Response::Error(not_visible(is_write, after, &condition));
+                return Response::Error(not_visible(is_write, after, &condition, commit.waits_for_holders()));
             }
             if let Some((_awaits, replicas)) = applied {
                 let is_applied = tokio::select! {
@@ -110,9 +110,13 @@ fn too_late(is_write: bool, condition: &CommitCondition) -> bool {
     is_write && condition.fallback.is_some_and(|(from, _)| Instant::now() >= from)
 }
 
-fn not_visible(is_write: bool, lsn: Lsn, condition: &CommitCondition) -> Error {
+fn not_visible(is_write: bool, lsn: Lsn, condition: &CommitCondition, has_holders: bool) -> Error {
     if is_write {
-        Error::Unknown(format!("the write is in the log at LSN {lsn}; it becomes visible when {condition}"))
+        let holders =
+            if has_holders { "; each read lease holder must also receive it or lose its lease" } else { "" };
+        Error::Unknown(format!(
+            "the write is in the log at LSN {lsn}; it becomes visible when {condition}{holders}"
+        ))
     } else {
         // Nothing of the request's own is in the log, so nothing about it is unknown (W8).
         Error::Overloaded(

@@ -143,6 +143,9 @@ impl Holder {
         };
         if events.suspended {
             self.suspension = self.suspension.next(now);
+        }
+        // The second case is a suspension inherited from an earlier link.
+        if events.suspended || (self.suspended_until == 0 && now < self.suspension.until) {
             let (request, seen_at) = self.request;
             self.suspended_until = request.saturating_add(self.suspension.until - seen_at);
         }

@@ -83,3 +83,14 @@ async fn a_waiting_read_moves_to_the_next_link() {
     pair.upstream().renew(lease_clock_us());
     assert!(settle(&mut read).await.is_ready());
 }
+
+#[tokio::test]
+async fn a_read_that_is_polled_after_its_deadline_uses_its_completed_fetch() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    let (query, deadline) = (head("a"), Instant::now() + Duration::from_secs(60));
+    let mut read = pin!(async { pair.state.strong(&query, pair.now(), deadline).await.unwrap() });
+    assert!(settle(&mut read).await.is_pending());
+    pair.fetching(pair.strong(&query, pair.now())).await;
+    pair.upstream().queue.expire(deadline, &mut Vec::new());
+    assert!(settle(&mut read).await.is_ready());
+}

@@ -136,3 +136,10 @@ fn l6_only_a_release_of_the_last_grant_ends_an_entry() {
     assert_eq!(test.step(27), Events::default());
     assert_eq!((test.gates_until_ms(), test.grant_ms()), (None, None));
 }
+
+#[test]
+fn l5_a_new_link_learns_of_the_running_suspension() {
+    let mut test = Test { holder: Holder::new(100 * MS, Suspension::default().next(0)), ..Test::new() };
+    test.request(400);
+    assert_eq!(test.holder.words(), [0, RO_AHEAD + 1000 * MS]);
+}

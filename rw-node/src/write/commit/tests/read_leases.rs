@@ -61,3 +61,13 @@ async fn l6_the_timer_resumes_commits_without_a_shipper() {
     let status = test.commit.read_leases().status();
     assert_eq!((status.holders.len(), status.expirations), (0, 1));
 }
+
+#[tokio::test]
+async fn a_superseded_rw_does_not_wait_for_a_lease_to_expire() {
+    let test = Test::new(CommitMode::Local, false);
+    let _holder = holder(&test);
+    let answer = test.write(None, None, LONG).await;
+    test.commit.give_up();
+    assert!(unknown(answer).await.contains("read lease holder"));
+    assert_eq!(timeout(Duration::from_secs(20), test.commit.settled()).await, Ok(false));
+}
