@@ -27,7 +27,7 @@ impl PostgreSql {
 
     /// The same, below that folder, which flushes as it does when nobody sets anything.
     pub async fn durable(parent: &Path) -> PostgreSql {
-        PostgreSql::new(parent, &["-c", "synchronous_standby_names="]).await
+        PostgreSql::new(parent, &[]).await
     }
 
     async fn new(parent: &Path, options: &[&str]) -> PostgreSql {
@@ -39,10 +39,15 @@ impl PostgreSql {
         PostgreSql::serve(dir, options).await
     }
 
-    /// Starts a second server that follows this one, and waits until each commit here waits for it to be applied there.
+    /// Starts a second server that follows this one, and configures commits here to wait until they are applied there.
     pub async fn standby(&self, parent: &Path) -> PostgreSql {
+        self.standby_via(parent, &self.address).await
+    }
+
+    /// Like [`PostgreSql::standby`], but the standby reaches this server through `address`.
+    pub async fn standby_via(&self, parent: &Path, address: &str) -> PostgreSql {
         let dir = own_dir(parent);
-        let (host, port) = self.address.rsplit_once(':').expect("an address has a port");
+        let (host, port) = address.rsplit_once(':').expect("an address has a port");
         let copied = command("pg_basebackup", dir.path())
             .args(["-h", host, "-p", port, "-U", "postgres", "-R", "-X", "stream", "-c", "fast"])
             .status();
