@@ -5,12 +5,14 @@
 //! | --- | --- |
 //! | `cluster` | launches, pauses, kills and restarts node processes |
 //! | `proxy`, `small_disk` | network faults, and a disk that fills up |
+//! | `delay` | a proxy that adds network latency |
 //! | `promotion` | promotes an RO and waits for the new epoch |
 //! | `load` | clients whose operations are recorded in a history |
 //! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
 //! | `bench` | the load generator that measures throughput and latency |
 
 pub mod bench;
+pub mod delay;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "cluster")]

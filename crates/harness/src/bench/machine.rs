@@ -36,20 +36,25 @@ pub fn flush_times(dir: &Path) -> io::Result<Vec<Duration>> {
 /// Times of a round trip of one byte over the loopback, between two threads.
 pub fn round_trips() -> io::Result<Vec<Duration>> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
-    let mut near = TcpStream::connect(listener.local_addr()?)?;
+    round_trips_via(&listener.local_addr()?.to_string(), &listener, ROUND_TRIPS)
+}
+
+/// Times of `count` round trips of one byte to `listener`, reached through `address`.
+pub fn round_trips_via(address: &str, listener: &TcpListener, count: usize) -> io::Result<Vec<Duration>> {
+    let mut near = TcpStream::connect(address)?;
     let (mut far, _) = listener.accept()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     thread::scope(|scope| {
         let echo = scope.spawn(move || -> io::Result<()> {
             let mut byte = [0];
-            for _ in 0..ROUND_TRIPS {
+            for _ in 0..count {
                 far.read_exact(&mut byte)?;
                 far.write_all(&byte)?;
             }
             Ok(())
         });
-        let times = (0..ROUND_TRIPS)
+        let times = (0..count)
             .map(|_| {
                 let started = Instant::now();
                 near.write_all(&[1])?;

@@ -89,6 +89,8 @@ impl Starts {
 
     /// On a thread of its own: the runtime's timer is only good to a millisecond.
     fn pace(&self, patience: Duration, mut gives_up: impl FnMut(Instant)) {
+        // The default slack of 50 µs would count as latency. A failure only costs that precision.
+        let _ = rustix::thread::set_current_timer_slack(Some(std::num::NonZeroU64::MIN));
         let (mut released, scheduled) = (0, self.scheduled());
         while released < scheduled {
             std::thread::sleep(self.at(released).saturating_duration_since(Instant::now()));
