@@ -47,6 +47,25 @@ pub enum Aim {
     AtMost(f64),
 }
 
+impl Aim {
+    /// By how much `figure` is better than the aim. Negative if it misses.
+    pub fn margin(self, figure: f64) -> f64 {
+        match self {
+            Aim::AtLeast(aim) => figure - aim,
+            Aim::AtMost(aim) => aim - figure,
+        }
+    }
+}
+
+impl fmt::Display for Aim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Aim::AtLeast(aim) => write!(f, "at least {aim}"),
+            Aim::AtMost(aim) => write!(f, "at most {aim}"),
+        }
+    }
+}
+
 /// A goal, and how far it is reached.
 #[derive(Serialize, Debug)]
 pub struct Judged {
@@ -59,11 +78,7 @@ pub struct Judged {
 impl Judged {
     /// Judges what was found.
     pub fn new(goal: &'static str, aim: Aim, found: Spread) -> Judged {
-        let (aim, met) = match aim {
-            Aim::AtLeast(aim) => (format!("at least {aim}"), found.median >= aim),
-            Aim::AtMost(aim) => (format!("at most {aim}"), found.median <= aim),
-        };
-        Judged { goal, aim, found, met }
+        Judged { goal, aim: aim.to_string(), found, met: aim.margin(found.median) >= 0.0 }
     }
 }
 

@@ -5,6 +5,8 @@
 
 #[cfg(feature = "peers")]
 pub mod figures;
+#[cfg(feature = "peers")]
+pub mod system;
 
 #[cfg(feature = "workers")]
 pub use headwater_harness::bench::workers;

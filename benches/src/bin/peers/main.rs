@@ -8,7 +8,6 @@
 mod goals;
 mod plot;
 mod results;
-mod system;
 mod workload;
 
 use std::fs::File;
@@ -18,15 +17,15 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use benches::figures::outputs;
+use benches::system::{
+    Etcd, Failure, Headwater, Isolation, Postgresql, Reads, Redis, Standby, System, Transport,
+};
 use clap::Parser;
 use headwater_harness::bench::load::Measured;
 use headwater_harness::bench::machine::{flush_times, quantiles, round_trips};
 use tempfile::TempDir;
 
 use crate::results::{Results, Run};
-use crate::system::{
-    Etcd, Failure, Headwater, Isolation, Postgresql, Reads, Redis, Standby, System, Transport,
-};
 use crate::workload::Beside;
 
 /// Measures Headwater beside PostgreSQL, etcd and Redis on this machine, and says which goals are met.

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use benches::figures::{Bar, bar_chart};
+use benches::system::Failure;
 
 use crate::results::{Results, Run};
-use crate::system::Failure;
 
 /// Draws a picture for each workload that several systems had.
 pub(crate) fn draw(results: &Results, dir: &Path) -> Result<(), Failure> {

@@ -1,11 +1,11 @@
 use benches::figures::{self, Judged, Spread};
+use benches::system::Failure;
 use comfy_table::Table;
 use headwater_harness::bench::load::{Measured, Summary};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::goals::GOALS;
-use crate::system::Failure;
 use crate::{Args, plot};
 
 /// One system, one workload, one round.

@@ -2,52 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use benches::system::{Connection, Failure, Headwater, Reads, Stream, System};
 use futures_util::future::try_join_all;
 use headwater_harness::bench::load::{self, Kind, Measured, Schedule, Work};
 use headwater_harness::bench::workers::payload;
-
-use crate::system::{Connection, Failure, Headwater, Reads, System};
-
-/// Entries of a shard that are kept: all before them are removed when as many have been written.
-const KEPT: u64 = 32;
-
-/// One shard's writer: each entry is built on the one before.
-struct Stream {
-    connection: Connection,
-    shard: String,
-    head: Option<u64>,
-    data: Bytes,
-    truncates: bool,
-}
-
-impl Stream {
-    fn new(connection: Connection, shard: String, bytes: usize) -> Stream {
-        Stream { connection, shard, head: None, data: payload(bytes), truncates: false }
-    }
-
-    async fn append(&mut self) -> Result<(), Failure> {
-        if !self.connection.compare_and_set(&self.shard, self.head, &self.data).await? {
-            return Err(format!("{} has another writer", self.shard));
-        }
-        self.head = Some(self.head.map_or(0, |head| head + 1));
-        self.truncates = self.head.is_some_and(|head| head % KEPT == KEPT - 1 && head > KEPT);
-        Ok(())
-    }
-}
-
-impl Work for Stream {
-    type Error = Failure;
-
-    async fn step(&mut self) -> Result<Kind, Failure> {
-        if std::mem::take(&mut self.truncates) {
-            let cut = self.head.map_or(0, |head| head + 1 - KEPT);
-            self.connection.truncate(&self.shard, cut).await?;
-            return Ok(Kind::Chore);
-        }
-        self.append().await.map(|()| Kind::Write)
-    }
-}
 
 /// Does several things, each so many times of a hundred.
 struct Mix {

@@ -1,35 +1,66 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{
     Client, Compare, CompareOp, GetOptions, KvClient, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
 };
 use headwater_harness::cluster::{eventually, free_port};
+use headwater_harness::delay::DelayProxy;
 
 use super::{Failure, Reads};
 
 /// etcd, of one node or several.
 ///
 /// An entry is a key, its number written so that keys are in its order. One is appended by a transaction that finds the one before, and not itself.
-pub(crate) struct Etcd {
+pub struct Etcd {
     processes: Vec<Child>,
     endpoints: Vec<String>,
+    _proxies: Vec<DelayProxy>,
 }
 
 impl Etcd {
     /// With the settings that it has by itself.
-    pub(crate) async fn start(dir: &Path, nodes: usize) -> Result<Etcd, Failure> {
+    pub async fn start(dir: &Path, nodes: usize) -> Result<Etcd, Failure> {
+        Etcd::launch(dir, nodes, None).await
+    }
+
+    /// Three members. The first leads, the second is next to it, and the last is `round_trip` away from both.
+    pub async fn with_remote_follower(dir: &Path, round_trip: Duration) -> Result<Etcd, Failure> {
+        Etcd::launch(dir, 3, Some(round_trip)).await
+    }
+
+    /// Fails unless the member that serves replica reads follows the member that receives writes.
+    pub async fn check_roles(&self) -> Result<(), Failure> {
+        for (i, endpoint) in self.endpoints.iter().enumerate() {
+            let mut client = Client::connect([endpoint], None).await.map_err(failed)?;
+            let status = client.status().await.map_err(failed)?;
+            if status.header().is_some_and(|header| header.member_id() == status.leader()) != (i == 0) {
+                return Err("etcd: the first member is not the leader".into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn launch(dir: &Path, nodes: usize, remote: Option<Duration>) -> Result<Etcd, Failure> {
         let addresses =
             || (0..nodes).map(|_| format!("http://127.0.0.1:{}", free_port())).collect::<Vec<_>>();
         let (endpoints, peers) = (addresses(), addresses());
-        let named: Vec<_> = peers.iter().enumerate().map(|(i, peer)| format!("n{i}={peer}")).collect();
-        let mut etcd = Etcd { processes: Vec::new(), endpoints };
+        let proxies =
+            delay_last(&peers, remote.unwrap_or_default()).map_err(|e| format!("etcd's proxy: {e}"))?;
+        let advertised = if proxies.is_empty() { peers.clone() } else { proxies.iter().map(url).collect() };
+        let named: Vec<_> = advertised.iter().enumerate().map(|(i, peer)| format!("n{i}={peer}")).collect();
+        let mut etcd = Etcd { processes: Vec::new(), endpoints, _proxies: proxies };
         for (i, (client, peer)) in etcd.endpoints.iter().zip(&peers).enumerate() {
             let mut command = Command::new("etcd");
             command.arg("--data-dir").arg(dir.join(format!("etcd-{i}"))).args(["--name", &format!("n{i}")]);
             command.args(["--listen-client-urls", client, "--advertise-client-urls", client]);
-            command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
+            command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", &advertised[i]]);
+            if remote.is_some() && i > 0 {
+                // The first member campaigns long before the others.
+                command.args(["--election-timeout=20000", "--initial-election-tick-advance=false"]);
+            }
             command.args(["--initial-cluster", &named.join(",")]);
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             let process = command.spawn().map_err(|e| format!("etcd (Debian's package etcd-server): {e}"))?;
@@ -51,6 +82,20 @@ impl Etcd {
     }
 }
 
+fn url(proxy: &DelayProxy) -> String {
+    format!("http://{}", proxy.address())
+}
+
+/// A proxy for each peer URL, which together delay all traffic to and from the last member.
+fn delay_last(peers: &[String], round_trip: Duration) -> std::io::Result<Vec<DelayProxy>> {
+    let mut peers = peers.iter().map(|peer| peer.trim_start_matches("http://"));
+    let Some(last) = peers.next_back().filter(|_| !round_trip.is_zero()) else { return Ok(Vec::new()) };
+    let last = DelayProxy::start(last, round_trip)?;
+    // Members dial each other, and send their advertised URL in the header `X-PeerURLs`.
+    let marker = url(&last);
+    peers.map(|peer| DelayProxy::selective(peer, round_trip, &marker)).chain([Ok(last)]).collect()
+}
+
 impl Drop for Etcd {
     fn drop(&mut self) {
         for process in &mut self.processes {
@@ -64,7 +109,7 @@ fn failed(error: etcd_client::Error) -> Failure {
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     client: KvClient,
     is_serializable: bool,
 }

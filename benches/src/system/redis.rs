@@ -10,13 +10,14 @@ use super::{Failure, Reads};
 
 /// Redis with a replica, flushing every write. What it answers may be lost with it all the same, and its replica may be behind: it is a lower
 /// bound of what a log in memory with a flush costs, and no log that keeps what it says.
-pub(crate) struct Redis {
+pub struct Redis {
     processes: [Child; 2],
     ports: [u16; 2],
 }
 
 impl Redis {
-    pub(crate) async fn start(dir: &Path) -> Result<Redis, Failure> {
+    /// Starts both servers, with their data in `dir`.
+    pub async fn start(dir: &Path) -> Result<Redis, Failure> {
         let ports = [free_port(), free_port()];
         let start = |port: u16, primary: Option<u16>| {
             let home = dir.join(format!("redis-{port}"));
@@ -76,7 +77,7 @@ fn failed(error: RedisError) -> Failure {
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     primary: MultiplexedConnection,
     reader: MultiplexedConnection,
 }

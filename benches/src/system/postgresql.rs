@@ -1,16 +1,18 @@
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_harness::cluster::eventually;
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, NoTls, Statement};
 
-use super::{Failure, Headwater, Reads};
+use super::{Failure, Headwater, Reads, Route};
 
 /// By which statements, and at which isolation level, entries are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Isolation {
+pub enum Isolation {
     /// The predecessor locked for its key, the successor kept out by the primary key.
     ReadCommitted,
     /// The head compared, and conflicts found by the database.
@@ -19,19 +21,21 @@ pub(crate) enum Isolation {
 
 /// Whether a second server has each commit before it is answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standby {
+pub enum Standby {
+    /// No standby.
     None,
+    /// One standby, with `synchronous_commit = remote_apply`.
     RemoteApply,
 }
 
 /// PostgreSQL, or Headwater's door for its clients.
-pub(crate) struct Postgresql {
+pub struct Postgresql {
     server: Server,
     isolation: Isolation,
 }
 
 enum Server {
-    Own { primary: PostgreSql, _standby: Option<PostgreSql> },
+    Own { primary: PostgreSql, standby: Option<PostgreSql>, route: Route },
     Headwater(Headwater),
 }
 
@@ -40,32 +44,40 @@ const TABLE: &str = "CREATE TABLE consensus (shard text NOT NULL, sequence_numbe
 
 impl Postgresql {
     /// With the settings that the package comes with, but for connections.
-    pub(crate) async fn start(
+    pub async fn start(dir: &Path, isolation: Isolation, standby: Standby) -> Result<Postgresql, Failure> {
+        Postgresql::with_delay(dir, isolation, standby, Duration::ZERO).await
+    }
+
+    /// The standby and remote clients are `round_trip` away from the primary.
+    pub async fn with_delay(
         dir: &Path,
         isolation: Isolation,
         standby: Standby,
+        round_trip: Duration,
     ) -> Result<Postgresql, Failure> {
         let primary = PostgreSql::durable(dir).await;
+        let route = Route::new(primary.address(), round_trip)?;
+        let client = Postgresql::client(primary.address()).await?;
         let standby = match standby {
             Standby::None => None,
-            Standby::RemoteApply => Some(primary.standby(dir).await),
+            Standby::RemoteApply => Some(primary.standby_via(dir, route.address()).await),
         };
-        let system = Postgresql { server: Server::Own { primary, _standby: standby }, isolation };
-        let (client, _) = system.client().await?;
+        if standby.is_some() {
+            let query = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' \
+                AND current_setting('synchronous_commit') = 'remote_apply'";
+            eventually("the standby is synchronous", async || client.query_opt(query, &[]).await.ok()?).await;
+        }
+        let system = Postgresql { server: Server::Own { primary, standby, route }, isolation };
         client.batch_execute(TABLE).await.map_err(failed)?;
         Ok(system)
     }
 
     /// Headwater, asked as PostgreSQL is.
-    pub(crate) fn door(headwater: Headwater) -> Postgresql {
+    pub fn door(headwater: Headwater) -> Postgresql {
         Postgresql { server: Server::Headwater(headwater), isolation: Isolation::ReadCommitted }
     }
 
-    async fn client(&self) -> Result<(Client, String), Failure> {
-        let address = match &self.server {
-            Server::Own { primary, .. } => primary.address().to_owned(),
-            Server::Headwater(headwater) => headwater.pg()?,
-        };
+    async fn client(address: &str) -> Result<Client, Failure> {
         let (host, port) = address.rsplit_once(':').ok_or("an address has a port")?;
         let mut config = Config::new();
         config.host(host).port(port.parse().map_err(|_| "a port is a number")?);
@@ -73,14 +85,28 @@ impl Postgresql {
         let (client, connection) = config.connect(NoTls).await.map_err(failed)?;
         // It ends with the client; what goes wrong the client's calls say.
         tokio::spawn(connection);
-        Ok((client, address))
+        Ok(client)
     }
 
     pub(crate) async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
-        if reads != Reads::Primary {
-            return Err("PostgreSQL's replicas are not read here: they may be behind".into());
+        match (&self.server, reads) {
+            (Server::Headwater(headwater), Reads::Primary) => self.open(&headwater.pg()?).await,
+            (Server::Own { primary, .. }, Reads::Primary) => self.open(primary.address()).await,
+            (Server::Own { standby: Some(standby), .. }, _) => self.open(standby.address()).await,
+            _ => Err("PostgreSQL: there is no standby to read from".into()),
         }
-        let (client, _) = self.client().await?;
+    }
+
+    /// Connects to the primary across the delayed link.
+    pub async fn connect_remotely(&self) -> Result<super::Connection, Failure> {
+        let Server::Own { route, .. } = &self.server else {
+            return Err("PostgreSQL: no delayed link".into());
+        };
+        self.open(route.address()).await.map(super::Connection::Postgresql)
+    }
+
+    async fn open(&self, address: &str) -> Result<Connection, Failure> {
+        let client = Postgresql::client(address).await?;
         if self.isolation == Isolation::Serializable {
             let level = "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE";
             client.batch_execute(level).await.map_err(failed)?;
@@ -126,7 +152,7 @@ fn failed(error: tokio_postgres::Error) -> Failure {
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection(Arc<Prepared>);
+pub struct Connection(Arc<Prepared>);
 
 struct Prepared {
     client: Client,

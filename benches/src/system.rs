@@ -4,28 +4,36 @@ mod etcd;
 mod headwater;
 mod postgresql;
 mod redis;
+mod route;
+mod stream;
 
 use bytes::Bytes;
 
-pub(crate) use etcd::Etcd;
-pub(crate) use headwater::{Headwater, Transport};
-pub(crate) use postgresql::{Isolation, Postgresql, Standby};
-pub(crate) use redis::Redis;
+pub use etcd::Etcd;
+pub use headwater::{Headwater, Transport};
+pub use postgresql::{Isolation, Postgresql, Standby};
+pub use redis::Redis;
+pub use route::Route;
+pub use stream::Stream;
 
 /// Why something was not done. The text names the system.
-pub(crate) type Failure = String;
+pub type Failure = String;
 
 /// A system that runs. Dropped, it is stopped, and its files are removed.
-pub(crate) enum System {
+pub enum System {
+    /// Headwater, by its native protocol.
     Headwater(Headwater),
+    /// PostgreSQL, or Headwater by PostgreSQL's protocol.
     Postgresql(Postgresql),
+    /// etcd.
     Etcd(Etcd),
+    /// Redis.
     Redis(Redis),
 }
 
 /// Where reads go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reads {
+pub enum Reads {
     /// To whom writes go.
     Primary,
     /// To a replica, and as strong as the primary's.
@@ -36,15 +44,20 @@ pub(crate) enum Reads {
 
 /// One connection. Clones share it; what they ask is in flight at the same time.
 #[derive(Clone)]
-pub(crate) enum Connection {
+pub enum Connection {
+    /// Headwater, by its native protocol.
     Headwater(headwater::Connection),
+    /// PostgreSQL, or Headwater by PostgreSQL's protocol.
     Postgresql(postgresql::Connection),
+    /// etcd.
     Etcd(Box<etcd::Connection>),
+    /// Redis.
     Redis(redis::Connection),
 }
 
 impl System {
-    pub(crate) async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
+    /// Opens a connection.
+    pub async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
         Ok(match self {
             System::Headwater(system) => Connection::Headwater(system.connect(reads).await?),
             System::Postgresql(system) => Connection::Postgresql(system.connect(reads).await?),
@@ -55,8 +68,13 @@ impl System {
 }
 
 impl Connection {
+    /// Connects to one Headwater node, and sends it every request.
+    pub async fn to_node(address: &str, reads: Reads) -> Result<Connection, Failure> {
+        headwater::Connection::open(address, address, reads).await.map(Connection::Headwater)
+    }
+
     /// Appends an entry if `expected` is the head, or the shard is new and it is none. False if another was quicker.
-    pub(crate) async fn compare_and_set(
+    pub async fn compare_and_set(
         &self,
         shard: &str,
         expected: Option<u64>,
@@ -71,7 +89,7 @@ impl Connection {
     }
 
     /// The head's number.
-    pub(crate) async fn head(&self, shard: &str) -> Result<Option<u64>, Failure> {
+    pub async fn head(&self, shard: &str) -> Result<Option<u64>, Failure> {
         match self {
             Connection::Headwater(connection) => connection.head(shard).await,
             Connection::Postgresql(connection) => connection.head(shard).await,
@@ -81,7 +99,7 @@ impl Connection {
     }
 
     /// How many entries there are from `from` on, `limit` at most, with their data.
-    pub(crate) async fn scan(&self, shard: &str, from: u64, limit: u32) -> Result<usize, Failure> {
+    pub async fn scan(&self, shard: &str, from: u64, limit: u32) -> Result<usize, Failure> {
         match self {
             Connection::Headwater(connection) => connection.scan(shard, from, limit).await,
             Connection::Postgresql(connection) => connection.scan(shard, from, limit).await,
@@ -91,7 +109,7 @@ impl Connection {
     }
 
     /// Removes what is below `cut`.
-    pub(crate) async fn truncate(&self, shard: &str, cut: u64) -> Result<(), Failure> {
+    pub async fn truncate(&self, shard: &str, cut: u64) -> Result<(), Failure> {
         match self {
             Connection::Headwater(connection) => connection.truncate(shard, cut).await,
             Connection::Postgresql(connection) => connection.truncate(shard, cut).await,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_client::Cas;
-use headwater_harness::cluster::{LocalCluster, Member};
+use headwater_harness::cluster::LocalCluster;
 use headwater_protocol::{Consistency, Seqno, ShardName};
 
 use super::{Failure, Reads};
@@ -12,16 +12,19 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// By which transport the ROs follow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Transport {
+pub enum Transport {
+    /// Shared memory.
     Shm,
+    /// TCP on loopback.
     Tcp,
 }
 
 /// An RW and two ROs, with default settings.
-pub(crate) struct Headwater(LocalCluster);
+pub struct Headwater(LocalCluster);
 
 impl Headwater {
-    pub(crate) async fn start(dir: &Path, transport: Transport) -> Result<Headwater, Failure> {
+    /// Starts the nodes, with their data in `dir`.
+    pub async fn start(dir: &Path, transport: Transport) -> Result<Headwater, Failure> {
         let transport = match transport {
             Transport::Shm => "shm",
             Transport::Tcp => "tcp",
@@ -35,24 +38,15 @@ impl Headwater {
         self.0.rw().listeners.pg.clone().ok_or_else(|| "Headwater has no PostgreSQL listener".into())
     }
 
-    pub(crate) async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
-        let open = async |member: &Member| {
-            headwater_client::Connection::open(member.node.address(), DEADLINE)
-                .await
-                .map_err(|e| e.to_string())
-        };
-        let rw = open(self.0.rw()).await?;
-        let reader = match reads {
-            Reads::Primary => rw.clone(),
-            Reads::Replica | Reads::Eventual => open(&self.0.ros()[0]).await?,
-        };
-        let consistency = if reads == Reads::Eventual { Consistency::Eventual } else { Consistency::Strong };
-        Ok(Connection { rw, reader, consistency })
+    /// Opens a connection.
+    pub async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
+        let reader = if reads == Reads::Primary { self.0.rw() } else { &self.0.ros()[0] };
+        Connection::open(self.0.rw().node.address(), reader.node.address(), reads).await
     }
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     rw: headwater_client::Connection,
     reader: headwater_client::Connection,
     consistency: Consistency,
@@ -67,7 +61,17 @@ fn seqno(number: u64) -> Result<Seqno, Failure> {
 }
 
 impl Connection {
-    pub(crate) async fn compare_and_set(
+    pub(crate) async fn open(writer: &str, reader: &str, reads: Reads) -> Result<Connection, Failure> {
+        let open = async |address| {
+            headwater_client::Connection::open(address, DEADLINE).await.map_err(|e| e.to_string())
+        };
+        let rw = open(writer).await?;
+        let reader = if reader == writer { rw.clone() } else { open(reader).await? };
+        let consistency = if reads == Reads::Eventual { Consistency::Eventual } else { Consistency::Strong };
+        Ok(Connection { rw, reader, consistency })
+    }
+
+    pub async fn compare_and_set(
         &self,
         shard: &str,
         expected: Option<u64>,
@@ -93,7 +97,7 @@ impl Connection {
     }
 
     /// The number that comes next after `from`, once a replica shows it.
-    pub(crate) async fn watch(&self, shard: &str, from: u64) -> Result<headwater_client::Watch, Failure> {
+    pub async fn watch(&self, shard: &str, from: u64) -> Result<headwater_client::Watch, Failure> {
         self.reader.watch(&name(shard)?, seqno(from)?).await.map_err(|e| e.to_string())
     }
 }
