@@ -28,5 +28,6 @@ mod page;
 mod programs;
 mod promotion;
 mod rdma;
+mod read_leases;
 mod security;
 mod stop;

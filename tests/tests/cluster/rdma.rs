@@ -13,6 +13,10 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::load::Load;
 use headwater_tests::snapshot::snapshot;
 
+use crate::read_leases::{
+    add_holder, append, assert_head, assert_reads_without_fetch, grants, until_lease_read,
+};
+
 fn is_by(transport: &str) -> impl Fn(&NodeStatus) -> bool {
     move |status| status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.transport == transport)
 }
@@ -72,6 +76,25 @@ async fn an_ro_fetches_timestamps_while_its_rw_stands_still() {
     }
     assert!(cluster.ros[0].status().await.fetches >= fetched + 20, "each read one after the other fetches");
     cluster.rw.resume();
+}
+
+/// A frozen holder's device still accepts the log, but only its process can report a record as received (L8).
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn a_read_lease_over_rdma_avoids_fetches_and_expires_when_its_holder_freezes() {
+    let mut cluster = Cluster::start(&[("lease", "30s"), ("read-lease-duration", "4s")], &[]).await;
+    let holder = cluster.ro("holder", cluster.rw.address(), "verbs");
+    add_holder(&mut cluster, holder).await;
+    let (rw, holder) = (&cluster.rw, &cluster.ros[0]);
+    let lsn = append(rw, "s", 0).await;
+    assert_reads_without_fetch(holder, "s", lsn).await;
+
+    holder.pause();
+    append(rw, "s", 1).await;
+    assert_eq!(grants(rw).await.expirations, 1);
+    holder.resume();
+    assert_head(holder, "s", 1).await;
+    until_lease_read(holder).await;
 }
 
 /// A cluster whose RO is on verbs because it has no better choice, and clients at work.

@@ -19,6 +19,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::read_leases::{append, assert_head, until_lease_read};
+
 fn shard(name: &str) -> ShardName {
     ShardName::new(name).unwrap()
 }
@@ -124,6 +126,20 @@ async fn a_cluster_behind_locks_does_all_that_another_does() {
     cluster.ros[0].kill();
     cluster.ros[0].start().await;
     cluster.ros[0].attached().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_lease_works_over_tls() {
+    let locks = Locks::new();
+    let mut cluster = locks.cluster(&["tcp"]).await;
+    let holder = &mut cluster.ros[0];
+    holder.kill();
+    holder.set("read-lease", "on").start().await;
+    until_lease_read(holder).await;
+    for seqno in 0..5 {
+        append(&cluster.rw, "s", seqno).await;
+        assert_head(holder, "s", seqno).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
