@@ -389,7 +389,15 @@ fn merge<C: Serialize + DeserializeOwned>(
             given.find_metadata(key).map_or_else(String::new, |source| format!(" (in {})", source.name));
         return Err(ConfigError(format!("unknown setting {key:?}{source}; --help lists them all")));
     }
-    Figment::from(Serialized::defaults(defaults)).merge(given).extract().map_err(failed)
+    let defaults = Figment::from(Serialized::defaults(defaults));
+    defaults.clone().merge(given).extract().map_err(|error| {
+        // An error inside a flattened struct has no path, so find the setting that fails on its own.
+        let named = keys.iter().filter(|_| error.path.is_empty()).find_map(|(key, value)| {
+            let error = defaults.clone().merge((key, value)).extract::<C>().err()?;
+            Some(ConfigError(format!("{key}: {}", error.kind)))
+        });
+        named.unwrap_or_else(|| failed(error))
+    })
 }
 
 #[cfg(test)]
