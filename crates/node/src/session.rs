@@ -1,5 +1,7 @@
 //! One client's connection: requests in, answers out, many in flight, one task.
 
+mod in_flight;
+
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::pin::Pin;
@@ -22,6 +24,7 @@ use tracing::debug;
 
 use crate::service::{Kind, traced};
 use crate::{Answer, Call, Next, Service, Stop};
+use in_flight::InFlight;
 
 /// Requests in flight on one connection; more are left in the socket until some are answered.
 const IN_FLIGHT_MAX: usize = 4096;
@@ -94,7 +97,7 @@ struct Session<S> {
     principal: Principal,
     service: Arc<S>,
     limits: Arc<Limits>,
-    pending: FuturesUnordered<Pending>,
+    pending: InFlight<Pending>,
     watches: HashMap<u64, AbortHandle>,
     out: Outgoing,
     /// What goes on after a turn of the scheduler, and how.
@@ -139,7 +142,7 @@ async fn serve<S: Service>(
         principal,
         service,
         limits,
-        pending: FuturesUnordered::new(),
+        pending: InFlight::default(),
         watches: HashMap::new(),
         out: Outgoing::default(),
         after_turn: VecDeque::new(),
@@ -350,7 +353,7 @@ impl<S: Service> Session<S> {
     fn stop(&mut self) {
         self.stopping = true;
         self.watches.drain().for_each(|(_, watch)| watch.abort());
-        for pending in std::mem::take(&mut self.pending) {
+        for pending in self.pending.take_all() {
             match pending {
                 Pending::Answer(Asked { id, kind: Kind::Read, .. }, _) => {
                     self.refuse(id, Error::Stopping);
