@@ -50,8 +50,7 @@ impl State {
         let mut timer = pin!(sleep_until(Instant::now().into()));
         while let Some(work) = queue.work() {
             if work.is_fetch_due {
-                // Reads that have already arrived on other connections join this fetch.
-                tokio::task::yield_now().await;
+                queue.collect().await;
                 let mut words = buffers.pop().unwrap_or_default();
                 queue.take_fetch(&mut words);
                 // After the last read has joined, and before the RW samples any word (R1).

@@ -19,6 +19,9 @@ const LINK_WORDS_MAX: usize = 4096;
 /// Words in one fetch at most. A read whose words do not fit requests them again if it turns out to need them.
 pub(crate) const FETCH_WORDS_MAX: usize = LINK_WORDS_MAX / IN_FLIGHT_MAX;
 
+/// Scheduler rounds that a due fetch waits while each of them brings more reads.
+const COLLECT_ROUNDS_MAX: usize = 8;
+
 /// Numbers the fetches of a link from 1. They complete in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct FetchId(u64);
@@ -89,11 +92,11 @@ impl ReadQueue {
             }
         }
         let was_due = inner.pacing.is_due();
-        let is_first = inner.pacing.add_read();
+        inner.pacing.add_read();
         if !was_due && inner.pacing.is_due() {
             self.changed.notify_one();
         }
-        (FetchId(inner.sent.0 + 1), is_first)
+        (FetchId(inner.sent.0 + 1), inner.pacing.waiting() == 1)
     }
 
     /// Waits for `fetch` to complete, or without one only to be interrupted.
@@ -105,6 +108,21 @@ impl ReadQueue {
     pub(super) fn work(&self) -> Option<Work> {
         let inner = self.inner.lock();
         (!inner.closed).then(|| Work { is_fetch_due: inner.pacing.is_due(), timer: inner.timer })
+    }
+
+    /// Lets reads that have already arrived on other connections join the next fetch.
+    pub(super) async fn collect(&self) {
+        let mut before = 0;
+        for _ in 0..COLLECT_ROUNDS_MAX {
+            {
+                let pacing = &self.inner.lock().pacing;
+                if !pacing.expects_more_reads() || pacing.waiting() == before {
+                    return;
+                }
+                before = pacing.waiting();
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Moves the next fetch's words into `words`. Later reads join another fetch.

@@ -3,7 +3,6 @@
 //! A read takes its timestamps from the read lease's table, or from a fetch sent after it arrived. If they are
 //! missing or ahead of the applied LSN, it waits for a fetch and for the apply pipeline, whichever suffices first.
 
-use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -110,20 +109,16 @@ impl State {
             }
             let span =
                 fetch.map_or_else(tracing::Span::none, |_| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
-            let applied = async {
-                match levels.awaited() {
-                    Some(lsn) => self.reaches(lsn).await,
-                    None => pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                () = applied => {}
-                fetched = upstream.queue.park(fetch, deadline).instrument(span) => {
-                    fetched?;
-                    fetch = None;
-                }
+            let parked = upstream.queue.park(fetch, deadline).instrument(span);
+            match levels.awaited() {
+                None => parked.await?,
+                Some(lsn) => tokio::select! {
+                    biased;
+                    () = self.reaches(lsn) => continue,
+                    fetched = parked => fetched?,
+                },
             }
+            fetch = None;
         }
     }
 
