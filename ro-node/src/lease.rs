@@ -69,3 +69,28 @@ impl ReadLease {
         self.log_region.words()[word].load(Ordering::Acquire)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::Lsn;
+    use headwater_timestamp::Layout;
+
+    use super::*;
+
+    #[test]
+    fn the_state_follows_the_words_of_the_rw() {
+        let region = Region::create("test", log::RING).unwrap();
+        let table = ReceivedTable::new(Layout { shard_slots: 1, page_slots: 1, page_entries: 1 }, Lsn::ZERO);
+        let lease = ReadLease::new(region.clone(), Arc::new(table));
+        for (word, value, state) in [
+            (log::EPOCH, 0, ReadLeaseState::Waiting),
+            (log::EPOCH, 1, ReadLeaseState::Unsupported),
+            (log::READ_LEASE_US, 100, ReadLeaseState::Waiting),
+            (log::SUSPENDED_UNTIL, 1000, ReadLeaseState::Waiting),
+            (log::SUSPENDED_UNTIL, 1001, ReadLeaseState::Suspended),
+        ] {
+            region.words()[word].store(value, Ordering::Release);
+            assert_eq!(lease.why_not_held(1000), state);
+        }
+    }
+}

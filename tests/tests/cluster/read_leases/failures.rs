@@ -155,12 +155,11 @@ async fn a_holder_with_a_hung_disk_is_suspended_and_releases() {
     let (writer, holder) = (cluster.rw.client(PATIENCE).await, &cluster.ros[0]);
 
     host.set_disk_hangs(true);
-    let writes = async {
-        for n in 0..WRITES {
-            writer.append(&shard("s"), Bytes::from(vec![n as u8; 1 << 20])).await.unwrap();
-        }
-    };
-    tokio::join!(writes, holder.until_read_lease(ReadLeaseState::Suspended));
+    for n in 0..WRITES {
+        writer.append(&shard("s"), Bytes::from(vec![n as u8; 1 << 20])).await.unwrap();
+    }
+    // The suspension passes, but the RO cannot rejoin while it lags.
+    holder.until_read_lease(ReadLeaseState::Waiting).await;
     let grants = grants(&cluster.rw).await;
     assert!(grants.suspensions > 0 && grants.expirations == 0, "{grants:?}");
     assert_no_stale_read(holder).await;
