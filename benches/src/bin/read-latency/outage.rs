@@ -64,6 +64,8 @@ pub(crate) async fn measure(dir: &Path, cell: Cell) -> Result<Sample, Failure> {
     let reads = try_join_all(readers.iter().map(|reader| read(reader, &progress)));
     let (reads, ()) = tokio::try_join!(reads, recover)?;
     let mut outage = writer.await.map_err(|e| e.to_string())??;
+    // Bucket n ends at 2^n µs.
+    outage.slow_flushes = pair.rw.status().await.timings["flush"].counts.iter().skip(16).sum();
     for (checked, stale) in reads {
         outage.checked_reads += checked;
         outage.stale_reads += stale;

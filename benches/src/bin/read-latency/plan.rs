@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     /// Only what the targets need: all, or those with these numbers in the target table
     #[arg(long, value_delimiter = ',', num_args = 0.., value_parser = value_parser!(u8).range(1..=8))]
     targets: Option<Vec<u8>>,
-    /// Slices per contender and cell [default: 15 for targets (7 on verbs), 7 for the plot, 1 per failure, else 3]
+    /// Slices per contender and cell [default: 31 for targets (15 on verbs), 7 for the plot, 1 per failure, else 3]
     #[arg(long, value_parser = value_parser!(u32).range(1..=10_000))]
     rounds: Option<u32>,
     /// Measured milliseconds per slice [default: 130, on verbs 300]
@@ -83,8 +83,8 @@ impl Plan {
                     3
                 }
             }
-            None if cell.link == Link::Verbs => 7,
-            None => 15,
+            None if cell.link == Link::Verbs => 15,
+            None => 31,
         };
         let mut order = self.contenders(cell);
         let rounds = order.iter().copied().map(count).max().unwrap_or(0);

@@ -63,6 +63,8 @@ impl Sample {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Outage {
     pub(crate) pauses: u32,
+    /// Flushes on the RW that took over 32 ms. They can pause writes without any lease.
+    pub(crate) slow_flushes: u64,
     pub(crate) longest_ms: f64,
     pub(crate) checked_reads: u32,
     pub(crate) stale_reads: u32,

@@ -76,14 +76,25 @@ fn served(rounds: &Rounds) -> String {
 }
 
 fn outages(results: &Results, workload: Workload) -> Table {
-    let mut table =
-        table(2, ["link", "clients", "write pauses", "longest write, ms", "reads checked", "stale"]);
+    let mut table = table(
+        2,
+        [
+            "link",
+            "clients",
+            "write pauses",
+            "flushes over 32 ms",
+            "longest write, ms",
+            "reads checked",
+            "stale",
+        ],
+    );
     for ((cell, _), rounds) in results.samples.iter().filter(|((cell, _), _)| cell.workload == workload) {
         for outage in rounds.values().filter_map(|sample| sample.outage) {
             table.add_row([
                 name(cell.link),
                 cell.clients.to_string(),
                 outage.pauses.to_string(),
+                outage.slow_flushes.to_string(),
                 format!("{:.0}", outage.longest_ms),
                 outage.checked_reads.to_string(),
                 outage.stale_reads.to_string(),
