@@ -9,6 +9,8 @@
 //! 4. Else wait until the smallest of these sufficient LSNs is applied ([`Position`]), and answer (R3).
 //! 5. Where the shard's bounds moved since, the pages that are newly touched are checked too, before the answer.
 //!
+//! The words of all levels can come from one fetch, or from the RO's own [`Table`] under a read lease.
+//!
 //! Words are shared by hash and only grow, so a collision makes a read wait for a change it need not have waited for,
 //! and never the other way round (R4).
 
