@@ -47,7 +47,7 @@ fn verbs_may_add_one_and_a_half_rdma_reads() {
 
 #[test]
 fn one_bad_outage_misses_the_target() {
-    let good = Outage { pauses: 1, longest_ms: 120.0, checked_reads: 9, stale_reads: 0 };
+    let good = Outage { pauses: 1, slow_flushes: 0, longest_ms: 120.0, checked_reads: 9, stale_reads: 0 };
     let outages = [good, Outage { stale_reads: 1, longest_ms: 201.0, ..good }, good];
     let samples = outages.map(|outage| Sample { outage: Some(outage), ..Sample::default() });
     let cell = Cell { workload: Workload::Frozen, link: Link::Tcp, clients: 1 };
