@@ -143,3 +143,21 @@ async fn a_lease_is_gained_under_steady_writes() {
     until_lease_read(&cluster.ros[0]).await;
     load.stop().await.assert_linearizable();
 }
+
+/// L12: without wake-ups, each commit would stall until the next renewal, which comes every 2.5 s.
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_do_not_wait_for_renewals() {
+    let mut cluster = Cluster::start(&LONG_LEASES, &[]).await;
+    // The holder's report must arrive after the flush, which would otherwise commit the record.
+    let link = DelayProxy::start(cluster.rw.address(), ROUND_TRIP).unwrap();
+    let holder = cluster.ro("holder", link.address(), "tcp");
+    add_holder(&mut cluster, holder).await;
+    let writes = async {
+        for seqno in 0..100 {
+            append(&cluster.rw, "s", seqno).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, writes).await.expect("commits stall");
+    let grants = grants(&cluster.rw).await;
+    assert_eq!((grants.holders.len(), grants.suspensions), (1, 0));
+}
