@@ -5,7 +5,7 @@ use std::io;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use etcd_client::Client;
+use etcd_client::{Client, Permission};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,22 +16,70 @@ use crate::cluster::{eventually, free_port};
 /// How long a question of the test's own may take, before it is asked again.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// A cluster of one. Its address stays the same; dropped, it is killed, and while a test fails, the end of its log is shown.
+/// One etcd member. Its address stays the same; dropped, it is killed, and while a test fails, the end of its log is shown.
 pub struct Etcd {
     dir: TempDir,
     client: String,
-    peer: String,
+    args: Vec<String>,
     process: Option<Child>,
 }
 
 impl Etcd {
     /// Starts one without data and waits until it serves.
     pub async fn start() -> Etcd {
-        let address = || format!("127.0.0.1:{}", free_port());
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let mut etcd = Etcd { dir, client: address(), peer: address(), process: None };
+        Etcd::start_with(&[]).await
+    }
+
+    /// Like [`Etcd::start`], with more flags. `--listen-client-urls=URL` adds a listener to the plaintext one.
+    pub async fn start_with(flags: &[&str]) -> Etcd {
+        let mut etcd = Etcd::members(1).remove(0);
+        // The TTL's minimum is one and a half of an election, in whole seconds.
+        for flag in
+            ["--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"].iter().chain(flags)
+        {
+            let listens = flag.starts_with("--listen-client-urls=");
+            etcd.args.push(if listens { format!("{flag},http://{}", etcd.client) } else { flag.to_string() });
+        }
         etcd.restart().await;
         etcd
+    }
+
+    /// The members of one cluster with etcd's default timing, not started yet.
+    pub fn members(count: usize) -> Vec<Etcd> {
+        let peers = Vec::from_iter((0..count).map(|_| format!("http://127.0.0.1:{}", free_port())));
+        let cluster =
+            Vec::from_iter(peers.iter().enumerate().map(|(i, peer)| format!("m{i}={peer}"))).join(",");
+        let member = |(i, peer)| {
+            let client = format!("127.0.0.1:{}", free_port());
+            let args = vec![
+                format!("--name=m{i}"),
+                format!("--initial-cluster={cluster}"),
+                format!("--listen-client-urls=http://{client}"),
+                format!("--advertise-client-urls=http://{client}"),
+                format!("--listen-peer-urls={peer}"),
+                format!("--initial-advertise-peer-urls={peer}"),
+            ];
+            Etcd::new(client, args)
+        };
+        peers.iter().enumerate().map(member).collect()
+    }
+
+    /// A member whose `args` make it serve at `client`, not started yet. Its data directory is temporary.
+    pub fn new(client: String, args: Vec<String>) -> Etcd {
+        Etcd {
+            dir: tempfile::tempdir().expect("a temporary directory can be made"),
+            client,
+            args,
+            process: None,
+        }
+    }
+
+    /// Starts the members of a cluster and waits until all serve.
+    pub async fn start_all(members: &mut [Etcd]) {
+        members.iter_mut().for_each(Etcd::spawn);
+        for member in members {
+            member.ready().await;
+        }
     }
 
     /// Where it serves clients.
@@ -41,31 +89,40 @@ impl Etcd {
 
     /// Starts it again, with the data that it has, and waits until it serves.
     pub async fn restart(&mut self) {
+        self.spawn();
+        self.ready().await;
+    }
+
+    fn spawn(&mut self) {
         let log = File::options().create(true).append(true).open(self.dir.path().join("log"));
-        let (client, peer) = (format!("http://{}", self.client), format!("http://{}", self.peer));
         let mut command = Command::new("etcd");
-        command.arg("--data-dir").arg(self.dir.path().join("data"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--name", "one", "--initial-cluster", &format!("one={peer}")]);
-        // The TTL's minimum is one and a half of an election, in whole seconds.
-        command.args(["--heartbeat-interval", "20", "--election-timeout", "200"]);
+        command.args(&self.args).arg("--data-dir").arg(self.dir.path().join("data"));
         // A slow disk must not make it miss what tests give it time for. It is killed, not the host. One too old for that takes no notice.
         command.env("ETCD_UNSAFE_NO_FSYNC", "true");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("a log can be made"));
-        let process = match command.spawn() {
-            Ok(process) => self.process.insert(process),
+        self.process = match command.spawn() {
+            Ok(process) => Some(process),
             Err(error) if error.kind() == io::ErrorKind::NotFound => panic!(
                 "these tests need `etcd` in PATH: run `scripts/install-deps --etcd` (Debian's package etcd-server)"
             ),
             Err(error) => panic!("etcd cannot be started: {error}"),
         };
-        let client = Client::connect([&self.client], None).await.expect("the address is well-formed");
+    }
+
+    async fn ready(&mut self) {
+        let client = self.connect().await;
+        let process = self.process.as_mut().expect("etcd was started");
         eventually("etcd serves", || {
             let ended = process.try_wait().expect("it is a child");
             assert!(ended.is_none(), "etcd ended instead of serving: {ended:?}");
             let mut client = client.clone();
-            async move { tokio::time::timeout(ANSWER, client.get("/", None)).await.ok()?.ok() }
+            async move {
+                match tokio::time::timeout(ANSWER, client.get("/", None)).await.ok()? {
+                    Ok(_) => Some(()),
+                    // It serves, with authentication enabled.
+                    Err(error) => error.to_string().contains("user name is empty").then_some(()),
+                }
+            }
         })
         .await;
     }
@@ -102,6 +159,30 @@ impl Etcd {
     /// The test's own way to it.
     pub async fn connect(&self) -> Client {
         Client::connect([self.endpoint()], None).await.expect("the address is well-formed")
+    }
+
+    /// The revision of its key-value store.
+    pub async fn revision(&self) -> i64 {
+        let response = self.connect().await.get("/", None).await.expect("etcd responds");
+        response.header().expect("a response has a header").revision()
+    }
+
+    /// Whether this member is etcd's own leader.
+    pub async fn is_leader(&self) -> bool {
+        let status = self.connect().await.status().await.expect("etcd responds");
+        status.header().is_some_and(|header| header.member_id() == status.leader())
+    }
+
+    /// Enables authentication, with a `user` confined to `/headwater/`. The user `root` has the same password.
+    pub async fn enable_auth(&self, user: &str, password: &str) -> Result<(), etcd_client::Error> {
+        let mut client = self.connect().await;
+        for name in ["root", user] {
+            client.role_add(name).await?;
+            client.user_add(name, password, None).await?;
+            client.user_grant_role(name, name).await?;
+        }
+        client.role_grant_permission(user, Permission::read_write("/headwater/").with_prefix()).await?;
+        client.auth_enable().await.map(drop)
     }
 
     /// How many watch.

@@ -1,3 +1,4 @@
+use std::error::Error as _;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -10,8 +11,8 @@ pub enum Error {
     /// An argument cannot be used: correct it.
     #[error("{0}")]
     Invalid(String),
-    /// No endpoint answers, or none as it should. What was asked for may have been done all the same. Try again.
-    #[error("no etcd answers; the last asked was {endpoint}: {source}")]
+    /// No endpoint responded, or etcd rejected the request. It may have been executed nevertheless.
+    #[error("etcd request to {endpoint} failed: {source}")]
     Unavailable {
         /// Who was asked last.
         endpoint: String,
@@ -27,7 +28,7 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// The reign is over; [`crate::Reign::lost`] has returned or is about to.
-    #[error("the reign is over")]
+    #[error("the etcd leader lease has ended")]
     Over,
 }
 
@@ -35,18 +36,93 @@ pub enum Error {
 #[derive(Debug, Error)]
 pub enum Failure {
     /// Nothing came.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// The connection failed, or etcd refuses.
-    #[error(transparent)]
+    #[error("{}", describe(.0))]
     Etcd(#[from] etcd_client::Error),
+}
+
+impl Failure {
+    pub(crate) fn cause(&self) -> Cause {
+        match self {
+            Failure::Timeout(_) => Cause::Other,
+            Failure::Etcd(error) => Cause::of(error),
+        }
+    }
+}
+
+/// The failures that need different handling.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Cause {
+    /// etcd is electing its own leader.
+    Election,
+    NoSpace,
+    /// The token is missing, expired, or older than a change to etcd's users.
+    Unauthenticated,
+    WrongPassword,
+    PermissionDenied,
+    AuthDisabled,
+    Other,
+}
+
+impl Cause {
+    /// Matches messages, because etcd uses one gRPC code for several errors.
+    fn of(error: &etcd_client::Error) -> Cause {
+        let etcd_client::Error::GRpcStatus(status) = error else { return Cause::Other };
+        let known = [
+            ("no leader", Cause::Election),
+            ("leader changed", Cause::Election),
+            ("database space exceeded", Cause::NoSpace),
+            ("invalid auth token", Cause::Unauthenticated),
+            ("user name is empty", Cause::Unauthenticated),
+            ("revision of auth store is old", Cause::Unauthenticated),
+            ("revision in header is old", Cause::Unauthenticated),
+            ("authentication failed", Cause::WrongPassword),
+            ("etcdserver: permission denied", Cause::PermissionDenied),
+            ("authentication is not enabled", Cause::AuthDisabled),
+        ];
+        known.iter().find(|(text, _)| status.message().contains(text)).map_or(Cause::Other, |known| known.1)
+    }
+
+    /// What the operator must do, if retrying does not help.
+    pub(crate) fn remedy(self) -> Option<&'static str> {
+        match self {
+            Cause::NoSpace => Some(
+                "etcd's quota is full (NOSPACE), so no node can become the RW: run `etcdctl compact REVISION`, \
+                 `etcdctl defrag --cluster` and `etcdctl alarm disarm`",
+            ),
+            Cause::Unauthenticated | Cause::WrongPassword => {
+                Some("check etcd_user and etcd_password_file, or the credentials in the URL")
+            }
+            Cause::PermissionDenied => {
+                Some("grant the etcd user readwrite on the prefix /headwater/CLUSTER/")
+            }
+            Cause::Election | Cause::AuthDisabled | Cause::Other => None,
+        }
+    }
+}
+
+/// Adds the remedy or the root cause; the library calls a TLS failure only a "transport error".
+fn describe(error: &etcd_client::Error) -> String {
+    let (message, source) = match error {
+        etcd_client::Error::GRpcStatus(status) => (status.message().to_owned(), status.source()),
+        etcd_client::Error::TransportError(error) => (error.to_string(), error.source()),
+        other => (other.to_string(), None),
+    };
+    let root = std::iter::successors(source, |&error| error.source()).last().map(ToString::to_string);
+    match (Cause::of(error).remedy(), root) {
+        (Some(remedy), _) => format!("{message}; {remedy}"),
+        (None, Some(root)) if !message.contains(&root) => format!("{message}: {root}"),
+        (None, _) => message,
+    }
 }
 
 /// Why a node does not reign.
 #[derive(Debug, Error)]
 pub enum NotAcquired {
     /// Somebody does. It may be this node's own earlier process: its lease must run out like anybody's.
-    #[error("{} at {} reigns, epoch {}", .0.name, .0.address, .0.epoch)]
+    #[error("{} at {} holds the etcd leader lease for epoch {}", .0.name, .0.address, .0.epoch)]
     Held(Holder),
     /// It could not be settled. If `rw` was acquired all the same, it is gone after a TTL.
     #[error(transparent)]

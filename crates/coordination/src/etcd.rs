@@ -1,35 +1,23 @@
-//! Questions to etcd: any of its endpoints, each within bounds.
+//! Requests to an etcd cluster: endpoint failover and timing.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions};
-use parking_lot::Mutex;
+use etcd_client::Client;
 use tokio::task::JoinHandle;
-use tracing::{info, warn};
 
-use crate::{Boottime, Error, Failure};
+use crate::access::Access;
+use crate::endpoint::Endpoint;
+use crate::{Boottime, Error};
 
-/// How long one endpoint may take at most, whatever the TTL: so that a long one does not make for a long wait before the
-/// next endpoint is asked.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Caps the request timeout, so that a long TTL does not delay trying the next endpoint.
+const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// The first wait after a failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// One endpoint, and whether it was said that it fails.
-struct Endpoint {
-    address: String,
-    state: Mutex<State>,
-}
-
-struct State {
-    /// None after a failure: the next question is asked on a new connection, as the old one may be a dead end.
-    client: Option<Client>,
-    failing: bool,
-}
-
-/// An etcd, by its endpoints. One is asked as long as it answers; then the others, in turn.
+/// Uses one endpoint until it fails, then the others in turn.
 pub(crate) struct Etcd {
     endpoints: Vec<Endpoint>,
     current: AtomicUsize,
@@ -37,28 +25,15 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Contacts nobody.
-    pub(crate) async fn new(endpoints: &[String], ttl: Duration) -> Result<Etcd, Error> {
-        if endpoints.is_empty() {
-            return Err(Error::Invalid("no endpoint of etcd is given".into()));
+    /// Does not contact etcd.
+    pub(crate) async fn new(access: Access, ttl: Duration) -> Result<Etcd, Error> {
+        let (access, timeout) = (Arc::new(access), (ttl / 4).min(TIMEOUT_MAX));
+        let mut endpoints = Vec::new();
+        for (number, address) in (1..).zip(&access.addresses) {
+            let endpoint = Endpoint::new(address.clone(), access.clone(), timeout).await;
+            endpoints.push(endpoint.map_err(|error| Error::Invalid(format!("endpoint {number}: {error}")))?);
         }
-        let mut etcd = Etcd { endpoints: Vec::new(), current: AtomicUsize::new(0), ttl };
-        for address in endpoints {
-            let client = etcd.client(address).await;
-            let client =
-                client.map_err(|error| Error::Invalid(format!("the endpoint {address}: {error}")))?;
-            let state = Mutex::new(State { client: Some(client), failing: false });
-            etcd.endpoints.push(Endpoint { address: address.clone(), state });
-        }
-        Ok(etcd)
-    }
-
-    /// A client of one endpoint, which connects when it is asked something. The library's own choice among several takes a
-    /// dead one as often as a live one.
-    async fn client(&self, address: &str) -> Result<Client, etcd_client::Error> {
-        // A member that has lost the others must not be believed, nor leave a watch without news.
-        let options = ConnectOptions::new().with_require_leader(true).with_connect_timeout(self.answer_max());
-        Client::connect([address], Some(options)).await
+        Ok(Etcd { endpoints, current: AtomicUsize::new(0), ttl })
     }
 
     /// What a lease is granted for: whole seconds, not less than the TTL.
@@ -71,80 +46,56 @@ impl Etcd {
         sent.plus(self.ttl - self.ttl / 8)
     }
 
-    /// How often what must not be forgotten is said again: twice more before it is.
+    /// The interval between keep-alives of an announcement, and between reads of a watched key.
     pub(crate) fn refresh(&self) -> Duration {
         self.ttl / 3
     }
 
-    /// How long one endpoint may take: two can be tried after a refresh was due.
-    fn answer_max(&self) -> Duration {
-        (self.ttl / 4).min(ANSWER_MAX)
+    /// The interval between renewals of the leader lease. It comes off the etcd outage that the holder survives.
+    pub(crate) fn renewal_interval(&self) -> Duration {
+        self.ttl / 20
+    }
+
+    /// Stays short: etcd may recover just before the leader lease expires.
+    pub(crate) fn renewal_backoff(&self) -> Backoff {
+        Backoff { next: BACKOFF_MIN, max: (self.ttl / 50).max(BACKOFF_MIN) }
     }
 
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff { next: BACKOFF_MIN, max: self.ttl / 8 }
     }
 
-    /// Asks each endpoint at most once, until one answers. A question may be carried out more than once.
-    pub(crate) async fn call<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, Error>
+    /// Tries each endpoint until one responds. A request may be executed more than once.
+    pub(crate) async fn call<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let mut at = self.current.load(Ordering::Relaxed);
-        let mut asked = 1;
+        let first = self.current.load(Ordering::Relaxed);
+        let mut at = first;
         loop {
-            let endpoint = &self.endpoints[at];
-            match self.ask(endpoint, &ask).await {
-                Ok(answer) => {
-                    endpoint.answered();
+            let (endpoint, next) = (&self.endpoints[at], (at + 1) % self.endpoints.len());
+            match endpoint.call(&request).await {
+                Ok(response) => {
                     self.current.store(at, Ordering::Relaxed);
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Err(source) => {
-                    endpoint.failed(&source);
-                    if asked == self.endpoints.len() {
-                        return Err(Error::Unavailable { endpoint: endpoint.address.clone(), source });
-                    }
+                // A rejection must not be hidden behind the error of a member that is down.
+                Err(source) if next == first || source.cause().remedy().is_some() => {
+                    self.current.store(next, Ordering::Relaxed);
+                    return Err(Error::Unavailable { endpoint: endpoint.address.clone(), source });
                 }
+                Err(_) => at = next,
             }
-            asked += 1;
-            at = (at + 1) % self.endpoints.len();
-        }
-    }
-
-    async fn ask<T, F>(&self, endpoint: &Endpoint, ask: impl Fn(Client) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<T, etcd_client::Error>>,
-    {
-        let known = endpoint.state.lock().client.clone();
-        let client = match known {
-            Some(client) => client,
-            None => {
-                let client = self.client(&endpoint.address).await?;
-                endpoint.state.lock().client.insert(client).clone()
-            }
-        };
-        let answer_max = self.answer_max();
-        match tokio::time::timeout(answer_max, ask(client)).await {
-            Ok(answer) => Ok(answer?),
-            Err(_) => Err(Failure::Timeout(answer_max)),
         }
     }
 }
 
-impl Endpoint {
-    fn answered(&self) {
-        if std::mem::take(&mut self.state.lock().failing) {
-            info!(endpoint = self.address, "etcd answers again");
-        }
-    }
-
-    fn failed(&self, failure: &Failure) {
-        let mut state = self.state.lock();
-        state.client = None;
-        if !std::mem::replace(&mut state.failing, true) {
-            warn!(endpoint = self.address, %failure, "etcd does not answer; it is tried on, and others where there are any");
-        }
+/// Renews a lease. Returns false if etcd does not know it.
+pub(crate) async fn keep_alive(client: &Client, lease: i64) -> Result<bool, etcd_client::Error> {
+    match client.lease_client().keep_alive(lease).await {
+        Ok(_) => Ok(true),
+        Err(etcd_client::Error::LeaseKeepAliveError(_)) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
@@ -181,6 +132,16 @@ impl Drop for Task {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The worst case: etcd's leader dies just before a renewal, and the last retry just misses its successor.
+    #[test]
+    fn the_default_lease_outlasts_two_etcd_election_rounds() {
+        let longest_round = Duration::from_secs(2);
+        let etcd = Etcd { endpoints: Vec::new(), current: AtomicUsize::new(0), ttl: crate::DEFAULT_TTL };
+        let renewed = Boottime::now();
+        let next = renewed.plus(etcd.renewal_interval() + longest_round * 2 + etcd.renewal_backoff().max);
+        assert!(next < etcd.valid_until(renewed));
+    }
 
     #[test]
     fn waits_grow_to_a_bound_and_differ() {

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::clock::Validity;
+use crate::etcd::keep_alive;
 use crate::record::from_kv;
 use crate::{Boottime, Coordinator, Error, Holder};
 
@@ -66,14 +67,14 @@ impl Keeper {
         self.over = None;
         match end {
             End::Lapsed => {
-                warn!("etcd could not be reached for so long that somebody else may hold `rw` soon")
+                warn!("etcd leader lease expired")
             }
             End::Taken(Holder { name, address, epoch, .. }) => {
-                warn!(name, address, %epoch, "etcd has lost `rw`, and somebody else holds it now");
+                warn!(name, address, %epoch, "etcd leader lease taken by another node");
             }
             End::Resigned(answer) => {
                 let deleted = self.delete().await;
-                info!(at_once = deleted.is_ok(), "`rw` is given up");
+                info!(at_once = deleted.is_ok(), "etcd leader lease released");
                 let _ = answer.send(deleted);
             }
             End::Dropped => {}
@@ -81,8 +82,8 @@ impl Keeper {
     }
 
     async fn keep(&mut self) -> End {
-        let mut backoff = self.coordinator.etcd.backoff();
-        let mut next = Instant::now() + self.coordinator.etcd.refresh();
+        let mut backoff = self.coordinator.etcd.renewal_backoff();
+        let mut next = Instant::now() + self.coordinator.etcd.renewal_interval();
         loop {
             tokio::select! {
                 order = self.orders.recv() => match order {
@@ -101,7 +102,7 @@ impl Keeper {
             next = match self.beat().await {
                 Ok(Beat::Kept) => {
                     backoff.reset();
-                    began + self.coordinator.etcd.refresh()
+                    began + self.coordinator.etcd.renewal_interval()
                 }
                 Ok(Beat::Taken(by)) => return End::Taken(by),
                 Ok(Beat::Again { at_once: true }) => began,
@@ -110,7 +111,7 @@ impl Keeper {
                     Instant::now() + backoff.delay()
                 }
                 Err(error) => {
-                    warn!(%error, "`rw` cannot be kept");
+                    warn!(%error, "cannot renew the etcd leader lease");
                     Instant::now() + backoff.delay()
                 }
             };
@@ -123,12 +124,7 @@ impl Keeper {
         let (lease, key) = (self.lease, self.coordinator.keys.rw.as_str());
         let ask = |client: Client| async move {
             let sent = Boottime::now();
-            let alive = match client.lease_client().keep_alive(lease).await {
-                Ok(_) => true,
-                // As the library puts it that etcd does not know the lease.
-                Err(etcd_client::Error::LeaseKeepAliveError(_)) => false,
-                Err(error) => return Err(error),
-            };
+            let alive = keep_alive(&client, lease).await?;
             let rw = client.kv_client().get(key, None).await?.take_kvs().pop();
             Ok((sent, alive, rw))
         };
@@ -157,7 +153,7 @@ impl Keeper {
             let grant = |client: Client| async move { client.lease_client().grant(seconds, None).await };
             self.lease = self.coordinator.etcd.call(grant).await?.id();
         }
-        warn!("etcd has lost `rw`; this node puts it back");
+        warn!("etcd lost the leader key; restoring it");
         self.coordinator.create(&self.holder, self.epoch_min, self.lease, None).await?;
         Ok(())
     }

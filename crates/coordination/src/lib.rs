@@ -23,7 +23,9 @@
 //! node reigns (stop the RW first); an etcd that does not end leases early: with several members, 3.4 and 3.5 before 3.5.13
 //! could, when a leader was replaced without noticing it.
 
+mod access;
 mod clock;
+mod endpoint;
 mod error;
 mod etcd;
 mod keeper;
@@ -35,15 +37,20 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use access::Security;
 pub use clock::Boottime;
 pub use error::{Error, Failure, NotAcquired};
 pub use members::Announcement;
 pub use record::{Holder, Member, Previous};
 pub use reign::Reign;
 
+use access::Access;
 use etcd::Etcd;
 use record::Keys;
 
+/// The default TTL. etcd renews no lease while it elects its own leader, which by default takes up to 2 s per
+/// round, and 3.4 regularly needs two rounds. The holder survives an outage of four fifths of the TTL.
+pub const DEFAULT_TTL: Duration = Duration::from_secs(5);
 /// The shortest TTL: etcd counts in seconds.
 const TTL_MIN: Duration = Duration::from_secs(1);
 /// The longest TTL: what remains of longer leases, etcd may write down now and then, and count from there after a restart.
@@ -64,6 +71,16 @@ impl Coordinator {
     ///
     /// It does not wait for etcd: a node starts also while etcd is away. [`Error::Invalid`] where an argument cannot be used.
     pub async fn connect(endpoints: &[String], cluster: &str, ttl: Duration) -> Result<Coordinator, Error> {
+        Coordinator::connect_with(endpoints, cluster, ttl, Security::default()).await
+    }
+
+    /// Like [`Coordinator::connect`], with TLS and authentication. An endpoint is `[http[s]://][USER:PASSWORD@]HOST:PORT`.
+    pub async fn connect_with(
+        endpoints: &[String],
+        cluster: &str,
+        ttl: Duration,
+        security: Security,
+    ) -> Result<Coordinator, Error> {
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
             return Err(Error::Invalid(format!("a TTL of {ttl:?}; it is {TTL_MIN:?} to {TTL_MAX:?}")));
         }
@@ -72,7 +89,8 @@ impl Coordinator {
                 "a cluster of the name {cluster:?}, which is empty or has a /"
             )));
         }
-        let etcd = Arc::new(Etcd::new(endpoints, ttl).await?);
+        let access = Access::new(endpoints, security).map_err(Error::Invalid)?;
+        let etcd = Arc::new(Etcd::new(access, ttl).await?);
         Ok(Coordinator { etcd, keys: Arc::new(Keys::new(cluster)), ttl })
     }
 

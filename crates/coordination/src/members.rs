@@ -4,7 +4,7 @@ use etcd_client::{Client, GetOptions, PutOptions};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::etcd::{Etcd, Task};
+use crate::etcd::{Etcd, Task, keep_alive};
 use crate::record::{from_kv, to_json};
 use crate::{Coordinator, Error, Member};
 
@@ -15,18 +15,18 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// What is said of it from the next refresh on, a third of a TTL from now at most.
+    /// Publishes a new value at once. Each change costs an etcd revision; an equal value costs none.
     pub fn set(&self, member: Member) {
-        self.member.send_replace(member);
+        self.member.send_if_modified(|current| std::mem::replace(current, member) != *current);
     }
 }
 
 impl Coordinator {
-    /// Says that a node is there, as soon as etcd can be reached, and says it again until it is dropped.
+    /// Writes the node's key as soon as etcd is reachable, and keeps its lease alive until the result is dropped.
     pub fn announce(&self, member: Member) -> Announcement {
         let key = format!("{}{}", self.keys.nodes, member.node);
-        let (member, said) = watch::channel(member);
-        Announcement { member, _task: Task(tokio::spawn(announce(self.etcd.clone(), key, said))) }
+        let (member, wanted) = watch::channel(member);
+        Announcement { member, _task: Task(tokio::spawn(announce(self.etcd.clone(), key, wanted))) }
     }
 
     /// The nodes that are there, or were less than a TTL ago, in the order of their ids.
@@ -39,48 +39,51 @@ impl Coordinator {
     }
 }
 
-async fn announce(etcd: Arc<Etcd>, key: String, said: watch::Receiver<Member>) {
+async fn announce(etcd: Arc<Etcd>, key: String, mut wanted: watch::Receiver<Member>) {
     let mut backoff = etcd.backoff();
-    let mut lease = None;
+    let (mut lease, mut written) = (None, None);
     loop {
-        let member = said.borrow().clone();
-        let wait = match put(&etcd, &key, &member, lease).await {
-            Ok(put_under) => {
-                lease = Some(put_under);
+        let member = wanted.borrow_and_update().clone();
+        written.take_if(|written| *written != member);
+        let wait = match refresh(&etcd, &key, &member, lease, written.is_some()).await {
+            Ok(current) => {
+                (lease, written) = (Some(current), Some(member));
                 backoff.reset();
                 etcd.refresh()
             }
             Err(Error::Unavailable { .. }) => backoff.delay(),
             Err(error) => {
-                warn!(%error, "this node cannot be announced");
+                warn!(%error, "cannot announce this node in etcd");
                 return;
             }
         };
-        tokio::time::sleep(wait).await;
+        if let Ok(Err(_dropped)) = tokio::time::timeout(wait, wanted.changed()).await {
+            return;
+        }
     }
 }
 
-/// Puts it under its lease, kept alive, or under a new one where there is none. Returns which.
-async fn put(etcd: &Etcd, key: &str, member: &Member, lease: Option<i64>) -> Result<i64, Error> {
+/// Renews or replaces the lease, and returns it. Writes the key only if it is missing or not yet `written`:
+/// comparing values instead would make two nodes with one id overwrite each other forever.
+async fn refresh(
+    etcd: &Etcd,
+    key: &str,
+    member: &Member,
+    lease: Option<i64>,
+    written: bool,
+) -> Result<i64, Error> {
     let json = &to_json(member)?;
     let seconds = etcd.lease_seconds();
-    let ask = |client: Client| async move {
-        let mut alive = None;
-        if let Some(lease) = lease {
-            match client.lease_client().keep_alive(lease).await {
-                Ok(_) => alive = Some(lease),
-                // As the library puts it that etcd does not know the lease.
-                Err(etcd_client::Error::LeaseKeepAliveError(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let lease = match alive {
-            Some(lease) => lease,
-            None => client.lease_client().grant(seconds, None).await?.id(),
+    let request = |client: Client| async move {
+        let (lease, written) = match lease {
+            Some(lease) if keep_alive(&client, lease).await? => (lease, written),
+            _ => (client.lease_client().grant(seconds, None).await?.id(), false),
         };
-        let leased = PutOptions::new().with_lease(lease);
-        client.kv_client().put(key, json.as_str(), Some(leased)).await?;
+        if !written || client.kv_client().get(key, None).await?.kvs().is_empty() {
+            let leased = PutOptions::new().with_lease(lease);
+            client.kv_client().put(key, json.as_str(), Some(leased)).await?;
+        }
         Ok(lease)
     };
-    etcd.call(ask).await
+    etcd.call(request).await
 }

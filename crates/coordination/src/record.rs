@@ -30,7 +30,7 @@ pub struct Member {
     pub address: String,
     /// The epoch that it follows.
     pub epoch: Epoch,
-    /// How far it has received the log, a third of a TTL ago at most.
+    /// The last LSN it had received when it was announced. Nodes update it only for an election.
     pub received: Lsn,
 }
 

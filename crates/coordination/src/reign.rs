@@ -17,6 +17,7 @@ use headwater_protocol::Epoch;
 /// it was given up; then [`Reign::holds`] is false for ever and [`Reign::lost`] returns.
 pub struct Reign {
     previous: Previous,
+    predecessor: Option<Holder>,
     validity: Arc<Validity>,
     /// Closed when the keeper has ended.
     over: watch::Receiver<()>,
@@ -35,10 +36,8 @@ impl Coordinator {
             if let Some(rw) = rw {
                 return Err(NotAcquired::Held(from_kv(&rw)?));
             }
-            let previous = match &last {
-                Some(last) => Previous::Epoch(from_kv::<Holder>(last)?.epoch),
-                None => Previous::None,
-            };
+            let predecessor: Option<Holder> = last.as_ref().map(from_kv).transpose()?;
+            let previous = predecessor.as_ref().map_or(Previous::None, |last| Previous::Epoch(last.epoch));
             let seconds = self.etcd.lease_seconds();
             let grant = |client: Client| async move {
                 let sent = Boottime::now();
@@ -50,8 +49,8 @@ impl Coordinator {
                 Some(rw) if rw.lease() != lease => return Err(NotAcquired::Held(from_kv(&rw)?)),
                 Some(_) => {
                     let Holder { name, address, epoch, .. } = &candidate;
-                    info!(name, address, %epoch, ?previous, "this node holds `rw`");
-                    return Ok(self.begin(candidate, previous, lease, sent));
+                    info!(name, address, %epoch, ?previous, "etcd leader lease acquired");
+                    return Ok(self.begin(candidate, previous, predecessor, lease, sent));
                 }
                 // Somebody came and went meanwhile.
                 None => {}
@@ -114,7 +113,14 @@ impl Coordinator {
     }
 
     /// Keeps `rw`, granted in answer to what was sent at `sent`.
-    fn begin(&self, holder: Holder, previous: Previous, lease: i64, sent: Boottime) -> Reign {
+    fn begin(
+        &self,
+        holder: Holder,
+        previous: Previous,
+        predecessor: Option<Holder>,
+        lease: i64,
+        sent: Boottime,
+    ) -> Reign {
         let validity = Arc::new(Validity::new(self.etcd.valid_until(sent)));
         let (end, over) = watch::channel(());
         let (orders, taken) = mpsc::channel(1);
@@ -127,7 +133,7 @@ impl Coordinator {
             orders: taken,
             over: Some(end),
         };
-        Reign { previous, validity, over, orders, _keeper: Task(tokio::spawn(keeper.run())) }
+        Reign { previous, predecessor, validity, over, orders, _keeper: Task(tokio::spawn(keeper.run())) }
     }
 }
 
@@ -145,6 +151,11 @@ impl Reign {
         self.previous
     }
 
+    /// The value of [`Coordinator::last`] that this acquisition replaced.
+    pub fn predecessor(&self) -> Option<&Holder> {
+        self.predecessor.as_ref()
+    }
+
     /// Whether it holds at this moment: to be asked before each acknowledgement. A load and a look at the clock; from any thread.
     ///
     /// Nobody else has it, unless this thread is held up for an eighth of the TTL after the answer.
@@ -152,7 +163,7 @@ impl Reign {
         self.validity.holds()
     }
 
-    /// How long it holds if nothing more is heard of etcd. It moves on every third of a TTL.
+    /// How long it holds if nothing more is heard of etcd. It moves on every twentieth of a TTL.
     pub fn valid_until(&self) -> Boottime {
         self.validity.until()
     }

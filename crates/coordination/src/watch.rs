@@ -61,7 +61,7 @@ async fn follow(etcd: Arc<Etcd>, key: String, sender: watch::Sender<Option<Seen>
                 continue;
             }
             Err(error @ Error::Malformed { .. }) if !std::mem::replace(&mut malformed, true) => {
-                warn!(%error, "it cannot be said who reigns");
+                warn!(%error, "cannot read the etcd leader key");
             }
             // That etcd does not answer is said where it is asked.
             Ok(false) | Err(_) => {}

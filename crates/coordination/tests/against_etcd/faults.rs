@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Instant;
 
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 use headwater_coordination::{Boottime, Previous};
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{eventually, free_port};
@@ -49,9 +50,11 @@ async fn nobody_gets_it_while_one_that_is_cut_off_holds_it() {
 
 #[tokio::test]
 async fn it_counts_from_what_was_sent() {
+    // etcd reports whole seconds, so a renewal is visible only if the previous one is older than that.
+    let ttl = LONG * 7;
     let etcd = Etcd::start().await;
     let proxy = Proxy::start(etcd.endpoint()).await;
-    let a = acquire(&coordinator(&[proxy.address()], LONG).await, "a", 1).await;
+    let a = acquire(&coordinator(&[proxy.address()], ttl).await, "a", 1).await;
     let lease = get(&etcd, "rw").await.unwrap().lease();
     let mut client = etcd.connect().await;
     let until = a.valid_until();
@@ -71,7 +74,7 @@ async fn it_counts_from_what_was_sent() {
     proxy.set(Mode::Open);
     renewed(&a).await;
     let since = heard.elapsed();
-    assert!(a.valid_until().remaining() + since <= LONG - LONG / 8, "it counts from the answer");
+    assert!(a.valid_until().remaining() + since <= ttl - ttl / 8, "it counts from the answer");
 }
 
 #[tokio::test]
@@ -175,4 +178,23 @@ async fn an_etcd_that_lost_everything_is_known_by_it() {
     assert!(!until.remaining().is_zero(), "found out, not run out");
     assert!(b.holds());
     assert_eq!(holder(&etcd, "rw").await, Some(candidate("b", 2)));
+}
+
+#[tokio::test]
+async fn a_full_quota_is_reported_with_its_remedy_and_spares_the_holder() {
+    let etcd = Etcd::start_with(&["--quota-backend-bytes=1000000"]).await;
+    let down = format!("127.0.0.1:{}", free_port());
+    let coordinator = coordinator(&[etcd.endpoint(), &down], LONG).await;
+    let a = acquire(&coordinator, "a", 1).await;
+    let mut client = etcd.connect().await;
+    client.put("filler", vec![0; 1_000_000], None).await.expect_err("it exceeds the quota");
+    renewed(&a).await;
+    a.resign().await.unwrap();
+    let error = coordinator.acquire(candidate("b", 2)).await.err().expect("etcd is full").to_string();
+    assert!(error.contains("NOSPACE") && error.contains("etcdctl alarm disarm"), "{error}");
+
+    let mut member = AlarmOptions::new();
+    member.with_member(client.member_list().await.unwrap().members()[0].id());
+    client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(member)).await.unwrap();
+    acquire(&coordinator, "b", 2).await;
 }

@@ -4,6 +4,7 @@ mod etcd;
 mod faults;
 mod members;
 mod reign;
+mod security;
 mod watch;
 
 use std::time::Duration;

@@ -29,6 +29,13 @@ async fn nodes_come_move_on_and_go() {
     drop(a);
     until(&coordinator, &[member("b", 24)]).await;
 
+    etcd.connect()
+        .await
+        .delete(format!("/headwater/test/nodes/{}", member("b", 24).node), None)
+        .await
+        .unwrap();
+    until(&coordinator, &[member("b", 24)]).await;
+
     etcd.lose_everything();
     etcd.restart().await;
     until(&coordinator, &[member("b", 24)]).await;
@@ -51,6 +58,7 @@ async fn they_are_there_for_longer_than_a_ttl() {
     .await;
     let now = get(&etcd, &format!("nodes/{}", member("a", 8).node)).await.expect("it is there");
     assert_eq!(now.create_revision(), created.create_revision(), "and was all the time");
+    assert_eq!(now.mod_revision(), created.mod_revision(), "keep-alives make no revisions");
 }
 
 #[derive(Clone, Default)]
@@ -61,8 +69,8 @@ impl Log {
     fn answers(&self) -> Vec<bool> {
         let log = self.0.lock();
         let says = |line: &str| {
-            let is_away = line.contains("etcd does not answer");
-            (is_away || line.contains("etcd answers again")).then_some(!is_away)
+            let is_away = line.contains("etcd endpoint unavailable");
+            (is_away || line.contains("etcd endpoint available again")).then_some(!is_away)
         };
         String::from_utf8_lossy(&log).lines().filter_map(says).collect()
     }
@@ -83,6 +91,8 @@ async fn that_etcd_is_away_is_said_once() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+    // With only one subscriber, tracing disables a log statement for good if another test's thread reaches it first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     // This thread's; the runtime has no other.
     let _guard = tracing::subscriber::set_default(subscriber);
 
