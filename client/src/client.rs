@@ -13,7 +13,7 @@ use crate::nodes::{Nodes, STATUS_TIMEOUT};
 use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
 use crate::session::Session;
 use crate::socket::expiry;
-use crate::watch::Watch;
+use crate::watch::{Cursor, Watch};
 
 /// How long a node may take for a read while there is another to ask.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
@@ -63,6 +63,8 @@ impl Default for Options {
 /// - A read is asked again, of another node too, until it is answered or the deadline is over; never for less than was asked.
 /// - A write is sent again only where it certainly did not happen. After an indeterminate error it is returned.
 /// - Within a session no read shows less than an earlier answer did, writes included.
+/// - The client pins one cluster id and checks it on every connection. A node of another cluster receives no read or write, and
+///   is reported as [`ClientError::NotHeadwater`]. A restored cluster has a new id, and needs a new client.
 ///
 /// A clone shares connections and session; [`Client::session`] shares connections only.
 #[derive(Clone)]
@@ -75,6 +77,9 @@ pub struct Client {
 
 impl Client {
     /// Asks the named nodes who they are and which others there are. At least one must be reachable.
+    ///
+    /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that it is named first or
+    /// that the other named nodes occupy addresses of its members. Any other disagreement is an error.
     pub async fn connect(options: Options) -> Result<Client, ClientError> {
         if options.nodes.is_empty() {
             return Err(ClientError::InvalidArgument("no node's address is given".into()));
@@ -199,8 +204,17 @@ impl Client {
     }
 
     /// Every entry of the shard from `from` on, in order, as each becomes visible. Resumes by itself on another node.
+    ///
+    /// [`Watch`] describes what happens after a failover.
     pub async fn watch(&self, shard: &ShardName, from: Seqno) -> Result<Watch, ClientError> {
-        Ok(Watch::on_cluster(self.clone(), shard, from))
+        Ok(Watch::on_cluster(self.clone(), Cursor::at(shard, from)))
+    }
+
+    /// Like [`Client::watch`], from the next write on. For a shard that was never written, that is the first entry of its log,
+    /// whatever its seqno.
+    pub async fn watch_next(&self, shard: &ShardName) -> Result<Watch, ClientError> {
+        let head = self.head(shard, Consistency::Strong).await?.entry;
+        Ok(Watch::on_cluster(self.clone(), Cursor::after(shard, head)))
     }
 
     /// What every node known, named or discovered, says of itself; also with the RW down (E5).
@@ -278,7 +292,7 @@ impl Client {
                 }
             }
             if !retries.pause().await {
-                return Err(error.unwrap_or_else(|| self.no_rw()));
+                return Err(error.unwrap_or_else(|| self.no_node()));
             }
             self.nodes.learn_since(began, expires).await;
         }
@@ -300,7 +314,7 @@ impl Client {
             let began = Instant::now();
             let result = match self.nodes.rw() {
                 Some(rw) => rw.perform(operation(), expires).await,
-                None => Err(self.no_rw()),
+                None => Err(self.no_node()),
             };
             let error = match result {
                 Ok((answer, lsn)) => {
@@ -329,6 +343,11 @@ impl Client {
                 return Err(error);
             }
         }
+    }
+
+    /// Why there is no node to send a request to.
+    pub(crate) fn no_node(&self) -> ClientError {
+        self.nodes.pin().conflict().unwrap_or_else(|| self.no_rw())
     }
 
     pub(crate) fn no_rw(&self) -> ClientError {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use headwater_protocol::{Error, ErrorKind};
+use headwater_protocol::{Error, ErrorKind, Seqno};
 use thiserror::Error;
 
 /// Why an operation gave no answer. [`ClientError::kind`] says whether it may have happened all the same.
@@ -37,7 +37,7 @@ pub enum ClientError {
         /// Whether it was a write that was under way.
         in_flight_write: bool,
     },
-    /// What listens there is no node, or speaks another version. Check the address.
+    /// What listens there is no node, speaks another version, or belongs to another cluster. Check the address.
     #[error("{address} {why}")]
     NotHeadwater {
         /// The address.
@@ -59,8 +59,8 @@ pub enum ClientError {
         /// The addresses that were asked, for people.
         nodes: String,
     },
-    /// The node answered something that cannot be. A write may have happened.
-    #[error("{address} answered what cannot be: {why}{}", unknown_outcome(*.in_flight_write))]
+    /// The response is invalid, or contradicts earlier ones ([`ClientError::is_history_changed`]). A write may have happened.
+    #[error("{address} sent an unexpected response: {why}{}", unknown_outcome(*.in_flight_write))]
     Malformed {
         /// The node's address.
         address: String,
@@ -78,7 +78,22 @@ fn unknown_outcome(in_flight_write: bool) -> &'static str {
     if in_flight_write { "; the write may have happened" } else { "" }
 }
 
+/// Marks the [`ClientError::Malformed`] that reports a changed history. The enum is exhaustive, so it cannot gain a variant.
+const HISTORY_CHANGED: &str = "history changed under the watch";
+
 impl ClientError {
+    pub(crate) fn history_changed(address: &str, seqno: Seqno) -> ClientError {
+        let why = format!(
+            "{HISTORY_CHANGED}: entry {seqno} was lost or replaced in a failover or rollback. Read the shard again and start a new watch"
+        );
+        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+    }
+
+    /// Whether a watch ended because the cluster has lost or replaced entries that the watch had passed.
+    pub fn is_history_changed(&self) -> bool {
+        matches!(self, ClientError::Malformed { why, .. } if why.starts_with(HISTORY_CHANGED))
+    }
+
     /// Whether the operation may have happened.
     pub fn kind(&self) -> ErrorKind {
         match self {

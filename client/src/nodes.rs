@@ -1,34 +1,28 @@
 //! The nodes of the cluster as this client knows them: who they are, which is the RW, which answer.
 
+mod node;
+mod pin;
+
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_protocol::request::Request;
+use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeReport, Role};
-use headwater_protocol::{Error, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
-use tracing::{debug, info};
-use uuid::Uuid;
+use tracing::info;
 
+use crate::ClientError;
 use crate::client::ReadFrom;
-use crate::operation::{self, Operation};
 use crate::socket::expiry;
-use crate::{ClientError, Connection};
-
-/// How long a node that failed is asked last: twice as long each time that it fails again, as each costs somebody his patience.
-const FAILED_FOR: Duration = Duration::from_secs(1);
-const FAILED_FOR_MAX: Duration = Duration::from_secs(32);
-
-/// How long a node may take to let us in: an operation has time then to find out who else there is.
-const OPEN_MAX: Duration = Duration::from_secs(2);
-
-/// A node that was given less time than this has not failed by not using it.
-const FAIR: Duration = Duration::from_millis(50);
+use node::Node;
+use pin::{ClusterPin, Responder};
 
 /// How long a node may take to say what it is.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,103 +33,14 @@ const LEARNING_TIMEOUT: Duration = Duration::from_secs(2);
 /// How old what is known may grow before reads have it looked at again, so that nodes that came or came back are used.
 const KNOWN_FOR: Duration = Duration::from_secs(10);
 
-/// One node, and the connection to it that all requests of this client share.
-pub(crate) struct Node {
-    pub(crate) address: String,
-    identity: Identity,
-    connection: tokio::sync::Mutex<Option<Connection>>,
-    failed: Mutex<Option<Failure>>,
-}
-
-#[derive(Clone, Copy)]
-struct Failure {
-    /// The last one.
-    at: Instant,
-    /// How long the node is asked last, and until when.
-    long: Duration,
-    until: Instant,
-}
-
-impl Node {
-    fn new(address: &str, identity: &Identity) -> Arc<Node> {
-        Arc::new(Node {
-            address: address.into(),
-            identity: identity.clone(),
-            connection: Default::default(),
-            failed: Default::default(),
-        })
-    }
-
-    /// Carries out one operation on this node, on a new connection where there is none.
-    pub(crate) async fn perform<T>(
-        &self,
-        operation: Operation<T>,
-        expires: Instant,
-    ) -> Result<(T, Option<Lsn>), ClientError> {
-        // An RO that its RW does not reach says so, and serves nobody who wants more.
-        let proves_nothing = matches!(operation.request, Request::Status);
-        let began = Instant::now();
-        let result = match self.connection(expires).await {
-            Ok(connection) => {
-                let left = expires.saturating_duration_since(Instant::now());
-                connection.perform(operation, left).await
-            }
-            Err(error) => Err(error),
-        };
-        match &result {
-            // It is there and says why: another would not do better.
-            Err(ClientError::Refused(
-                Error::Overloaded(_) | Error::DiskFull | Error::TooFewReplicas { .. },
-            )) => {}
-            Err(_) if Instant::now() >= expires && began + FAIR > expires => {}
-            Err(error) if error.is_of_the_node() => {
-                debug!(node = self.address, %error, "a node failed and is asked last for a while");
-                let (mut failed, now) = (self.failed.lock(), Instant::now());
-                // Many may have waited for the same failure.
-                *failed = Some(match *failed {
-                    Some(failure) if now < failure.until => Failure { at: now, ..failure },
-                    before => {
-                        let long = before.map_or(FAILED_FOR, |before| FAILED_FOR_MAX.min(before.long * 2));
-                        Failure { at: now, long, until: now + long }
-                    }
-                });
-            }
-            _ if proves_nothing => {}
-            _ => *self.failed.lock() = None,
-        }
-        result
-    }
-
-    async fn connection(&self, expires: Instant) -> Result<Connection, ClientError> {
-        // Held while it is opened: whoever else wants it waits for that one.
-        let mut connection = timeout_at(expires, self.connection.lock()).await.map_err(|_| {
-            ClientError::Unreachable { address: self.address.clone(), why: "it does not answer".into() }
-        })?;
-        match connection.as_ref().filter(|connection| !connection.is_closed()) {
-            Some(open) => Ok(open.clone()),
-            None => {
-                let left = expires.saturating_duration_since(Instant::now()).min(OPEN_MAX);
-                Ok(connection.insert(Connection::open_as(&self.identity, &self.address, left).await?).clone())
-            }
-        }
-    }
-
-    pub(crate) fn has_failed(&self) -> bool {
-        self.failed_at().is_some()
-    }
-
-    /// When it failed last, if that still counts.
-    pub(crate) fn failed_at(&self) -> Option<Instant> {
-        self.failed.lock().filter(|failure| Instant::now() < failure.until).map(|failure| failure.at)
-    }
-}
-
 /// What was learnt when the nodes were asked last.
 struct Known {
     /// Every node once; the named ones first.
     nodes: Vec<Arc<Node>>,
     rw: Option<Arc<Node>>,
     ros: Vec<Arc<Node>>,
+    /// The latest epoch of an RW that responded.
+    rw_epoch: Epoch,
     /// When the asking began.
     asked: Instant,
 }
@@ -145,8 +50,7 @@ pub(crate) struct Nodes {
     identity: Identity,
     named: Vec<Arc<Node>>,
     known: Mutex<Known>,
-    /// The cluster that they are of, once one has said it.
-    cluster: OnceLock<Uuid>,
+    pin: Arc<ClusterPin>,
     /// Held while the nodes are asked.
     asking: Arc<tokio::sync::Mutex<()>>,
     turn: AtomicUsize,
@@ -157,21 +61,38 @@ type Answers = Vec<(Arc<Node>, Result<NodeReport, ClientError>)>;
 impl Nodes {
     /// None of them asked yet.
     pub(crate) fn named(addresses: &[String], identity: &Identity) -> Nodes {
+        let pin = Arc::new(ClusterPin::new(addresses));
         let mut named: Vec<Arc<Node>> = Vec::new();
         for address in addresses {
             if !named.iter().any(|node| node.address == *address) {
-                named.push(Node::new(address, identity));
+                named.push(Node::new(address, identity, &pin));
             }
         }
-        let known = Known { nodes: named.clone(), rw: None, ros: Vec::new(), asked: Instant::now() };
+        let known = Known {
+            nodes: named.clone(),
+            rw: None,
+            ros: Vec::new(),
+            rw_epoch: Epoch::NONE,
+            asked: Instant::now(),
+        };
         Nodes {
             identity: identity.clone(),
             named,
             known: Mutex::new(known),
-            cluster: OnceLock::new(),
+            pin,
             asking: Default::default(),
             turn: AtomicUsize::new(0),
         }
+    }
+
+    /// The cluster that this client uses.
+    pub(crate) fn pin(&self) -> &ClusterPin {
+        &self.pin
+    }
+
+    /// The latest epoch of an RW that responded to the last survey.
+    pub(crate) fn rw_epoch(&self) -> Epoch {
+        self.known.lock().rw_epoch
     }
 
     /// The RW, if one is known.
@@ -206,7 +127,7 @@ impl Nodes {
     pub(crate) fn follow_hint(&self, rw: &str) {
         let mut known = self.known.lock();
         let node = known.nodes.iter().find(|node| node.address == rw).cloned();
-        let node = node.unwrap_or_else(|| Node::new(rw, &self.identity));
+        let node = node.unwrap_or_else(|| Node::new(rw, &self.identity, &self.pin));
         if !known.nodes.iter().any(|other| Arc::ptr_eq(other, &node)) {
             known.nodes.push(node.clone());
         }
@@ -220,23 +141,28 @@ impl Nodes {
             return;
         }
         // Beside the caller: what all operations go by is not cut short because this one is out of time.
-        let nodes = self.clone();
-        let learning = tokio::spawn(async move {
-            nodes.ask_all(expiry(LEARNING_TIMEOUT)).await;
-            drop(asking);
-        });
-        let _ = timeout_at(expires, learning).await;
+        let _ = timeout_at(expires, self.spawn_survey(asking)).await;
     }
 
     /// Has the nodes asked again, beside the caller, if that was long ago.
     pub(crate) fn refresh(self: &Arc<Self>) {
-        let mut known = self.known.lock();
-        if known.asked.elapsed() > KNOWN_FOR {
-            // So that one read of many starts it.
-            known.asked = Instant::now();
-            let nodes = self.clone();
-            tokio::spawn(async move { nodes.learn(expiry(LEARNING_TIMEOUT)).await });
+        self.refresh_after(KNOWN_FOR);
+    }
+
+    /// Starts a survey in the background, unless one is running or the last one began less than `age` ago.
+    pub(crate) fn refresh_after(self: &Arc<Self>, age: Duration) {
+        let is_due = self.known.lock().asked.elapsed() > age;
+        if is_due && let Ok(asking) = self.asking.clone().try_lock_owned() {
+            self.spawn_survey(asking);
         }
+    }
+
+    fn spawn_survey(self: &Arc<Self>, asking: OwnedMutexGuard<()>) -> JoinHandle<()> {
+        let nodes = self.clone();
+        tokio::spawn(async move {
+            nodes.ask_all(expiry(LEARNING_TIMEOUT)).await;
+            drop(asking);
+        })
     }
 
     /// Asks every node what it is, and every node that they speak of; learns from it.
@@ -256,18 +182,18 @@ impl Nodes {
             asked.extend(unasked.iter().map(|node| node.address.clone()));
             let mentioned = unasked.into_iter().map(|node| async {
                 let expires = expires.min(Instant::now() + STATUS_TIMEOUT);
-                let status = node.perform(operation::status(), expires).await.map(|(status, _)| status);
+                let status = node.report(expires).await;
                 (node, status)
             });
             for (node, status) in join_all(mentioned).await {
-                let status = self.of_one_cluster(&node, status);
                 if !answers.iter().any(|(_, other)| is_same(other, &status)) {
                     answers.push((node, status));
                 }
             }
             let mentioned = mentions(&answers).into_iter().filter(|address| !asked.contains(address));
-            unasked = mentioned.map(|address| Node::new(&address, &self.identity)).collect();
+            unasked = mentioned.map(|address| Node::new(&address, &self.identity, &self.pin)).collect();
         }
+        self.keep_one_cluster(&mut answers);
         self.take_in(&mut answers, began);
         answers
     }
@@ -282,6 +208,7 @@ impl Nodes {
         let of_role = |role| statuses().filter(move |(_, status)| status.role == role);
         // A deposed RW may not know it yet: the newest epoch is right.
         let rw = of_role(Role::Rw).max_by_key(|(_, status)| status.epoch).map(|(node, _)| node.clone());
+        let rw_epoch = of_role(Role::Rw).map(|(_, status)| status.epoch).max().unwrap_or_default();
         // One that is down is known by what its ROs say.
         let upstream = of_role(Role::Ro).max_by_key(|(_, status)| status.epoch).and_then(|(_, status)| {
             let upstream = status.upstream.as_ref()?;
@@ -311,23 +238,27 @@ impl Nodes {
         if address(&known.rw) != address(&rw) {
             info!(before = address(&known.rw), now = address(&rw), "the RW is another node");
         }
-        *known = Known { nodes, rw, ros, asked: began };
+        *known = Known { nodes, rw, ros, rw_epoch, asked: began };
     }
 
-    /// The status, unless it is another cluster's than the first that answered: a node's old address may be anybody's.
-    fn of_one_cluster(
-        &self,
-        node: &Node,
-        status: Result<NodeReport, ClientError>,
-    ) -> Result<NodeReport, ClientError> {
-        let status = status?;
-        if let Some(cluster) = status.cluster_id
-            && *self.cluster.get_or_init(|| cluster) != cluster
-        {
-            let why = format!("is a node of the cluster {}, another one", status.cluster);
-            return Err(ClientError::NotHeadwater { address: node.address.clone(), why });
+    /// Pins a cluster if none is pinned yet, and replaces the statuses of all others with errors.
+    fn keep_one_cluster(&self, answers: &mut Answers) {
+        let responders = answers.iter().filter_map(|(node, report)| {
+            Some(Responder {
+                address: &node.address,
+                is_named: self.is_named(node),
+                report: report.as_ref().ok()?,
+            })
+        });
+        let decided = self.pin.decide(&responders.collect::<Vec<_>>());
+        for (node, answer) in answers {
+            if let Ok(report) = answer
+                && let Err(error) =
+                    decided.clone().and(self.pin.reject_foreign(&node.address, report.cluster_id))
+            {
+                *answer = Err(error);
+            }
         }
-        Ok(status)
     }
 
     fn is_named(&self, node: &Arc<Node>) -> bool {
@@ -343,7 +274,8 @@ impl Nodes {
 
 /// Whether both are one node's, reached by two addresses.
 fn is_same(one: &Result<NodeReport, ClientError>, other: &Result<NodeReport, ClientError>) -> bool {
-    let who = |status: &NodeReport| (status.role, status.name.clone(), status.address.clone());
+    let who =
+        |status: &NodeReport| (status.cluster_id, status.role, status.name.clone(), status.address.clone());
     matches!((one, other), (Ok(one), Ok(other)) if who(one) == who(other))
 }
 

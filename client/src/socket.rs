@@ -1,6 +1,7 @@
 //! A connection to a node: opened, its other end known to be a node of this version, encrypted or not; its frames split.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -118,9 +119,13 @@ impl Writer {
     }
 }
 
-/// A name may have several addresses: each gets its share of the time, as a host that is gone says nothing.
 async fn connect(address: &str, expires: Instant) -> io::Result<TcpStream> {
     let addresses: Vec<_> = lookup_host(address).await?.collect();
+    connect_to_any(&addresses, expires).await
+}
+
+/// Each address gets its share of the time, because a host that is down does not respond at all.
+async fn connect_to_any(addresses: &[SocketAddr], expires: Instant) -> io::Result<TcpStream> {
     let mut connected = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     for (tried, address) in addresses.iter().enumerate() {
         let left = expires.saturating_duration_since(Instant::now());
@@ -156,6 +161,18 @@ impl Frames {
         Frames { socket, buffer: BytesMut::new(), has_grown: false }
     }
 
+    /// Like [`Frames::next`]; none if no byte arrives during a period of `silence`. A large frame may take many periods.
+    pub(crate) async fn next_unless_silent(&mut self, silence: Duration) -> Option<Result<Frame, String>> {
+        loop {
+            let received = self.buffer.len();
+            match timeout(silence, self.next()).await {
+                Ok(frame) => return Some(frame),
+                Err(_) if self.buffer.len() == received => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
     /// The next frame; or why there is none any more.
     pub(crate) async fn next(&mut self) -> Result<Frame, String> {
         loop {
@@ -182,3 +199,6 @@ impl Frames {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

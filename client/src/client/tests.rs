@@ -110,8 +110,10 @@ async fn a_read_that_no_replica_serves_is_forwarded_as_strong_as_it_was() {
 #[tokio::test]
 async fn out_of_time_is_not_out_of_nodes() {
     let attempt = async || {
-        let late = Node::start(ro(), |_, _| behind()).await;
-        let main = Node::start(rw(&[&late]), |_, _| Reply::Answer(Response::Error(Error::Stopping))).await;
+        let cluster_id = Some(uuid::Uuid::from_u128(1));
+        let late = Node::start(NodeStatus { cluster_id, ..ro() }, |_, _| behind()).await;
+        let status = NodeStatus { cluster_id, ..rw(&[&late]) };
+        let main = Node::start(status, |_, _| Reply::Answer(Response::Error(Error::Stopping))).await;
         let nodes = vec![main.address()];
         let options = Options { nodes, deadline: LONG, forward_to_rw: false, ..Options::default() };
         let client = Client::connect(options).await.unwrap().within(SHORT);

@@ -1,6 +1,12 @@
+mod resume;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use headwater_protocol::request::Request;
+use headwater_protocol::response::{Reflects, Response};
+use headwater_protocol::{Error, Served};
 
 use super::*;
 use crate::Connection;
@@ -11,10 +17,18 @@ fn watched(numbers: Range<u64>) -> Response {
     Response::Watched { entries: numbers.map(entry).collect(), lsn }
 }
 
+fn scanned(entries: impl Iterator<Item = Entry>) -> Reply {
+    let reflects = Reflects { lsn: Lsn::ZERO, served: Served::Local };
+    Reply::Answer(Response::Scan { entries: entries.collect(), more: false, reflects })
+}
+
 /// Each node gives three entries from where it is asked and then ends, in every way in which one can.
 #[tokio::test]
 async fn a_watch_resumes_without_gap_or_repeat() {
     let three_and_end = |nth: usize, request: &Request| {
+        if let Request::Scan { from, limit, .. } = request {
+            return scanned((from.get()..).take(*limit as usize).map(entry));
+        }
         let Request::Watch { from, .. } = request else { panic!("{request:?}") };
         let three = watched(from.get()..from.get() + 3);
         match nth % 3 {
@@ -30,7 +44,9 @@ async fn a_watch_resumes_without_gap_or_repeat() {
     for number in 4..100 {
         assert_eq!(watch.next().await.unwrap().unwrap(), entry(number));
     }
-    assert!(one.seen().len() >= 10 && two.seen().len() >= 10);
+    for node in [one, two] {
+        assert!(node.seen().iter().filter(|request| matches!(request, Request::Watch { .. })).count() >= 10);
+    }
     assert_eq!(client.position(), Lsn::new(100 * 8));
 }
 

@@ -107,6 +107,7 @@ impl Failure {
                 ClientError::NotHeadwater { .. } => "not-headwater",
                 ClientError::NotAdmitted { .. } => "not-admitted",
                 ClientError::NoRw { .. } => "no-rw",
+                ClientError::Malformed { .. } if source.is_history_changed() => "history-changed",
                 ClientError::Malformed { .. } => "malformed",
                 ClientError::InvalidArgument(_) => "invalid-argument",
             },

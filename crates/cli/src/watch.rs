@@ -2,7 +2,7 @@ use std::pin::pin;
 
 use clap::Args;
 use headwater_client::ReadFrom;
-use headwater_protocol::{Consistency, Seqno, ShardName};
+use headwater_protocol::{Seqno, ShardName};
 
 use crate::cluster::{ClusterArgs, seqno, shard_name};
 use crate::data::{EntryJson, preview};
@@ -27,14 +27,11 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> 
     let client = cluster.client(ReadFrom::Replicas).await?;
     let shard = &args.shard;
     let of = || Failure::of(format!("shard {shard}"));
-    let start = match args.start {
-        Some(start) => start,
-        None => match client.head(shard, Consistency::Strong).await.map_err(of())?.entry {
-            Some(head) => head.seqno.next().unwrap_or(Seqno::MAX),
-            None => Seqno::ZERO,
-        },
+    let watch = match args.start {
+        Some(start) => client.watch(shard, start).await,
+        None => client.watch_next(shard).await,
     };
-    let mut watch = client.watch(shard, start).await.map_err(of())?;
+    let mut watch = watch.map_err(of())?;
     let mut abandoned = pin!(out.abandoned());
     loop {
         let entry = tokio::select! {

@@ -1,0 +1,173 @@
+//! One node: its shared connection and its recent failures.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use headwater_protocol::status::NodeReport;
+use headwater_protocol::{Error, Lsn};
+use headwater_security::Identity;
+use parking_lot::Mutex;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+use uuid::Uuid;
+
+use super::pin::ClusterPin;
+use crate::operation::Operation;
+use crate::{ClientError, Connection};
+
+/// How long a node that failed is asked last: twice as long each time that it fails again, as each costs somebody his patience.
+const FAILED_FOR: Duration = Duration::from_secs(1);
+const FAILED_FOR_MAX: Duration = Duration::from_secs(32);
+
+/// How long a node may take to let us in: an operation has time then to find out who else there is.
+const OPEN_MAX: Duration = Duration::from_secs(2);
+
+/// A node that was given less time than this has not failed by not using it.
+const FAIR: Duration = Duration::from_millis(50);
+
+/// One node, and the connection to it that all requests of this client share.
+pub(crate) struct Node {
+    pub(crate) address: String,
+    identity: Identity,
+    pin: Arc<ClusterPin>,
+    link: tokio::sync::Mutex<Option<Arc<Link>>>,
+    failed: Mutex<Option<Failure>>,
+}
+
+/// A connection, and the cluster id that the node reported on it. A node keeps its id for the life of a connection.
+struct Link {
+    connection: Connection,
+    cluster: OnceLock<Uuid>,
+}
+
+impl Link {
+    async fn report(&self, timeout: Duration) -> Result<NodeReport, ClientError> {
+        let report = self.connection.report(timeout).await?;
+        if let Some(cluster) = report.cluster_id {
+            self.cluster.get_or_init(|| cluster);
+        }
+        Ok(report)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Failure {
+    /// The last one.
+    at: Instant,
+    /// How long the node is asked last, and until when.
+    long: Duration,
+    until: Instant,
+}
+
+impl Node {
+    pub(super) fn new(address: &str, identity: &Identity, pin: &Arc<ClusterPin>) -> Arc<Node> {
+        Arc::new(Node {
+            address: address.into(),
+            identity: identity.clone(),
+            pin: pin.clone(),
+            link: Default::default(),
+            failed: Default::default(),
+        })
+    }
+
+    /// Executes one operation. Nothing is sent on a connection until its cluster id has been checked.
+    pub(crate) async fn perform<T>(
+        &self,
+        operation: Operation<T>,
+        expires: Instant,
+    ) -> Result<(T, Option<Lsn>), ClientError> {
+        let began = Instant::now();
+        let result = async {
+            let link = self.checked_link(expires).await?;
+            link.connection.perform(operation, left(expires)).await
+        };
+        let result = result.await;
+        match &result {
+            Err(error) if error.is_of_the_node() => self.record_failure(error, began, expires),
+            _ => *self.failed.lock() = None,
+        }
+        result
+    }
+
+    /// The node's status, unless it belongs to another cluster than the pinned one.
+    ///
+    /// Success does not clear an earlier failure: a detached RO reports its status, but serves no strong read.
+    pub(super) async fn report(&self, expires: Instant) -> Result<NodeReport, ClientError> {
+        let began = Instant::now();
+        let result = async {
+            let (link, _) = self.link(expires).await?;
+            let report = link.report(left(expires)).await?;
+            self.pin.reject_foreign(&self.address, report.cluster_id).map(|()| report)
+        };
+        result.await.inspect_err(|error| self.record_failure(error, began, expires))
+    }
+
+    fn record_failure(&self, error: &ClientError, began: Instant, expires: Instant) {
+        match error {
+            // It is there and says why: another would not do better.
+            ClientError::Refused(Error::Overloaded(_) | Error::DiskFull | Error::TooFewReplicas { .. }) => {}
+            _ if Instant::now() >= expires && began + FAIR > expires => {}
+            _ if error.is_of_the_node() => {
+                debug!(node = self.address, %error, "a node failed and is asked last for a while");
+                let (mut failed, now) = (self.failed.lock(), Instant::now());
+                // Many may have waited for the same failure.
+                *failed = Some(match *failed {
+                    Some(failure) if now < failure.until => Failure { at: now, ..failure },
+                    before => {
+                        let long = before.map_or(FAILED_FOR, |before| FAILED_FOR_MAX.min(before.long * 2));
+                        Failure { at: now, long, until: now + long }
+                    }
+                });
+            }
+            _ => {}
+        }
+    }
+
+    async fn checked_link(&self, expires: Instant) -> Result<Arc<Link>, ClientError> {
+        let (link, _lock) = self.link(expires).await?;
+        if link.cluster.get().is_none() {
+            link.report(left(expires).min(OPEN_MAX)).await?;
+        }
+        self.pin.admit(&self.address, link.cluster.get().copied()).map(|()| link)
+    }
+
+    /// The open connection or a new one, and the lock that makes concurrent requests share its set-up.
+    async fn link(
+        &self,
+        expires: Instant,
+    ) -> Result<(Arc<Link>, MutexGuard<'_, Option<Arc<Link>>>), ClientError> {
+        let mut slot = timeout_at(expires, self.link.lock()).await.map_err(|_| ClientError::Unreachable {
+            address: self.address.clone(),
+            why: "it does not answer".into(),
+        })?;
+        // An address that led to another cluster may resolve to a different node next time.
+        let is_usable = |link: &Arc<Link>| {
+            !link.connection.is_closed()
+                && self.pin.reject_foreign(&self.address, link.cluster.get().copied()).is_ok()
+        };
+        let link = match slot.take().filter(is_usable) {
+            Some(link) => link,
+            None => {
+                let timeout = left(expires).min(OPEN_MAX);
+                let connection = Connection::open_as(&self.identity, &self.address, timeout).await?;
+                Arc::new(Link { connection, cluster: OnceLock::new() })
+            }
+        };
+        *slot = Some(link.clone());
+        Ok((link, slot))
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed_at().is_some()
+    }
+
+    /// When it failed last, if that still counts.
+    pub(crate) fn failed_at(&self) -> Option<Instant> {
+        self.failed.lock().filter(|failure| Instant::now() < failure.until).map(|failure| failure.at)
+    }
+}
+
+fn left(expires: Instant) -> Duration {
+    expires.saturating_duration_since(Instant::now())
+}

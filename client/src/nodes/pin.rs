@@ -1,0 +1,128 @@
+//! The one cluster that a client uses. An address proves nothing: a node of another cluster may have taken it.
+
+use std::sync::OnceLock;
+
+use headwater_protocol::status::NodeReport;
+use headwater_protocol::{Error, Lsn};
+use parking_lot::Mutex;
+use tracing::warn;
+use uuid::Uuid;
+
+use super::mentioned_by;
+use crate::ClientError;
+
+/// The cluster id. Once set, it never changes.
+pub(crate) struct ClusterPin {
+    id: OnceLock<Uuid>,
+    /// The named addresses. A single one decides without a survey.
+    named: Vec<String>,
+    /// Why the last survey could not choose between clusters.
+    conflict: Mutex<Option<ClientError>>,
+}
+
+/// A node that responded to a survey.
+pub(super) struct Responder<'a> {
+    pub(super) address: &'a str,
+    pub(super) is_named: bool,
+    pub(super) report: &'a NodeReport,
+}
+
+impl ClusterPin {
+    pub(super) fn new(named: &[String]) -> ClusterPin {
+        ClusterPin { id: OnceLock::new(), named: named.to_vec(), conflict: Mutex::default() }
+    }
+
+    /// Pins the cluster that a survey shows, unless one is pinned. The named responders come first, in their order.
+    pub(super) fn decide(&self, responders: &[Responder<'_>]) -> Result<(), ClientError> {
+        if self.id.get().is_some() {
+            return Ok(());
+        }
+        let choice = choose(responders);
+        *self.conflict.lock() = choice.clone().err();
+        if let Some(id) = choice? {
+            self.id.get_or_init(|| id);
+            for node in responders {
+                if let Err(error) = self.reject_foreign(node.address, node.report.cluster_id) {
+                    warn!(%error, "ignoring a node of another cluster");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The error if the named nodes disagree, and no cluster is pinned for that reason.
+    pub(crate) fn conflict(&self) -> Option<ClientError> {
+        self.conflict.lock().clone().filter(|_| self.id.get().is_none())
+    }
+
+    /// Fails if the node reports another id than the pinned one.
+    pub(crate) fn reject_foreign(&self, address: &str, reported: Option<Uuid>) -> Result<(), ClientError> {
+        match (self.id.get(), reported) {
+            (Some(pinned), Some(id)) if *pinned != id => {
+                let why = format!(
+                    "belongs to another cluster: its cluster id is {id}, but this client uses {pinned}"
+                );
+                Err(ClientError::NotHeadwater { address: address.into(), why })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless a node that reports this id may serve reads, writes and watches.
+    pub(crate) fn admit(&self, address: &str, reported: Option<Uuid>) -> Result<(), ClientError> {
+        match (self.id.get(), reported) {
+            (Some(_), Some(_)) => self.reject_foreign(address, reported),
+            // It could join any cluster while the request waits.
+            (Some(_), None) => {
+                let why = format!("{address} has not joined a cluster yet");
+                Err(Error::ReplicaBehind { applied: Lsn::ZERO, why }.into())
+            }
+            (None, None) => self.conflict().map_or(Ok(()), Err),
+            (None, Some(id)) if self.named == [address] => {
+                self.id.get_or_init(|| id);
+                self.reject_foreign(address, reported)
+            }
+            // The caller surveys the nodes before it retries.
+            (None, Some(_)) => Err(self.conflict().unwrap_or_else(|| ClientError::Unreachable {
+                address: address.into(),
+                why: "its cluster id has not been compared with the other nodes' yet".into(),
+            })),
+        }
+    }
+}
+
+/// The cluster that the named nodes stand for; none if no node has joined one.
+///
+/// Order alone would favour a stray node that is named first. Size alone would let one mistyped address divert a client to a
+/// larger, unrelated cluster. The largest cluster therefore also needs to be named first, or to list the strays' addresses.
+fn choose(responders: &[Responder<'_>]) -> Result<Option<Uuid>, ClientError> {
+    let of = |id| responders.iter().filter(move |node| node.report.cluster_id == id);
+    let lists = |id, node: &Responder<'_>| {
+        let mut listed = of(id).flat_map(|member| mentioned_by(member.report));
+        listed.any(|address| address == node.address || address == node.report.address)
+    };
+    // A node without an id stands for the cluster that it tries to join.
+    let named = responders.iter().filter(|node| node.is_named || lists(None, node));
+    let mut named: Vec<_> = named.filter_map(|node| Some((node.report.cluster_id?, node))).collect();
+    if named.is_empty() {
+        named = responders.iter().filter_map(|node| Some((node.report.cluster_id?, node))).collect();
+    }
+    let Some(&(first, first_node)) = named.first() else { return Ok(None) };
+    let rivals = |id| named.iter().filter(move |(other, _)| *other != id);
+    let size = |id| of(Some(id)).count();
+    let wins = |&id: &Uuid| {
+        rivals(id).all(|(other, node)| size(id) > size(*other) && (id == first || lists(Some(id), node)))
+    };
+    named.iter().map(|(id, _)| *id).find(wins).map(Some).ok_or_else(|| {
+        let others: Vec<_> =
+            rivals(first).map(|(id, node)| format!("{} (cluster id {id})", node.address)).collect();
+        let why = format!(
+            "(cluster id {first}) belongs to another cluster than {}: name the nodes of one cluster only",
+            others.join(", ")
+        );
+        ClientError::NotHeadwater { address: first_node.address.into(), why }
+    })
+}
+
+#[cfg(test)]
+mod tests;
