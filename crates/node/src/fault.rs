@@ -3,6 +3,8 @@ use std::process;
 
 use tracing::error;
 
+use crate::logging::stderr::write_last;
+
 /// A node ends with this when it finds a fault in itself.
 pub const EXIT_FAULT: i32 = 70;
 
@@ -14,7 +16,7 @@ pub fn exit_on_panic() {
     panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         error!(thread = thread.name(), "{panic}: this is a fault in Headwater; the node ends");
-        eprintln!("{}", std::backtrace::Backtrace::force_capture());
+        write_last(&std::backtrace::Backtrace::force_capture().to_string());
         process::exit(EXIT_FAULT);
     }));
 }

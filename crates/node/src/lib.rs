@@ -28,6 +28,7 @@ pub use host::Host;
 pub use lease_clock::lease_clock_us;
 pub use limits::{Place, Places, raise_open_files};
 pub use logging::init_logging;
+pub use logging::stderr::{log_lines_dropped, report_fatal};
 pub use read::Query;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
 pub use service::{Answer, Call, Next, Service};

@@ -4,20 +4,26 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
+mod queue;
+pub(crate) mod stderr;
 #[cfg(feature = "otlp")]
 mod traces;
 
 /// Sends log lines at or above `filter` (`info`, `warn,headwater_ro_node=debug`, …) to standard error; and with the feature `otlp` spans to a
 /// collector, if the environment names one, until what is returned is dropped.
+///
+/// If standard error stops accepting lines, they are dropped and [counted](crate::log_lines_dropped). Dropping the returned value flushes
+/// the queued lines.
 pub fn init_logging(filter: &str) -> Result<impl Sized + use<>, String> {
     let filter = EnvFilter::try_new(filter).map_err(|e| format!("log filter {filter:?}: {e}"))?;
+    stderr::start();
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(stderr::Stderr)
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
         .with_filter(filter);
     let (spans, exporter) = traces::export()?;
     tracing_subscriber::registry().with(lines).with(spans).try_init().map_err(|e| format!("log: {e}"))?;
-    Ok(exporter)
+    Ok((exporter, stderr::FlushGuard))
 }
 
 #[cfg(not(feature = "otlp"))]
