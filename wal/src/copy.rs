@@ -91,7 +91,7 @@ impl LogCopy {
         let path = dir.path().to_owned();
         let mut writer = Writer {
             space_end: layout.files_end()?,
-            files: SegmentWriter::new(layout.clone()),
+            files: SegmentWriter::after(layout.clone(), end.lsn),
             layout,
             identity,
             end: end.lsn,
@@ -272,6 +272,7 @@ impl Writer {
             self.layout.cut_file(self.end)?;
             at = at.advance((room * WORD_BYTES) as u64);
             words = &words[room..];
+            self.files = SegmentWriter::after(self.layout.clone(), at);
         } else if self.space_end <= self.end {
             // A checkpoint's place: its log begins inside a segment.
             self.create(self.layout.first(at), stretch.epoch, &[])?;

@@ -82,7 +82,7 @@ pub fn spawn_flusher(
     let parker =
         parker.ok_or_else(|| io::Error::new(io::ErrorKind::AlreadyExists, "the log has had its flusher"))?;
     *wal.flusher.turn.lock() = Some(Turn {
-        writer: SegmentWriter::new(wal.layout.clone()),
+        writer: SegmentWriter::after(wal.layout.clone(), wal.flushed()),
         words: Vec::new(),
         written: wal.flushed(),
         on_batch: Box::new(on_batch),

@@ -15,6 +15,7 @@ mod ring;
 mod cursor;
 mod segment;
 mod data_dir;
+mod dir_watch;
 mod durable;
 mod recovered;
 mod wal;
@@ -29,6 +30,7 @@ pub mod checkpoint;
 pub use append::Appender;
 pub use copy::LogCopy;
 pub use data_dir::DataDir;
+pub use dir_watch::{DirWatch, FileLost};
 pub use durable::{flushing_is_off, turn_flushing_off};
 pub use error::{
     AppendError, CheckpointFlaw, Damage, FileError, Flaw, FlushError, OpenError, Overwritten, ReadError,

@@ -34,6 +34,7 @@ use rustix::io::Errno;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::dir_watch::{self, Watched};
 use crate::durable::{flush_all, flush_data};
 use crate::error::{FileError, OpenError};
 use crate::record::WORD_BYTES;
@@ -369,7 +370,7 @@ impl Layout {
 
 /// Removes a file, which may be gone already.
 pub(crate) fn remove_if_there(path: &Path) -> Result<(), FileError> {
-    match fs::remove_file(path) {
+    match dir_watch::remove(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(FileError::of("remove", path)(error)),
         _ => Ok(()),
     }
@@ -407,11 +408,18 @@ fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
 pub(crate) struct SegmentWriter {
     layout: Layout,
     open: Option<(Lsn, PathBuf, File)>,
+    watched: Option<Watched>,
 }
 
 impl SegmentWriter {
     pub(crate) fn new(layout: Layout) -> SegmentWriter {
-        SegmentWriter { layout, open: None }
+        SegmentWriter { layout, open: None, watched: None }
+    }
+
+    /// A writer for a log that ends at `end`. The last segment is watched even before the first write.
+    pub(crate) fn after(layout: Layout, end: Lsn) -> SegmentWriter {
+        let watched = Watched::new(layout.path(Lsn::new(end.get().saturating_sub(1))));
+        SegmentWriter { layout, open: None, watched }
     }
 
     /// Writes the words at `at`. A file that is left behind on the way is flushed.
@@ -447,6 +455,9 @@ impl SegmentWriter {
         if self.open.as_ref().is_none_or(|(open, ..)| *open != first) {
             self.sync()?;
             let path = self.layout.path(at);
+            // Released first, because it may be the same file.
+            self.watched = None;
+            self.watched = Watched::new(path.clone());
             let file = File::options().write(true).open(&path).map_err(FileError::of("open", &path))?;
             self.open = Some((first, path, file));
         }
