@@ -1,4 +1,6 @@
-use std::fs;
+mod stalled_output;
+
+use std::{fs, io};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -13,15 +15,20 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Listens from here on.
+    /// Listens from here on. After a signal, a stalled reader no longer blocks the command's output.
     pub(crate) fn listen() -> Result<Signals, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|e| Failure::Failed(format!("cannot listen for signals: {e}")));
+        let failed = |e| Failure::Failed(format!("cannot listen for signals: {e}"));
+        let signals = Signals::register().map_err(failed)?;
+        Signals::register().and_then(stalled_output::discard_after).map_err(failed)?;
+        Ok(signals)
+    }
+
+    fn register() -> io::Result<Signals> {
         let is_ignored = fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status));
         Ok(Signals {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hangup: if is_ignored { None } else { Some(listen(SignalKind::hangup())?) },
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: if is_ignored { None } else { Some(signal(SignalKind::hangup())?) },
         })
     }
 
