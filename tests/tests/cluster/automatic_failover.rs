@@ -1,5 +1,8 @@
-//! Promotion without anybody's doing: etcd says who reigns. These tests need `etcd` in PATH: `scripts/install-deps --etcd`.
+//! Automatic failover through etcd. These tests need `etcd` in PATH: `scripts/install-deps --etcd`.
 
+mod etcd_operations;
+
+use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::ClientError;
@@ -48,13 +51,13 @@ async fn load(cluster: &Cluster) -> Load {
 }
 
 /// Writes it; again where nobody can say whether it was written, as the RW's right to reign may run out while a busy machine holds it up.
-async fn append(client: &Client, data: &'static str) -> Lsn {
+pub(crate) async fn append(client: &Client, data: &'static str) -> Lsn {
     let shard = ShardName::new("s").unwrap();
     eventually("it is written", async || Some(client.append(&shard, data.into()).await.ok()?.1)).await
 }
 
 /// Waits until one node reigns, an epoch after `epoch`, and all that run follow it. Gives its name and epoch.
-async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
+pub(crate) async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
     let look = || async {
         let (mut rw, mut follow) = (None, Vec::new());
         for node in nodes {
@@ -256,7 +259,7 @@ async fn nobody_takes_over_without_an_ro_that_may_alone_have_a_write() {
     let missing = format!("ro2 at {}", cluster.ros[2].address());
     let refuses = async || {
         let log = cluster.ros[..2].iter().map(Node::log).collect::<String>();
-        log.lines().any(|line| line.contains("cannot reign now") && line.contains(&missing)).then_some(())
+        log.lines().any(|line| line.contains("promotion failed") && line.contains(&missing)).then_some(())
     };
     eventually("one of them finds that it may lack a write", refuses).await;
     for ro in &cluster.ros[..2] {
@@ -279,4 +282,55 @@ async fn a_node_takes_over_that_does_not_reach_itself_where_others_do() {
     add_ro(&mut cluster, "tcp", &[&flags[..], &[("advertise", &advertised)]].concat()).await;
     cluster.rw.kill();
     cluster.ros[0].until("it reigns", |status| status.role == Role::Rw).await;
+}
+
+/// A node served an epoch that no other node saw, and was lost. Its epoch must not be used again.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_election_skips_an_epoch_that_only_etcd_knows() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, "60s", "local").await;
+    let (mut keys, key) = (etcd.connect().await, "/headwater/headwater/reign");
+    let mut last: serde_json::Value =
+        serde_json::from_slice(keys.get(key, None).await.unwrap().kvs()[0].value()).unwrap();
+    // Too far ahead for repeated elections to get past it.
+    let unseen = (0..1000).fold(Epoch::NONE, |epoch, _| epoch.next_term());
+    last["epoch"] = unseen.get().into();
+    keys.put(key, last.to_string(), None).await.unwrap();
+    cluster.rw.terminate();
+    cluster.rw.exited().await;
+    let (_, epoch) = settled(&Vec::from_iter(&cluster.ros), Epoch::new(1)).await;
+    assert!(epoch >= unseen.next_term(), "{epoch}");
+}
+
+/// The candidate waits longer than the other nodes defer to their promises.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_election_starts_while_a_candidate_waits() {
+    let etcd = Etcd::start().await;
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "60s"), ("lease", "10s")];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let epoch = hand_over(&cluster.client().await, "ro0").await.epoch;
+    assert_eq!(cluster.settled(epoch).await, 1);
+    assert_eq!(cluster.rw.log().matches("etcd leader lease acquired").count(), 1, "only to bootstrap");
+}
+
+/// The clone has the id that is in the leader key, and no other way to find the RW.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_of_the_rw_follows_it_and_is_elected_under_a_new_id() {
+    let etcd = Etcd::start().await;
+    let mut cluster = Cluster::start(&[("etcd", etcd.endpoint()), ("etcd-ttl", "60s")], &[]).await;
+    append(&cluster.client().await, "one").await;
+    let mut clone = Node::rw(cluster.dir.path(), "clone");
+    cluster.rw.pause();
+    let copied = Command::new("cp").arg("-a").args([cluster.rw.data_dir(), clone.data_dir()]).status();
+    cluster.rw.resume();
+    assert!(copied.unwrap().success());
+    clone.set("etcd", etcd.endpoint()).set("etcd-ttl", "60s").start().await;
+    clone.attached().await;
+    let id = clone.until("it has joined", |status| status.members.nodes.len() == 2).await.node;
+    assert_ne!(id, cluster.rw.status().await.node);
+    cluster.rw.terminate();
+    cluster.rw.exited().await;
+    clone.until("it is elected", |status| status.role == Role::Rw).await;
+    let key = etcd.connect().await.get("/headwater/headwater/rw", None).await.unwrap();
+    assert!(key.kvs()[0].value_str().unwrap().contains(&id.to_string()));
 }

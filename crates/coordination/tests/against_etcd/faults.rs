@@ -198,3 +198,15 @@ async fn a_full_quota_is_reported_with_its_remedy_and_spares_the_holder() {
     client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(member)).await.unwrap();
     acquire(&coordinator, "b", 2).await;
 }
+
+/// What remains of the lease at a renewal is the etcd outage that the holder survives.
+#[tokio::test]
+async fn the_lease_is_renewed_while_most_of_it_remains() {
+    let (etcd, ttl) = (Etcd::start().await, LONG * 7);
+    let a = acquire(&coordinator(&[etcd.endpoint()], ttl).await, "a", 1).await;
+    for _ in 0..2 {
+        let until = a.valid_until();
+        renewed(&a).await;
+        assert!(until.remaining() > ttl * 2 / 3);
+    }
+}

@@ -1,0 +1,144 @@
+//! When a node competes for the etcd leader key, and what holding it allows.
+//!
+//! The key only selects the node that attempts a promotion. The promotion still checks the quorum and the
+//! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
+
+use std::time::Duration;
+
+use headwater_protocol::{Epoch, Lsn};
+use thiserror::Error;
+use uuid::Uuid;
+
+use crate::{NodeRole, NodeView};
+
+/// The head start of each better ranked node.
+pub const RANK_DELAY: Duration = Duration::from_millis(300);
+/// How long the key may take to pass to the candidate of an operator's promotion.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest pause after a failed attempt. Each attempt costs two etcd revisions.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// What a node does about the leader key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Action {
+    /// Nothing.
+    Wait,
+    /// Follow the holder.
+    Follow,
+    /// Take the vacant key for the epoch it was promoted to, so that no election starts while it waits.
+    Claim(Epoch),
+    /// Publish its position, wait for its [`rank`], take the key and attempt a promotion.
+    Campaign,
+    /// Leave the key vacant.
+    Abstain(Ineligible),
+}
+
+/// Why a read replica (RO) does not campaign.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum Ineligible {
+    /// It keeps no log, or has not joined yet.
+    #[error("this node has no log")]
+    NoLog,
+    /// Its primary (RW) serves without the key, so the vacancy does not fence that RW.
+    #[error("this node follows an RW that etcd does not know; set `etcd` on the RW too")]
+    UnmanagedRw,
+    /// It has recently promised an epoch to another attempt.
+    #[error("another promotion is in progress")]
+    PromotionInProgress,
+}
+
+/// A node's replication position, as published in etcd.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Position {
+    id: Uuid,
+    received: (Epoch, Lsn),
+}
+
+impl Position {
+    /// Node `id` has received the log up to `lsn` in `epoch`.
+    pub fn new(id: Uuid, epoch: Epoch, lsn: Lsn) -> Position {
+        Position { id, received: (epoch, lsn) }
+    }
+}
+
+/// How many nodes go first: those that are more up to date, or equally so with a lower id.
+pub fn rank(node: &NodeView, published: &[Position]) -> u32 {
+    let own = (node.epoch, node.received);
+    let goes_first = |other: &Position| other.id != node.id && (other.received, node.id) > (own, other.id);
+    published.iter().map(|other| u32::from(goes_first(other))).sum()
+}
+
+/// Whether node `id` may serve `epoch`, given the key's last holder and the highest epoch recorded in etcd.
+/// For the first epoch, this refuses a second bootstrap (F1).
+pub fn may_serve(id: Uuid, epoch: Epoch, last: Option<(Uuid, Epoch)>) -> bool {
+    last.is_none_or(|(holder, highest)| highest < epoch || (highest == epoch && holder == id))
+}
+
+/// Whether a new holder must first wait one TTL: etcd has lost its data, and with it a lease that may still be in use.
+pub fn must_outwait_lost_lease(epoch: Epoch, highest: Option<Epoch>) -> bool {
+    highest.is_none() && epoch > Epoch::NONE.next()
+}
+
+/// Whether the promoted node at `address` keeps waiting for the key's `holder` to release it. The lease of its own
+/// earlier process is certain to expire.
+pub fn awaits_handover(address: &str, holder: &str, waited: Duration) -> bool {
+    holder == address || waited <= HANDOVER_TIMEOUT
+}
+
+/// One RO's election state.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Elector {
+    /// Its latest promise, and until when it defers to that attempt.
+    deferral: (Epoch, Duration),
+    /// The positions that were published at its last failed attempt.
+    failed_with: Vec<Position>,
+    backoff: Duration,
+    retry_at: Duration,
+}
+
+impl Elector {
+    /// The next action. `holder` is the address in the key, which unlike the id tells a node from its clone.
+    /// `leased` is whether the node is attached and has an epoch lease.
+    pub fn decide(&mut self, node: &NodeView, leased: bool, holder: Option<&str>, now: Duration) -> Action {
+        match (node.role, holder) {
+            (NodeRole::Ro, Some(holder)) if !node.is_at(holder) => Action::Follow,
+            (NodeRole::Rw, _) | (_, Some(_)) => Action::Wait,
+            (NodeRole::Candidate, None) => Action::Claim(node.promised),
+            (NodeRole::Ro, None) => {
+                self.ineligible(node, leased, now).map_or(Action::Campaign, Action::Abstain)
+            }
+        }
+    }
+
+    fn ineligible(&mut self, node: &NodeView, leased: bool, now: Duration) -> Option<Ineligible> {
+        if self.deferral.0 != node.promised {
+            self.deferral = (node.promised, now + HANDOVER_TIMEOUT);
+        }
+        if !node.keeps_log || node.epoch == Epoch::NONE {
+            Some(Ineligible::NoLog)
+        } else if leased {
+            Some(Ineligible::UnmanagedRw)
+        } else {
+            (node.promised > node.epoch && now < self.deferral.1).then_some(Ineligible::PromotionInProgress)
+        }
+    }
+
+    /// Records a failed attempt. The pause doubles for as long as no node appears, disappears or advances.
+    pub fn failed(&mut self, published: Vec<Position>, now: Duration) {
+        let doubled = if published == self.failed_with { self.backoff * 2 } else { Duration::ZERO };
+        self.backoff = doubled.clamp(RANK_DELAY * 2, BACKOFF_MAX);
+        (self.failed_with, self.retry_at) = (published, now + self.backoff);
+    }
+
+    /// Whether another attempt is due.
+    pub fn may_attempt(&self, published: &[Position], now: Duration) -> bool {
+        published != self.failed_with || now >= self.retry_at
+    }
+}
+
+#[cfg(test)]
+mod tests;
