@@ -1,6 +1,7 @@
-# An RW, two ROs, Prometheus and Grafana, to look at: docker compose -f deploy/compose/compose.yaml up
+# Three nodes with automatic failover, Prometheus and Grafana: docker compose -f deploy/compose/compose.yaml up
 #
-# Nobody is asked who he is, and so the ports are open on this host only. For more than a look see docs/security.md.
+# There is no authentication, so ports are published on loopback only. For production, see docs/security.md.
+# The service `rw` bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
 name: headwater
 
 x-node: &node
@@ -10,6 +11,12 @@ x-node: &node
     dockerfile: deploy/container/Containerfile
   environment: &settings
     HEADWATER_ANONYMOUS: "on"
+    # A node with an empty volume joins these instead of bootstrapping a second cluster.
+    HEADWATER_PEERS: "rw:7600,ro-1:7600,ro-2:7600"
+    HEADWATER_ETCD: "etcd:2379"
+    # An acknowledged write is on two volumes, so a failover keeps it.
+    HEADWATER_COMMIT: "flushed 1"
+  depends_on: [etcd]
   restart: unless-stopped
   stop_grace_period: 60s
 
@@ -21,14 +28,29 @@ services:
     volumes: ["rw:/var/lib/headwater"]
   ro-1:
     <<: *node
-    command: [ro-node, --name, ro-1, --advertise, "ro-1:7600", --rw, "rw:7600"]
+    command: [ro-node, --name, ro-1, --advertise, "ro-1:7600"]
     ports: ["127.0.0.1:7601:7600", "127.0.0.1:7701:7700", "127.0.0.1:7801:7800"]
     volumes: ["ro-1:/var/lib/headwater"]
   ro-2:
     <<: *node
-    command: [ro-node, --name, ro-2, --advertise, "ro-2:7600", --rw, "rw:7600"]
+    command: [ro-node, --name, ro-2, --advertise, "ro-2:7600"]
     ports: ["127.0.0.1:7602:7600", "127.0.0.1:7702:7700", "127.0.0.1:7802:7800"]
     volumes: ["ro-2:/var/lib/headwater"]
+  # One member, because all containers share one host. Writes stop while it is down.
+  etcd:
+    image: quay.io/coreos/etcd:v3.5.21
+    command:
+      - /usr/local/bin/etcd
+      - --name=etcd
+      - --data-dir=/var/lib/etcd/data
+      - --listen-client-urls=http://0.0.0.0:2379
+      - --advertise-client-urls=http://etcd:2379
+      - --listen-peer-urls=http://127.0.0.1:2380
+      - --initial-advertise-peer-urls=http://127.0.0.1:2380
+      - --initial-cluster=etcd=http://127.0.0.1:2380
+      - --auto-compaction-retention=1h
+    restart: unless-stopped
+    volumes: ["etcd:/var/lib/etcd"]
   prometheus:
     image: docker.io/prom/prometheus
     ports: ["127.0.0.1:9090:9090"]
@@ -49,3 +71,4 @@ volumes:
   rw:
   ro-1:
   ro-2:
+  etcd:

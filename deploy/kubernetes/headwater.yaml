@@ -1,10 +1,10 @@
-# A cluster of three. First the secret by which its nodes know each other, and the list of its users (docs/security.md):
+# Three nodes, and three etcd members for automatic failover. First create the cluster secret and the users (docs/security.md):
 #
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
 #   kubectl apply -f deploy/kubernetes/headwater.yaml
 #
-# The first pod begins the cluster; which of them reigns later, `headwater status` says. PostgreSQL's clients find the one
-# that takes writes by themselves, given all of them: host=headwater-0.headwater,headwater-1.headwater,headwater-2.headwater
+# The first pod bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
+# PostgreSQL clients find it with: host=headwater-0.headwater,headwater-1.headwater,headwater-2.headwater
 # port=7700 target_session_attrs=read-write
 apiVersion: v1
 kind: Service
@@ -45,10 +45,11 @@ data:
     data_dir = "/var/lib/headwater"
     secret_file = "/run/headwater/secret"
     users = "/run/headwater/users.toml"
-    # A write is answered once another node has it, too.
-    commit = "received 1"
-    # Where there is an etcd, a lost RW is replaced without anybody's doing:
-    # etcd = "etcd:2379"
+    # An acknowledged write is on two volumes, so a failover keeps it.
+    commit = "flushed 1"
+    # A pod with an empty volume joins these instead of bootstrapping a second cluster.
+    peers = "headwater-0.headwater:7600,headwater-1.headwater:7600,headwater-2.headwater:7600"
+    etcd = "headwater-etcd-0.headwater-etcd:2379,headwater-etcd-1.headwater-etcd:2379,headwater-etcd-2.headwater-etcd:2379"
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -94,12 +95,12 @@ spec:
       containers:
         - name: node
           image: headwater
-          # What is in the data directory decides; with nothing there the first one begins a cluster, and the others join it.
+          # Only the first pod may bootstrap, and only if its volume, its peers and etcd know of no cluster.
           command:
             - /bin/sh
             - -c
             - |
-              case $HOSTNAME in *-0) set -- rw-node ;; *) set -- ro-node --rw "${HOSTNAME%-*}-0.headwater:7600" ;; esac
+              case $HOSTNAME in *-0) set -- rw-node ;; *) set -- ro-node ;; esac
               exec "$@" --config /etc/headwater/node.toml --name "$HOSTNAME" --advertise "$HOSTNAME.headwater:7600"
           ports:
             - {name: native, containerPort: 7600}
@@ -137,3 +138,110 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 50Gi}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: headwater-etcd
+  labels: {app.kubernetes.io/name: headwater-etcd}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: headwater-etcd}
+  ports:
+    - {name: client, port: 2379}
+    - {name: peer, port: 2380}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: headwater-etcd
+  labels: {app.kubernetes.io/name: headwater-etcd}
+spec:
+  # This etcd has no authentication. If the network plugin does not enforce policies, enable it: see docs/etcd.md.
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: headwater-etcd}
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: headwater}
+      ports: [{port: 2379}]
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: headwater-etcd}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: headwater-etcd
+  labels: {app.kubernetes.io/name: headwater-etcd}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater-etcd}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: headwater-etcd
+  labels: {app.kubernetes.io/name: headwater-etcd}
+spec:
+  serviceName: headwater-etcd
+  replicas: 3
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater-etcd}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: headwater-etcd}
+    spec:
+      enableServiceLinks: false
+      securityContext: {runAsUser: 2379, runAsGroup: 2379, fsGroup: 2379, runAsNonRoot: true}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: headwater-etcd}
+      containers:
+        - name: etcd
+          image: quay.io/coreos/etcd:v3.5.21
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          command:
+            - /usr/local/bin/etcd
+            - --name=$(POD)
+            - --data-dir=/var/lib/etcd/data
+            - --listen-client-urls=http://0.0.0.0:2379
+            - --advertise-client-urls=http://$(POD).headwater-etcd:2379
+            - --listen-peer-urls=http://0.0.0.0:2380
+            - --initial-advertise-peer-urls=http://$(POD).headwater-etcd:2380
+            - --initial-cluster=headwater-etcd-0=http://headwater-etcd-0.headwater-etcd:2380,headwater-etcd-1=http://headwater-etcd-1.headwater-etcd:2380,headwater-etcd-2=http://headwater-etcd-2.headwater-etcd:2380
+            - --auto-compaction-retention=1h
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+          readinessProbe:
+            httpGet: {path: /health, port: client}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+            limits: {memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 4Gi}

@@ -1,0 +1,54 @@
+//! The start-up logic of the files in `deploy/`, run as local processes.
+
+mod shipped;
+
+use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::etcd::Etcd;
+
+use crate::automatic_failover::{append, settled};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kubernetes_bootstraps_once_and_fails_over() {
+    bootstraps_once_and_fails_over(shipped::kubernetes()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compose_bootstraps_once_and_fails_over() {
+    bootstraps_once_and_fails_over(shipped::compose()).await;
+}
+
+async fn bootstraps_once_and_fails_over((mut cluster, mut etcd): (Cluster, Vec<Etcd>)) {
+    // Containers start in any order.
+    cluster.rw.spawn();
+    cluster.ros.iter_mut().for_each(|ro| ro.spawn());
+    Etcd::start_all(&mut etcd).await;
+    let (_, epoch) = settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
+    for node in cluster.nodes() {
+        node.until("all three count", |status| status.members.nodes.iter().filter(|m| m.counts).count() == 3)
+            .await;
+    }
+    let first = cluster.rw.status().await;
+    assert_eq!(first.commit.map(|mode| mode.to_string()).as_deref(), Some("flushed 1"));
+    let client = cluster.client().await;
+    append(&client, "before").await;
+
+    cluster.rw.kill();
+    settled(&Vec::from_iter(&cluster.ros), epoch).await;
+
+    std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    cluster.rw.start().await;
+    settled(&Vec::from_iter(cluster.nodes()), epoch).await;
+    for node in cluster.nodes() {
+        assert_eq!(node.status().await.cluster_id, first.cluster_id);
+        let head =
+            node.connect().await.head(&ShardName::new("s").unwrap(), Consistency::Strong, PATIENCE).await;
+        assert_eq!(head.unwrap().entry.unwrap().data, "before");
+        // A leftover member would enlarge the quorum of the next failover.
+        node.until("the lost disk is no member", |status| {
+            status.members.nodes.iter().all(|m| m.node != first.node)
+        })
+        .await;
+    }
+    append(&client, "after").await;
+}

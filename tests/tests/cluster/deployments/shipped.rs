@@ -1,0 +1,117 @@
+//! Builds nodes and etcd members from the shipped files. Addresses move to loopback, and paths to a temporary directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+
+use headwater_tests::cluster::{Cluster, Node, free_port};
+use headwater_tests::etcd::Etcd;
+
+const KUBERNETES: &str = include_str!("../../../../deploy/kubernetes/headwater.yaml");
+const COMPOSE: &str = include_str!("../../../../deploy/compose/compose.yaml");
+
+pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
+    let [_, nodes, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
+    // The name and the host name of each pod.
+    let pods = |set: &'static str| {
+        let names =
+            (0..value(set, "replicas").parse().unwrap()).map(|i: u8| format!("{}-{i}", value(set, "name")));
+        names.map(|pod| (pod.clone(), format!("{pod}.{}", value(set, "serviceName"))))
+    };
+    let network = Network::of(pods(nodes).chain(pods(etcd)).map(|(_, host)| host));
+    let script = block(nodes, "- |").replace("exec ", "echo ");
+    let commands = pods(nodes).map(|(pod, host)| {
+        let output =
+            Command::new("/bin/sh").args(["-c", &script]).env("HOSTNAME", pod).env("PATH", "").output();
+        (host, String::from_utf8(output.unwrap().stdout).unwrap())
+    });
+    let mut cluster = network.cluster(commands);
+
+    let dir = cluster.dir.path();
+    let mut config: BTreeMap<String, String> = toml::from_str(&block(KUBERNETES, "node.toml: |")).unwrap();
+    for value in config.values_mut() {
+        *value =
+            network.localize(value, "headwater-0.headwater").replace("/run/headwater", dir.to_str().unwrap());
+    }
+    fs::write(dir.join("node.toml"), toml::to_string(&config).unwrap()).unwrap();
+    fs::write(dir.join("secret"), "0123456789abcdef").unwrap();
+    fs::write(dir.join("users.toml"), "").unwrap();
+    for node in cluster.ros.iter_mut().chain([&mut cluster.rw]) {
+        // The harness takes its clients' secret from the flag.
+        node.set("config", dir.join("node.toml").display()).set("secret-file", &config["secret_file"]);
+    }
+    (cluster, pods(etcd).map(|(pod, host)| network.etcd(&etcd.replace("$(POD)", &pod), &host)).collect())
+}
+
+pub(super) fn compose() -> (Cluster, Vec<Etcd>) {
+    let service = |name: &str| block(COMPOSE, &format!("{name}:"));
+    let nodes = ["rw", "ro-1", "ro-2"].map(String::from);
+    let network = Network::of(nodes.iter().cloned().chain(["etcd".into()]));
+    let command =
+        |name: &str| value(&service(name), "command").replace(['[', ']', '"'], "").replace(", ", " ");
+    let mut cluster = network.cluster(nodes.iter().map(|name| (name.clone(), command(name))));
+    let variables = block(COMPOSE, "environment: &settings").leak();
+    for node in cluster.ros.iter_mut().chain([&mut cluster.rw]) {
+        for (name, value) in variables.lines().map(|line| line.trim().split_once(": ").unwrap()) {
+            node.set_variable(name, network.localize(value.trim_matches('"'), node.name()));
+        }
+    }
+    (cluster, vec![network.etcd(&service("etcd"), "etcd")])
+}
+
+/// The first value of `key`.
+fn value<'a>(yaml: &'a str, key: &str) -> &'a str {
+    yaml.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix(": ")).expect(key)
+}
+
+/// The lines nested under the first line `header`, without comments.
+fn block(yaml: &str, header: &str) -> String {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let mut lines = yaml.lines().filter(|line| !line.trim().starts_with('#'));
+    let outer = indent(lines.find(|line| line.trim() == header).expect(header));
+    Vec::from_iter(lines.take_while(|line| indent(line) > outer)).join("\n")
+}
+
+/// The loopback address of each `HOST:PORT` in a deployment.
+struct Network(BTreeMap<String, String>);
+
+impl Network {
+    fn of(hosts: impl Iterator<Item = String>) -> Network {
+        let addresses = hosts.flat_map(|host| [7600, 2379, 2380].map(|port| format!("{host}:{port}")));
+        Network(addresses.map(|address| (address, format!("127.0.0.1:{}", free_port()))).collect())
+    }
+
+    /// Rewrites every address in a setting of `host`. Panics at an address outside the deployment.
+    fn localize(&self, setting: &str, host: &str) -> String {
+        let setting = setting.replace("0.0.0.0", host).replace("127.0.0.1", host);
+        let items = setting.split(',').map(|item| match item.rsplit(['/', '=']).next() {
+            Some(address) if address.contains(':') => {
+                item.replace(address, self.0.get(address).expect(address))
+            }
+            _ => item.into(),
+        });
+        Vec::from_iter(items).join(",")
+    }
+
+    /// A node for each host and command line.
+    fn cluster(&self, commands: impl Iterator<Item = (String, String)>) -> Cluster {
+        let (dir, history) = (tempfile::tempdir().unwrap(), Default::default());
+        let mut ros = Vec::from_iter(commands.map(|(host, command)| {
+            let words = Vec::from_iter(command.leak().split_whitespace());
+            let mut node = Node::rw(dir.path(), &host);
+            node.run(words[0]).record_in(&history).listen_at(&self.localize("0.0.0.0:7600", &host));
+            for flag in words[1..].chunks(2) {
+                node.set(flag[0].strip_prefix("--").unwrap(), self.localize(flag[1], &host));
+            }
+            node
+        }));
+        Cluster { rw: ros.remove(0), ros, dir }
+    }
+
+    fn etcd(&self, container: &str, host: &str) -> Etcd {
+        let command = block(container, "command:");
+        let flags = command.lines().skip(1).map(|line| line.trim().strip_prefix("- ").unwrap());
+        let flags = flags.filter(|flag| !flag.starts_with("--data-dir"));
+        Etcd::new(self.localize("0.0.0.0:2379", host), flags.map(|flag| self.localize(flag, host)).collect())
+    }
+}
