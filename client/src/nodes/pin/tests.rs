@@ -61,6 +61,7 @@ async fn a_client_that_has_not_surveyed_does_not_read_from_a_stray_node() {
         assert_eq!(client.head(&shard(), Consistency::Strong).await.unwrap().entry, Some(entry(1)));
     }
     assert_eq!(stray.seen(), []);
+    assert!(matches!(client.status().await[0].1, Err(ClientError::NotHeadwater { .. })));
 }
 
 #[tokio::test]
