@@ -1,15 +1,4 @@
-//! Orders by which the RW changes, from whoever carries out a promotion to a node; as JSON in a client's connection.
-//!
-//! ```text
-//!            RW (epoch N)                     ROs
-//! StandDown ----> refuses writes, lets every RO have the whole log, and is an RO from then on
-//! Pledge    -----------------------------> leave the RW, follow none before epoch P any more, and say where they stand
-//! Reign     -----------------------------> the one that stands furthest begins epoch P (E4)
-//! Follow    -----------------------------> the others follow it
-//! Release   -----------------------------> after a try that was given up before Reign: the pledge is off
-//!           <- Members --                  the RW tells who keeps a log
-//! Forget    ----> takes a node that is gone for good off that list
-//! ```
+//! Control commands for promotion and membership, sent as JSON on a client connection. See `docs/failover.md`.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -17,13 +6,12 @@ use uuid::Uuid;
 use crate::replication::Members;
 use crate::{Epoch, LastRecord, Lsn};
 
-/// One try to have a node reign an epoch. A node pledges itself to one try an epoch, so that two at a time cannot both succeed
-/// with it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+/// A promise to one promotion attempt. A node promises each epoch to at most one attempt (F5).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Pledge {
-    /// The epoch that is to begin; none before it is followed any more.
+    /// The epoch to start. The node follows no earlier one.
     pub epoch: Epoch,
-    /// Drawn for this try.
+    /// The attempt's random id. It is only ever compared for equality with another attempt's.
     pub by: Uuid,
 }
 
@@ -47,7 +35,7 @@ pub enum Order {
     /// To an RO: the try is given up, and nobody was told to reign by it; what was pledged before holds again. A pledge to it that
     /// comes later is refused.
     Release(Pledge),
-    /// To an RO that follows the list's epoch: keep it, durably.
+    /// To an RO that follows the list's epoch: persist it. To the RW of an earlier epoch: it is superseded.
     Members(Members),
     /// To the RW: that node will never come back, and is no member any more.
     Forget {

@@ -262,7 +262,7 @@ impl Welcome {
 pub enum Refusal {
     /// The node is no RW.
     NotRw,
-    /// The node is the RO itself.
+    /// The RW or an attached RO has the same node id (F3).
     Itself,
     /// Another cluster.
     OtherCluster,

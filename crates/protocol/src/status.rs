@@ -1,5 +1,6 @@
 //! What a node says of itself: the answer to [`Request::Status`](crate::request::Request::Status), as JSON.
 
+mod failover;
 mod report;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use uuid::Uuid;
 
 use crate::replication::Members;
 use crate::{CommitMode, Epoch, Lsn};
+pub use failover::{FailoverStatus, LogPosition};
 pub use report::{
     LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,
 };

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeStatus;
+use super::{FailoverStatus, NodeStatus};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -22,11 +22,14 @@ pub struct NodeReport {
     /// On the RW: the read leases that it grants.
     #[serde(default)]
     pub read_lease_grants: Option<ReadLeaseGrants>,
+    /// Its log and its part in a failover.
+    #[serde(default)]
+    pub failover: Option<FailoverStatus>,
 }
 
 impl From<NodeStatus> for NodeReport {
     fn from(status: NodeStatus) -> NodeReport {
-        NodeReport { status, read_lease: None, read_lease_grants: None }
+        NodeReport { status, read_lease: None, read_lease_grants: None, failover: None }
     }
 }
 

@@ -1,0 +1,25 @@
+//! Every failover decision, as pure functions: no I/O, no clocks and no randomness.
+//!
+//! Nodes, the client and the etcd election collect [`NodeView`]s, ask this crate, and execute the result.
+//! `docs/failover.md` describes the protocol and numbers its rules.
+//!
+//! | Module | Decides | Rules |
+//! | --- | --- | --- |
+//! | [`startup`] | Bootstrap or join; whether the last primary (RW) may resume. | F1 to F3 |
+//! | [`quorum`] | Whose promises a promotion needs. | F3, F4 |
+//! | [`promise`] | Whether a read replica (RO) promises, follows or accepts a promotion. | F5 |
+//! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
+//! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
+//! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
+//! | [`election`] | When a node competes for the etcd leader key. | |
+
+pub mod election;
+pub mod membership;
+pub mod promise;
+pub mod promotion;
+pub mod quorum;
+pub mod serving;
+pub mod startup;
+mod view;
+
+pub use view::{NodeRole, NodeView};

@@ -1,0 +1,105 @@
+//! An RO's promises to promotion attempts (F5).
+
+use headwater_protocol::Epoch;
+use headwater_protocol::order::Pledge;
+use thiserror::Error;
+
+/// Why an RO rejects a control command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// Another attempt has this epoch or a later one.
+    #[error("this node has already promised or followed epoch {0}")]
+    Outbid(Epoch),
+    /// The node is the candidate of an attempt.
+    #[error("this node has been promoted and is about to become the RW")]
+    Candidate,
+    /// The request arrived after its release.
+    #[error("that promotion attempt was aborted")]
+    Aborted,
+    /// The promise cannot be released.
+    #[error("this node has restarted or changed its role since, and does not know its previous promise")]
+    PreviousUnknown,
+    /// The node cannot be promoted by this attempt.
+    #[error("this node's current promise is not to that promotion attempt")]
+    NotPromised,
+}
+
+/// The promises of one RO. The caller persists [`Promises::current`] before it responds.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Promises {
+    /// Never empty, and ascending. The last one holds; releasing it restores the one before.
+    stack: Vec<Pledge>,
+    released: Option<Pledge>,
+    /// Once set, the current promise never changes.
+    is_candidate: bool,
+}
+
+impl Promises {
+    /// The state of a node that starts with `persisted` on its disk.
+    pub fn new(persisted: Pledge) -> Promises {
+        Promises { stack: vec![persisted], released: None, is_candidate: false }
+    }
+
+    /// The promise that holds.
+    pub fn current(&self) -> Pledge {
+        self.stack.last().copied().unwrap_or_default()
+    }
+
+    /// Whether the node has accepted a promotion.
+    pub fn is_candidate(&self) -> bool {
+        self.is_candidate
+    }
+
+    /// Whether the node may take records from the RW of `epoch`.
+    pub fn may_follow(&self, epoch: Epoch) -> bool {
+        epoch >= self.current().epoch && !self.is_candidate
+    }
+
+    /// Promises `attempt`. `followed` is the latest epoch that the node has followed. Idempotent.
+    pub fn promise(&mut self, attempt: Pledge, followed: Epoch) -> Result<(), Rejection> {
+        if self.is_candidate {
+            return Err(Rejection::Candidate);
+        }
+        if self.released == Some(attempt) {
+            return Err(Rejection::Aborted);
+        }
+        if self.current() == attempt && followed < attempt.epoch {
+            return Ok(());
+        }
+        let latest = self.current().epoch.max(followed);
+        if attempt.epoch <= latest {
+            return Err(Rejection::Outbid(latest));
+        }
+        // No release returns to a promise before the last fulfilled one.
+        let fulfilled = self.stack.iter().rposition(|before| before.epoch <= followed).unwrap_or(0);
+        self.stack.drain(..fulfilled);
+        self.stack.push(attempt);
+        Ok(())
+    }
+
+    /// Withdraws the promise to an aborted attempt, even if its request has not arrived yet.
+    pub fn release(&mut self, attempt: Pledge) -> Result<(), Rejection> {
+        if self.is_candidate && self.current() == attempt {
+            return Err(Rejection::Candidate);
+        }
+        if self.stack.first() == Some(&attempt) {
+            return Err(Rejection::PreviousUnknown);
+        }
+        self.released = Some(attempt);
+        self.stack.retain(|other| *other != attempt);
+        Ok(())
+    }
+
+    /// Makes the node the candidate of `attempt`. `followed` is as for [`Promises::promise`].
+    pub fn accept_promotion(&mut self, attempt: Pledge, followed: Epoch) -> Result<(), Rejection> {
+        if self.current() != attempt {
+            return Err(Rejection::NotPromised);
+        }
+        if followed >= attempt.epoch {
+            return Err(Rejection::Outbid(followed));
+        }
+        self.is_candidate = true;
+        Ok(())
+    }
+}

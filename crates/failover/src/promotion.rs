@@ -1,0 +1,100 @@
+//! One promotion attempt (F4 to F7). Its driver takes these steps:
+//!
+//! 1. Collect a [`Survey`] and call [`Attempt::plan`].
+//! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
+//!    or [`Attempt::rw_unreachable`].
+//! 3. Ask the [`Attempt::voters`] for a [`Promise`]. Abort if one refuses and [`Attempt::is_outbid_at`] it.
+//! 4. Check that the addresses from [`Attempt::must_be_down`] refuse connections.
+//! 5. Call [`Attempt::choose`] and send `Reign` to the chosen node.
+//! 6. If no node can have accepted it, ask [`Attempt::previous_rw`] for its promise too and repeat from step 4;
+//!    then once more after [`Attempt::roll_back`]. If that fails as well, release the promises.
+
+mod attempt;
+mod candidate;
+mod refusal;
+mod survey;
+
+use headwater_protocol::replication::Members;
+use headwater_protocol::{Epoch, LastRecord, Lsn};
+
+use crate::NodeView;
+pub use attempt::Attempt;
+pub use refusal::Refusal;
+pub use survey::{Contention, Survey};
+
+/// Who asks for the promotion, and what fences the previous RW.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum Mode {
+    /// An operator replaces the RW. It steps down, is fenced by a quorum, or is down.
+    Failover,
+    /// An operator accepts the loss of acknowledged writes.
+    Forced,
+    /// An operator replaces the RW only if the next one has its whole log.
+    Switchover,
+    /// The target holds the etcd leader lease, which fences the RW.
+    Election,
+    /// The target stepped down for an attempt that was never completed, and takes its role back (F7).
+    Recovery,
+}
+
+/// What to promote.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Request {
+    /// The kind of promotion.
+    pub mode: Mode,
+    /// The name, address or id of the next RW; the most up-to-date RO if `None`.
+    pub target: Option<String>,
+    /// An epoch that has started, even if no responding node knows it.
+    pub after: Epoch,
+}
+
+impl Request {
+    /// A request with these fields.
+    pub fn new(mode: Mode, target: Option<String>, after: Epoch) -> Request {
+        Request { mode, target, after }
+    }
+}
+
+/// A node's promise to an attempt.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Promise {
+    /// The node *after* it promised. Until then it could learn of new members.
+    pub node: NodeView,
+    /// The end of its log.
+    pub last: LastRecord,
+}
+
+impl Promise {
+    /// A promise with these fields.
+    pub fn new(node: NodeView, last: LastRecord) -> Promise {
+        Promise { node, last }
+    }
+
+    fn position(&self) -> (Epoch, Lsn) {
+        (self.last.epoch, self.last.lsn)
+    }
+}
+
+/// The next RW.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Choice {
+    /// Its promise.
+    pub candidate: Promise,
+    /// The previous RW assigned no later LSN (E2).
+    pub handed_out: Lsn,
+    /// The latest member list.
+    pub members: Members,
+    /// The previous RW stepped down, and the candidate has its whole log.
+    pub lossless: bool,
+    /// A quorum promised, so no write in the default commit mode is lost.
+    pub fenced: bool,
+}
+
+/// F7. Whether this RO was the RW and has promised an epoch that it has not seen start.
+pub fn awaits_successor(own: &NodeView) -> bool {
+    own.was_last_rw() && own.promised > own.epoch
+}

@@ -1,0 +1,278 @@
+//! The state of one promotion attempt, and the checks between its steps.
+
+use headwater_protocol::order::Pledge;
+use headwater_protocol::replication::Member;
+use headwater_protocol::{Epoch, LastRecord};
+use uuid::Uuid;
+
+use super::{Choice, Contention, Mode, Promise, Refusal, Request, Survey, candidate};
+use crate::quorum::Quorum;
+use crate::{NodeRole, NodeView};
+
+/// An RW that did not report its end has assigned no LSN this far past the most up-to-date RO (E2).
+const UNSEEN_MAX: u64 = 1 << 40;
+
+/// What is known about the previous RW.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Previous {
+    /// It serves, and is asked to step down.
+    Serving(NodeView),
+    /// It stepped down for this attempt. Its log ends at this record, or just before.
+    SteppedDown(NodeView, LastRecord),
+    /// It was an RO before this attempt began.
+    Former(NodeView),
+    /// It does not take part. This is its address, unless an RO responds there.
+    Absent(Option<String>),
+}
+
+/// One attempt to start an epoch. The [module](super) lists the order of calls.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Attempt {
+    mode: Mode,
+    pledge: Pledge,
+    survey: Survey,
+    previous: Previous,
+    target: Option<NodeView>,
+    /// Where quorums can be disjoint: the member that owns the term, and must promise it (F5).
+    term_owner: Option<Member>,
+}
+
+impl Attempt {
+    /// Plans an attempt with the random id `id`. Refuses one that cannot succeed, before it changes anything.
+    pub fn plan(request: &Request, survey: Survey, id: Uuid) -> Result<Attempt, Refusal> {
+        if let Contention::Won(winner) = survey.contention(survey.epoch()) {
+            return Err(Refusal::Lost(winner.name.clone()));
+        }
+        let target = request.target.as_ref().map(|target| survey.resolve(target).cloned()).transpose()?;
+        if survey.ros().all(|ro| ro.cluster_id.is_none()) {
+            return Err(Refusal::NoCandidate);
+        }
+        let mode = request.mode;
+        let previous = match (survey.rw(), survey.former_rw()) {
+            (Some(rw), _) if mode == Mode::Election => Previous::Absent(Some(rw.advertised.clone())),
+            (Some(rw), _) => Previous::Serving(rw.clone()),
+            (None, Some(former)) => Previous::Former(former.clone()),
+            (None, None) => Previous::Absent(survey.silent_rw().map(str::to_owned)),
+        };
+        let (epoch, term_owner) = next_term(&survey, request.after, id);
+        let attempt =
+            Attempt { mode, pledge: Pledge { epoch, by: id }, survey, previous, target, term_owner };
+        attempt.check_feasible()?;
+        Ok(attempt)
+    }
+
+    /// The new epoch and this attempt's id.
+    pub fn pledge(&self) -> Pledge {
+        self.pledge
+    }
+
+    /// The ROs to ask for a promise.
+    pub fn voters(&self) -> impl Iterator<Item = &NodeView> + Clone {
+        self.survey.ros()
+    }
+
+    /// The ROs that may become the RW.
+    pub fn candidates(&self) -> impl Iterator<Item = &NodeView> {
+        self.voters().filter(|ro| self.target.as_ref().is_none_or(|target| target.address == ro.address))
+    }
+
+    /// The RW, if it is to step down first.
+    pub fn rw_to_step_down(&self) -> Option<&NodeView> {
+        if let Previous::Serving(rw) = &self.previous { Some(rw) } else { None }
+    }
+
+    /// The RW has promised this attempt, and its log ends at `end`.
+    pub fn stepped_down(&mut self, end: LastRecord) {
+        if let Previous::Serving(rw) = &self.previous {
+            self.previous = Previous::SteppedDown(rw.clone(), end);
+        }
+    }
+
+    /// The RW did not confirm that it steps down. Fails if the attempt cannot continue without it.
+    pub fn rw_unreachable(&mut self) -> Result<(), Refusal> {
+        if let Previous::Serving(rw) = &self.previous {
+            self.previous = Previous::Absent(Some(rw.address.clone()));
+        }
+        self.check_feasible()
+    }
+
+    /// F5. Whether `node`, which refused to promise, belongs to another attempt.
+    pub fn is_outbid_at(&self, node: &NodeView) -> bool {
+        node.role != NodeRole::Ro || node.promised.max(node.epoch) >= self.pledge.epoch
+    }
+
+    /// F4. Where no quorum fences: the addresses at which an RW could serve despite the promises of `promised`.
+    pub fn must_be_down<'a>(&self, promised: impl Iterator<Item = &'a NodeView> + Clone) -> Vec<String> {
+        let quorum = self.surveyed_quorum();
+        if quorum.fences() || matches!(self.mode, Mode::Forced | Mode::Election) {
+            return Vec::new();
+        }
+        let mut suspects = Vec::new();
+        if self.survey.has_open_promise() {
+            // Any member may be the earlier attempt's candidate.
+            suspects.extend(quorum.members.nodes.into_iter().map(|member| member.address));
+        }
+        match &self.previous {
+            Previous::Absent(address) => suspects.extend(address.clone()),
+            Previous::Former(rw) => suspects.push(rw.address.clone()),
+            Previous::Serving(rw) | Previous::SteppedDown(rw, _) => suspects.retain(|at| !rw.is_at(at)),
+        }
+        suspects.retain(|address| !promised.clone().any(|node| node.is_at(address)));
+        suspects
+    }
+
+    /// Chooses the next RW, if these promises suffice.
+    pub fn choose(&self, promises: &[Promise]) -> Result<Choice, Refusal> {
+        let (candidate, has_all_commits) =
+            candidate::pick(&self.survey, promises, self.target.as_ref(), self.mode)?;
+        let promised = promises.iter().map(|promise| &promise.node);
+        let quorum = Quorum::of(self.survey.nodes.iter().chain(promised.clone()));
+        let misses_successor =
+            self.may_have_successor(&quorum) && !quorum.missing(promised.clone()).is_empty();
+        let lossless = has_all_commits && !misses_successor && self.has_whole_log(candidate, promises);
+        // The RW's own promise counts only if the candidate has what the RW has.
+        let promised = promised.chain(self.cooperating_rw().filter(|_| lossless));
+        if self.mode != Mode::Forced {
+            // A quorum has the RW's commits, unless one of its disks was rolled back (F6).
+            let lacks_commits = |rw: &NodeView| quorum.fences() && candidate.node.lacks_commits_of(rw);
+            if !lossless && (self.needs_whole_log() || self.survey.rw().is_some_and(lacks_commits)) {
+                return Err(Refusal::Incomplete(candidate.node.name.clone()));
+            }
+            self.check_quorum(&quorum, promised.clone(), lossless)?;
+            if let Some(owner) = &self.term_owner
+                && !promised.clone().any(|node| node.is_member(owner))
+            {
+                return Err(Refusal::Contested(owner.name.clone()));
+            }
+        }
+        let handed_out = match &self.previous {
+            Previous::SteppedDown(_, end) if lossless && candidate.last.epoch == end.epoch => end.lsn,
+            Previous::SteppedDown(_, end) => end.lsn.max(candidate.last.lsn).advance(UNSEEN_MAX),
+            _ => candidate.last.lsn.advance(UNSEEN_MAX),
+        };
+        let trusted = promised.filter(|node| self.survey.trusts(node));
+        let fenced = has_all_commits && quorum.fences() && quorum.is_met_by(trusted);
+        Ok(Choice { candidate: candidate.clone(), handed_out, members: quorum.members, lossless, fenced })
+    }
+
+    /// F7. The RW that has stepped down, if this attempt must not leave the cluster without one.
+    pub fn previous_rw(&self) -> Option<&NodeView> {
+        match &self.previous {
+            Previous::SteppedDown(rw, _) => Some(rw),
+            Previous::Former(rw) if self.mode == Mode::Switchover => Some(rw),
+            _ => None,
+        }
+    }
+
+    /// F7. Makes [`Attempt::previous_rw`] the target. No node may have accepted this attempt's promotion.
+    pub fn roll_back(&mut self) {
+        if let Some(rw) = self.previous_rw() {
+            self.target = Some(rw.clone());
+        }
+    }
+
+    fn surveyed_quorum(&self) -> Quorum {
+        Quorum::of(self.survey.nodes.iter())
+    }
+
+    /// The RW that steps down for this attempt.
+    fn cooperating_rw(&self) -> Option<&NodeView> {
+        match &self.previous {
+            Previous::Serving(rw) | Previous::SteppedDown(rw, _) => Some(rw),
+            Previous::Former(_) | Previous::Absent(_) => None,
+        }
+    }
+
+    /// Whether any one member may have succeeded the RW since it stepped down, and acknowledged `local` writes.
+    fn may_have_successor(&self, quorum: &Quorum) -> bool {
+        matches!(self.previous, Previous::Former(_)) && !quorum.fences()
+    }
+
+    fn needs_whole_log(&self) -> bool {
+        match self.mode {
+            Mode::Switchover | Mode::Recovery => true,
+            // With `local`, the RW has acknowledged writes that it has not shipped.
+            Mode::Failover => self.cooperating_rw().is_some() && !self.surveyed_quorum().fences(),
+            Mode::Forced | Mode::Election => false,
+        }
+    }
+
+    fn has_whole_log(&self, candidate: &Promise, promises: &[Promise]) -> bool {
+        let (rw, announced) = match &self.previous {
+            Previous::SteppedDown(rw, end) => (rw, Some((end.epoch, end.lsn))),
+            Previous::Former(rw) => (rw, None),
+            Previous::Serving(_) | Previous::Absent(_) => return false,
+        };
+        // The announced end includes a close record, which a full disk may have prevented.
+        let actual = promises.iter().find(|own| own.node.address == rw.address && own.node.id == rw.id);
+        actual.map(Promise::position).or(announced).is_some_and(|end| candidate.position() >= end)
+    }
+
+    /// Whether the attempt succeeds if every node that responded cooperates.
+    fn check_feasible(&self) -> Result<(), Refusal> {
+        match (self.mode, &self.previous) {
+            (Mode::Forced, _) => return Ok(()),
+            (Mode::Recovery, Previous::Former(rw)) if Some(rw) == self.target.as_ref() => {}
+            (Mode::Recovery, _) | (Mode::Switchover, Previous::Absent(_)) => return Err(Refusal::NoRw),
+            (_, Previous::Serving(rw))
+                if self.needs_whole_log() && !self.candidates().any(|ro| ro.attached) =>
+            {
+                return Err(Refusal::Detached {
+                    rw: rw.name.clone(),
+                    candidates: self.candidates().map(|ro| ro.name.clone()).collect(),
+                    by_promise: self.candidates().all(|ro| ro.promised > rw.epoch),
+                });
+            }
+            _ => {}
+        }
+        self.check_quorum(&self.surveyed_quorum(), self.voters().chain(self.cooperating_rw()), true)
+    }
+
+    /// F4.
+    fn check_quorum<'a>(
+        &self,
+        quorum: &Quorum,
+        promised: impl Iterator<Item = &'a NodeView> + Clone,
+        lossless: bool,
+    ) -> Result<(), Refusal> {
+        let members = quorum.members.nodes.len();
+        let is_handover = lossless && self.cooperating_rw().is_some() && !self.survey.has_open_promise();
+        let needed = match self.mode {
+            // No operator has accepted the loss of what an absent successor acknowledged.
+            Mode::Recovery | Mode::Switchover if self.may_have_successor(quorum) => members,
+            Mode::Recovery => quorum.size().max(quorum.commit_size()),
+            // One of a commit quorum would have promised any successor, so the RW was not stale.
+            _ if is_handover => quorum.size().min(quorum.commit_size()),
+            _ => quorum.size(),
+        };
+        let mut missing = quorum.missing(promised.filter(|node| self.survey.trusts(node)));
+        let promised = members - missing.len();
+        if promised >= needed {
+            return Ok(());
+        }
+        if let Previous::Absent(Some(rw)) = &self.previous {
+            missing.retain(|member| needed == members || member.address != *rw);
+        }
+        let missing = missing.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
+        Err(Refusal::NoQuorum { promised, needed, members, commit: quorum.commit, missing })
+    }
+}
+
+/// The epoch to start, and the member that owns its term if quorums can be disjoint.
+///
+/// F5: the member at index *i* owns the terms that equal *i* modulo *n*, and promises each one only once.
+fn next_term(survey: &Survey, after: Epoch, random: Uuid) -> (Epoch, Option<Member>) {
+    let mut epoch = survey.epoch().max(survey.promised()).max(after).next_term();
+    let quorum = Quorum::of(survey.nodes.iter());
+    let members = &quorum.members.nodes;
+    let votes = |index: &usize| survey.ros().any(|ro| ro.is_member(&members[*index]));
+    let voters: Vec<_> = (0..members.len()).filter(votes).collect();
+    if !quorum.can_split() || voters.is_empty() {
+        return (epoch, None);
+    }
+    let owner = voters[(random.as_u128() % voters.len() as u128) as usize];
+    while epoch.get() / Epoch::TERM % members.len() as u64 != owner as u64 {
+        epoch = epoch.next_term();
+    }
+    (epoch, Some(members[owner].clone()))
+}

@@ -1,0 +1,69 @@
+//! Why an attempt promotes no node.
+
+use headwater_protocol::{CommitMode, Lsn};
+use thiserror::Error;
+
+/// Why an attempt promotes no node. Nodes are given by name.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// No RO with a data directory responded.
+    #[error("no candidate")]
+    NoCandidate,
+    /// The target is not a responding RO.
+    #[error("unknown target {0}")]
+    NoSuchNode(String),
+    /// The target matches the ROs at these addresses.
+    #[error("{0} matches several ROs ({addresses}): pass one of these addresses", addresses = .1.join(", "))]
+    Ambiguous(String, Vec<String>),
+    /// Another promotion has chosen this node.
+    #[error("another promotion has chosen {0}: check `headwater status` before you promote again")]
+    Lost(String),
+    /// This node's promise is required, and it refused or did not respond.
+    #[error("{0} did not promise the new epoch; another promotion may be running: check `headwater status`")]
+    Contested(String),
+    /// The mode needs the RW, which does not respond.
+    #[error("the RW does not respond")]
+    NoRw,
+    /// The RW has no attached candidate to ship its log to.
+    #[error("no candidate is attached to {rw}")]
+    Detached {
+        /// The RW.
+        rw: String,
+        /// The candidates.
+        candidates: Vec<String>,
+        /// All of them have promised a later epoch, so waiting does not help.
+        by_promise: bool,
+    },
+    /// Too few members promised, or could.
+    #[error("{promised} of {needed} promises")]
+    NoQuorum {
+        /// How many did.
+        promised: usize,
+        /// How many must.
+        needed: usize,
+        /// The number of members, including the RW.
+        members: usize,
+        /// The default commit mode.
+        commit: Option<CommitMode>,
+        /// The names and addresses of the others.
+        missing: Vec<String>,
+    },
+    /// The target is not the most up-to-date node.
+    #[error("{} is behind {}", .target.0, .best.0)]
+    Behind {
+        /// The target and the end of its log.
+        target: (String, Lsn),
+        /// The most up-to-date node and the end of its log.
+        best: (String, Lsn),
+    },
+    /// This node is the most up to date, but lacks the end of the previous RW's log.
+    #[error("{0} did not receive the whole log")]
+    Incomplete(String),
+    /// Promoting the first node could drop records that the second has committed (F6).
+    #[error(
+        "{0} may lack records that {1} has committed, because a data directory was rolled back or copied. \
+         Choose the history to keep with `headwater promote --force --to NODE`; the others are quarantined"
+    )]
+    Forked(String, String),
+}

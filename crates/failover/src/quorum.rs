@@ -1,0 +1,75 @@
+//! The promotion quorum (F4).
+//!
+//! A write that waits for *k* ROs is on *k* + 1 members, including the RW, and so on one of any *n* - *k*. That
+//! many promises also leave the previous RW fewer than *k* followers, which ends its quorum lease (E3).
+
+use headwater_protocol::CommitMode;
+use headwater_protocol::replication::{Member, Members};
+
+use crate::NodeView;
+
+/// A member list and the commit mode that applies to it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Quorum {
+    /// The members, including the RW.
+    pub members: Members,
+    /// The default commit mode; `None` if no node knows it.
+    pub commit: Option<CommitMode>,
+}
+
+impl Quorum {
+    /// The latest list and mode that `nodes` know. By F10 that list has every node that a commit depends on.
+    pub fn of<'a>(nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Quorum {
+        // A rolled-back RW can have an old list under a new version, so nodes with a new id come last.
+        let recency = |node: &NodeView| (!node.has_new_id() && !node.members.nodes.is_empty(), node.epoch);
+        let latest = nodes.clone().map(recency).max();
+        let commit = nodes.clone().filter(|node| Some(recency(node)) == latest).find_map(|node| node.commit);
+        let best = nodes.max_by_key(|node| (recency(node).0, node.members.version()));
+        Quorum { members: best.map(|node| node.members.clone()).unwrap_or_default(), commit }
+    }
+
+    /// *k*, if it is known.
+    pub fn replicas(&self) -> Option<usize> {
+        self.commit.map(|commit| usize::from(commit.replicas()))
+    }
+
+    /// How many members must promise.
+    pub fn size(&self) -> usize {
+        let members = self.members.nodes.len();
+        match self.replicas() {
+            // No number of promises protects a `local` write.
+            Some(0) => 0,
+            Some(k) if members > k => members - k,
+            // Nothing was committed under this list, but any member may have gone on with new ones.
+            Some(_) => members,
+            None => members.saturating_sub(1),
+        }
+    }
+
+    /// The size of a commit quorum, including the RW. It intersects every promotion quorum.
+    pub fn commit_size(&self) -> usize {
+        let members = self.members.nodes.len();
+        self.replicas().map_or(members, |k| members.min(k + 1))
+    }
+
+    /// Whether a quorum's promises stop the previous RW from committing, even if it is alive.
+    pub fn fences(&self) -> bool {
+        self.replicas().is_some_and(|k| k > 0)
+    }
+
+    /// Whether two disjoint quorums could each promote an RW that can commit without the other.
+    pub fn can_split(&self) -> bool {
+        self.size() >= 2 && 2 * self.size() <= self.members.nodes.len()
+    }
+
+    /// The members that are not among `nodes`. Copies of one member count once.
+    pub fn missing<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Vec<&Member> {
+        self.members.nodes.iter().filter(|member| !nodes.clone().any(|node| node.is_member(member))).collect()
+    }
+
+    /// Whether `nodes` are a quorum.
+    pub fn is_met_by<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> bool {
+        self.members.nodes.len() - self.missing(nodes).len() >= self.size()
+    }
+}

@@ -1,0 +1,74 @@
+//! What running nodes do when they disagree about the log or the RW (F8, F9).
+
+use headwater_protocol::Epoch;
+use headwater_protocol::order::Pledge;
+
+use crate::{NodeRole, NodeView};
+
+/// What the RW does about a detached member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Reconcile {
+    /// Nothing.
+    Ignore,
+    /// Step down: the cluster has another RW, in this epoch.
+    Superseded(Epoch),
+    /// Step down and take a new id: the member has committed records that this RW has lost.
+    RolledBack,
+    /// Make the member, a stale RW, step down.
+    Fence,
+    /// Make the member, an RO of an earlier epoch, follow this RW.
+    Redirect,
+}
+
+/// F9. `own` must be taken after `member`. `refused_history`: this RW has refused an RO's log as diverged.
+pub fn reconcile(own: &NodeView, member: &NodeView, refused_history: bool) -> Reconcile {
+    // The address may belong to another cluster by now, or lead to this process.
+    let is_itself = member.id == own.id && member.advertised == own.advertised;
+    if is_itself || member.cluster_id.is_some_and(|id| Some(id) != own.cluster_id) {
+        return Reconcile::Ignore;
+    }
+    // A restored disk can repeat an epoch. Then only the handshake's checksum shows the difference. A report
+    // alone may be about an earlier process.
+    let is_reported = refused_history && member.log.as_ref().is_some_and(|log| log.rollback_detected);
+    if own.is_rolled_back(member) || (is_reported && own.owes_commits_to(member)) {
+        return Reconcile::RolledBack;
+    }
+    let wins_tie = member.role == NodeRole::Rw && (member.followers, member.id) > (own.followers, own.id);
+    match member.role {
+        _ if member.epoch > own.epoch || (member.epoch == own.epoch && wins_tie) => {
+            Reconcile::Superseded(member.epoch)
+        }
+        NodeRole::Rw if member.epoch < own.epoch => Reconcile::Fence,
+        NodeRole::Ro if member.epoch < own.epoch => Reconcile::Redirect,
+        _ => Reconcile::Ignore,
+    }
+}
+
+/// F5. Whether the RW of `epoch` steps down for `attempt`, if it is already doing so for `accepted`.
+pub fn may_step_down(epoch: Epoch, accepted: Option<Pledge>, attempt: Pledge) -> bool {
+    attempt.epoch > epoch && accepted.is_none_or(|accepted| accepted == attempt)
+}
+
+/// What an RO does when its applied log is not a prefix of the RW's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Divergence {
+    /// Quarantine the log and resynchronize: a promotion or `fsync = off` explains the difference.
+    Discard,
+    /// Keep the log and report it: the RW has lost committed records.
+    RwRolledBack,
+    /// Keep the log and try again: the node is no longer an RW that this RO may follow.
+    Undecided,
+}
+
+/// F8.
+pub fn divergence(own: &NodeView, rw: &NodeView) -> Divergence {
+    if rw.role != NodeRole::Rw || rw.cluster_id != own.cluster_id || rw.epoch < own.promised {
+        Divergence::Undecided
+    } else if rw.owes_commits_to(own) {
+        Divergence::RwRolledBack
+    } else {
+        Divergence::Discard
+    }
+}

@@ -1,0 +1,71 @@
+//! The role in which a node starts (F1 to F3).
+
+use crate::{NodeRole, NodeView};
+
+/// What `rw-node` does with an empty data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Bootstrap<'a> {
+    /// No peer belongs to the cluster: create it.
+    Create,
+    /// This peer belongs to the cluster: join as an RO.
+    Join(&'a NodeView),
+    /// The peer at this address has not responded, and may belong to the cluster.
+    WaitFor(&'a str),
+}
+
+/// F1. `required` are the peers that must respond before the cluster named `cluster` is created.
+pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [NodeView]) -> Bootstrap<'a> {
+    // A node that has quarantined its log still has its member list.
+    let belongs = |peer: &&NodeView| {
+        peer.cluster == cluster && (peer.cluster_id.is_some() || !peer.members.nodes.is_empty())
+    };
+    if let Some(peer) = responses.iter().find(belongs) {
+        return Bootstrap::Join(peer);
+    }
+    let silent = required.iter().find(|address| !responses.iter().any(|peer| peer.is_at(address)));
+    silent.map_or(Bootstrap::Create, |address| Bootstrap::WaitFor(address))
+}
+
+/// Whether a node's own files allow it to resume as the RW. If so, it asks the members: see [`objection`].
+pub fn may_resume(own: &NodeView) -> bool {
+    own.was_last_rw() && own.promised <= own.epoch
+}
+
+/// Why the last RW must start as an RO.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Objection {
+    /// The peer runs with this node's id.
+    DuplicateId,
+    /// The peer has committed records that this node has lost.
+    RolledBack,
+    /// The peer has seen or promised a later epoch, or knows another RW of this one.
+    Superseded,
+}
+
+impl Objection {
+    /// F3: the cluster expects records under this id that this disk may not have.
+    pub fn needs_new_id(self) -> bool {
+        self != Objection::Superseded
+    }
+}
+
+/// F2. The strongest objection and the peer that raises it. `own` is not serving, so no response is its own.
+pub fn objection<'a>(own: &NodeView, responses: &'a [NodeView]) -> Option<(Objection, &'a NodeView)> {
+    let of = |peer: &NodeView| {
+        // The original of a copied directory may be out of reach while its ROs are not.
+        let follows_another = peer.attached && peer.upstream.as_ref().is_some_and(|rw| !own.is_at(rw));
+        let serves_this_epoch = (peer.role == NodeRole::Rw || follows_another) && peer.epoch == own.epoch;
+        if peer.id == own.id {
+            Some(Objection::DuplicateId)
+        } else if own.is_rolled_back(peer) {
+            Some(Objection::RolledBack)
+        } else {
+            (serves_this_epoch || peer.epoch.max(peer.promised) > own.epoch).then_some(Objection::Superseded)
+        }
+    };
+    // A member's address may belong to another cluster by now.
+    let peers = responses.iter().filter(|peer| peer.cluster_id == own.cluster_id);
+    peers.filter_map(|peer| Some((of(peer)?, peer))).min_by_key(|(objection, _)| *objection as u8)
+}

@@ -1,0 +1,143 @@
+//! What a decision knows about one node.
+
+use headwater_protocol::replication::{Member, Members};
+use headwater_protocol::status::{FailoverStatus, LogPosition, NodeReport, Role};
+use headwater_protocol::{CommitMode, Epoch, Lsn};
+use uuid::Uuid;
+
+/// A node's part in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum NodeRole {
+    /// It serves writes.
+    Rw,
+    /// It has been promoted, and becomes the RW when the previous leases have expired.
+    Candidate,
+    /// It follows an RW, or looks for one.
+    #[default]
+    Ro,
+}
+
+/// One node at the time of its status response.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeView {
+    /// The id in its data directory. Copies of a directory share it.
+    pub id: Uuid,
+    /// Its name. Names need not be unique.
+    pub name: String,
+    /// Where it responded. This identifies it within a survey.
+    pub address: String,
+    /// The address that it advertises.
+    pub advertised: String,
+    /// Its cluster's name.
+    pub cluster: String,
+    /// Its cluster; `None` while it has no log.
+    pub cluster_id: Option<Uuid>,
+    /// Its role.
+    pub role: NodeRole,
+    /// The latest epoch that it has served or followed.
+    pub epoch: Epoch,
+    /// It neither serves nor follows an earlier epoch.
+    pub promised: Epoch,
+    /// Whether it has a data directory.
+    pub keeps_log: bool,
+    /// Whether it runs with `fsync = off`.
+    pub fsync_off: bool,
+    /// Its member list.
+    pub members: Members,
+    /// The default commit mode of its last RW.
+    pub commit: Option<CommitMode>,
+    /// On an RO: how far it has received the log.
+    pub received: Lsn,
+    /// On an RO: the address of its last RW.
+    pub upstream: Option<String>,
+    /// On an RO: whether it is attached.
+    pub attached: bool,
+    /// On the RW: the attached ROs that count toward the commit quorum.
+    pub followers: usize,
+    /// Its log; `None` from version 0.1.0.
+    pub log: Option<FailoverStatus>,
+}
+
+impl NodeView {
+    /// The view of the node that sent `report` from `address`.
+    pub fn of(address: impl Into<String>, report: &NodeReport) -> NodeView {
+        let role = match (report.role, &report.failover) {
+            (Role::Rw, _) => NodeRole::Rw,
+            (Role::Ro, Some(failover)) if failover.candidate => NodeRole::Candidate,
+            (Role::Ro, _) => NodeRole::Ro,
+        };
+        let counts = |address: &str| report.members.nodes.iter().any(|m| m.counts && m.address == address);
+        let upstream = report.upstream.as_ref();
+        NodeView {
+            id: report.node,
+            name: report.name.clone(),
+            address: address.into(),
+            advertised: report.address.clone(),
+            cluster: report.cluster.clone(),
+            cluster_id: report.cluster_id,
+            role,
+            epoch: report.epoch,
+            promised: report.pledged,
+            keeps_log: report.keeps_log,
+            fsync_off: report.fsync_off,
+            members: report.members.clone(),
+            commit: report.commit,
+            received: report.positions.received.unwrap_or_default(),
+            upstream: upstream.map(|rw| rw.address.clone()).filter(|address| !address.is_empty()),
+            attached: upstream.is_some_and(|rw| rw.connected),
+            followers: report.replicas.iter().filter(|ro| counts(&ro.address)).count(),
+            log: report.failover.clone(),
+        }
+    }
+
+    /// Whether `address` leads to this node.
+    pub fn is_at(&self, address: &str) -> bool {
+        self.address == address || self.advertised == address
+    }
+
+    /// Whether the last epoch that this node knows is its own.
+    pub fn was_last_rw(&self) -> bool {
+        let last = self.log.as_ref().and_then(|log| log.epochs.last());
+        last.is_some_and(|last| last.rw == self.id && last.epoch >= self.epoch.max(self.members.epoch))
+    }
+
+    /// Whether this node is `member`. One that differs in both name and address may be a copy (F3).
+    pub(crate) fn is_member(&self, member: &Member) -> bool {
+        self.id == member.node && (self.name == member.name || self.is_at(&member.address))
+    }
+
+    /// Whether it has a new id and has not joined with it yet (F3).
+    pub(crate) fn has_new_id(&self) -> bool {
+        !self.members.nodes.is_empty() && self.members.nodes.iter().all(|member| member.node != self.id)
+    }
+
+    pub(crate) fn committed(&self) -> Option<LogPosition> {
+        self.log.as_ref()?.committed
+    }
+
+    /// Whether this log lacks records that `other` has committed, with no promotion to explain it.
+    pub(crate) fn lacks_commits_of(&self, other: &NodeView) -> bool {
+        let (Some(log), Some(committed)) = (&self.log, other.committed()) else { return false };
+        let accounts_for = |end: &LogPosition| {
+            let is_same_epoch = (end.epoch, end.rw) == (committed.epoch, committed.rw);
+            end.epoch >= committed.epoch.next_term() || (is_same_epoch && end.lsn >= committed.lsn)
+        };
+        let is_too_old_to_tell = log.epochs.first().is_some_and(|first| committed.epoch < first.epoch);
+        !is_too_old_to_tell && !log.epochs.iter().any(accounts_for)
+    }
+
+    /// Whether this node must have everything that `other` has committed: it flushed those records as the RW,
+    /// and has seen no promotion since.
+    pub(crate) fn owes_commits_to(&self, other: &NodeView) -> bool {
+        let known = self.epoch.max(self.members.epoch);
+        !self.fsync_off
+            && other.committed().is_some_and(|at| at.rw == self.id && known < at.epoch.next_term())
+    }
+
+    /// Whether `witness` proves that this node's disk was rolled back. This view must not be the older one.
+    pub(crate) fn is_rolled_back(&self, witness: &NodeView) -> bool {
+        self.owes_commits_to(witness) && self.lacks_commits_of(witness)
+    }
+}

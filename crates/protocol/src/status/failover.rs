@@ -1,0 +1,58 @@
+//! The part of a node's status that failover decisions need.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{Epoch, EpochStart, History, Lsn};
+
+/// How many of a log's latest epochs a status lists.
+const EPOCHS_MAX: usize = 16;
+
+/// A summary of a node's log, and its part in a failover.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailoverStatus {
+    /// This RO has been promoted, and waits for the previous epoch's leases to expire.
+    pub candidate: bool,
+    /// This RO stays detached because it has committed records that the RW has lost.
+    pub rollback_detected: bool,
+    /// Where the log's latest epochs end, oldest first.
+    pub epochs: Vec<LogPosition>,
+    /// The end of the last record that the node knows to be committed.
+    pub committed: Option<LogPosition>,
+}
+
+/// A position in the log of one epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogPosition {
+    /// The epoch.
+    pub epoch: Epoch,
+    /// The node that was its RW.
+    pub rw: Uuid,
+    /// The position.
+    pub lsn: Lsn,
+}
+
+impl LogPosition {
+    /// The position `lsn` in the epoch of the node `rw`.
+    pub const fn new(epoch: Epoch, rw: Uuid, lsn: Lsn) -> LogPosition {
+        LogPosition { epoch, rw, lsn }
+    }
+}
+
+impl FailoverStatus {
+    /// Summarizes a log that ends at `end`. `history` may contain epochs that the log has not reached.
+    pub fn of_log(history: &History, committed: Lsn, end: Lsn) -> FailoverStatus {
+        let newest_first = |limit: Lsn| {
+            let position = move |epoch: &EpochStart| {
+                let end = history.end_of_epoch_at(epoch.start).unwrap_or(limit);
+                LogPosition::new(epoch.epoch, epoch.node, end.min(limit))
+            };
+            history.0.iter().rev().filter(move |epoch| epoch.start < limit).map(position)
+        };
+        let mut epochs: Vec<_> = newest_first(end).take(EPOCHS_MAX).collect();
+        epochs.reverse();
+        FailoverStatus { epochs, committed: newest_first(committed).next(), ..FailoverStatus::default() }
+    }
+}
