@@ -4,8 +4,7 @@ use headwater_protocol::order::Order;
 use headwater_protocol::status::Role;
 use tokio::time::Instant;
 
-use crate::promotion::give;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, ControlPlane};
 
 impl Client {
     /// Takes a node that is gone for good off the cluster's members, by its name, address or id: no promotion asks for it any more, and no RO that
@@ -20,6 +19,6 @@ impl Client {
             statuses.filter(|(_, status)| status.role == Role::Rw).max_by_key(|(_, status)| status.epoch);
         let (address, _) = rw.ok_or_else(|| self.no_rw())?;
         let left = expires.saturating_duration_since(Instant::now());
-        give(self.identity(), &address, &Order::Forget { node: node.to_owned() }, left).await.map(drop)
+        self.command(&address, &Order::Forget { node: node.to_owned() }, left).await.map(drop)
     }
 }

@@ -56,7 +56,8 @@ const PERSIST_MAX: Duration = Duration::from_secs(5);
 pub enum Ended {
     /// The process is to stop.
     Stopped,
-    /// The node is to reign from where it stands, as the pledge says; the RW before handed out no LSN past that one.
+    /// The node was promoted under this promise, and the previous epoch's leases have expired (E3). The previous RW
+    /// assigned no LSN past the given one.
     Reign(Standing, Pledge, Lsn),
     /// What the node holds is no prefix of its RW's history (E1): it must begin anew. The text says where they differ.
     Diverged(String),
@@ -107,7 +108,8 @@ pub fn follow(
     let known = known.map(|member| member.address.clone());
     let rw = config.rw.clone().unwrap_or_default();
     let stop = host.role_stop();
-    let seeds = SeedAddresses::new(config.rw.clone(), members, (node, host.address.clone()));
+    let configured = config.rw().into_iter().chain(config.peers()).map(str::to_owned).collect();
+    let seeds = SeedAddresses::new(configured, members, (node, host.address.clone()));
     // One that has a log may be all that is left of its cluster, and be told to reign.
     if seeds.is_empty() && identity.is_none() {
         return Err(RoError::NobodyToFollow);
@@ -137,8 +139,15 @@ pub fn follow(
     let archive =
         beginning.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
     let read_lease = config.read_lease == Switch::On;
-    let task =
-        FollowerTask { state: state.clone(), peer, transport: config.transport, read_lease, kept, archive };
+    let task = FollowerTask {
+        state: state.clone(),
+        peer,
+        transport: config.transport,
+        read_lease,
+        kept,
+        archive,
+        runtime: host.runtime.handle().clone(),
+    };
     let held = Held { applied: beginning.applied, pending: beginning.tail };
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
@@ -172,8 +181,9 @@ pub fn follow(
         Err(error) => return Err(RoError::Log(error.to_string())),
     };
     served?;
-    match (state.control.take_promotion(), &state.dir, identity) {
-        (Some(promotion), Some(dir), Some(identity)) => {
+    match (state.control.promotion(), &state.dir, identity) {
+        // A shutdown may have cut the lease wait short.
+        (Some(promotion), Some(dir), Some(identity)) if !host.stop.is_stopped() => {
             let (end, published) = (held.stand().received, held.applied.lsn);
             held.apply_all(&state.log, Lsn::new(state.positions.whole.load(Ordering::Acquire)))
                 .map_err(|error| RoError::Log(error.to_string()))?;

@@ -14,3 +14,4 @@ pub(crate) mod rebuild;
 mod stream;
 pub(crate) mod follower;
 mod commands;
+mod divergence;

@@ -210,6 +210,7 @@ impl Ro {
         }
         let mut report = NodeReport::from(status);
         report.read_lease = Some(lease);
+        report.failover = Some(state.failover_status());
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
             Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),

@@ -1,6 +1,6 @@
 //! What an RO's threads share.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use headwater_node::{Counters, Stop, Timer, lease_clock_us};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, Stand};
+use headwater_protocol::status::FailoverStatus;
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
@@ -35,6 +36,8 @@ pub(crate) struct State {
     /// Where this node keeps its log, if it does.
     pub(crate) dir: Option<Arc<DataDir>>,
     pub(crate) control: Control,
+    /// The RW has lost records that this node has committed (F8). Cleared when it attaches.
+    pub(crate) rollback_detected: AtomicBool,
     /// Whom the RW may be found by.
     pub(crate) seeds: Mutex<SeedAddresses>,
     /// Held while members are written down: a disk that hangs must not keep the node from saying where it stands (E5).
@@ -90,6 +93,7 @@ impl State {
             identity: Mutex::new(beginning.kept.as_ref().and_then(|kept| kept.identity.clone())),
             dir: beginning.kept.as_ref().map(|kept| kept.dir.clone()),
             control: Control::new(pledge, stand),
+            rollback_detected: AtomicBool::new(false),
             seeds: Mutex::new(seeds),
             learning: Mutex::new(()),
             role_stop,
@@ -185,6 +189,19 @@ impl State {
                 (stand.applied, on_disk)
             }
         }
+    }
+
+    /// Summarizes the log for failover decisions.
+    pub(crate) fn failover_status(&self) -> FailoverStatus {
+        let (committed, end) = match self.control.resting_stand() {
+            Some(stand) => (stand.applied.lsn, stand.received.lsn),
+            None => (self.positions.applied.get(), Lsn::new(self.positions.received.load(Ordering::Relaxed))),
+        };
+        let summarize = |identity: &LogIdentity| FailoverStatus::of_log(&identity.history, committed, end);
+        let mut status = self.identity.lock().as_ref().map(summarize).unwrap_or_default();
+        status.candidate = self.control.is_promoted();
+        status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
+        status
     }
 
     /// Has the follower look again, if it waits between two attempts to attach.

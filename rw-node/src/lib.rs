@@ -141,6 +141,7 @@ pub fn reign(
         verbs,
         members,
         pledged: Default::default(),
+        refused_history: Default::default(),
         conversing: Default::default(),
         holds: holds.clone(),
     });
@@ -156,6 +157,7 @@ pub fn reign(
         stop: stop.clone(),
         holds,
         archive: archive.clone(),
+        handover: Mutex::default(),
     });
     let read_lease_timer = host.runtime.spawn(commit.clone().expire_read_leases());
     let tasks = BackgroundTasks::spawn(host, &service, lost);

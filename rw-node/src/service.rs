@@ -1,5 +1,7 @@
 //! The RW's answers.
 
+mod commands;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -7,24 +9,21 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_archive::Keeper;
 use headwater_node::{Answer, Call, Counters, Query, Service, Stop, Timer, watch};
-use headwater_protocol::order::{Obeyed, Order, Pledge};
+use headwater_protocol::order::Pledge;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::{Doors, NodeReport, NodeStatus, Positions, Role};
-use headwater_protocol::{CommitMode, Consistency, Error, LastRecord, Served};
+use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
+use headwater_protocol::{CommitMode, Consistency, Error, Served};
 use headwater_security::{Identity, Wire};
-use headwater_wal::{HEADER_BYTES, Wal, flushing_is_off};
+use headwater_wal::{Wal, flushing_is_off};
+use parking_lot::Mutex;
 use tokio::task::block_in_place;
-use tracing::{info, warn};
 
 use crate::lease::leader::{Holds, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
 use crate::write::commit::Commit;
 use crate::write::condition::{CommitCondition, ros};
 use crate::write::writer::{Decided, Writer};
-
-/// A close record is a header.
-const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
 
 /// The RW as its clients see it.
 pub(crate) struct Rw {
@@ -43,6 +42,8 @@ pub(crate) struct Rw {
     pub(crate) holds: Option<Holds>,
     /// Puts the log into the archive, if there is one.
     pub(crate) archive: Option<Arc<Keeper>>,
+    /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
+    pub(crate) handover: Mutex<Option<Pledge>>,
 }
 
 impl Service for Rw {
@@ -175,82 +176,15 @@ impl Rw {
         }
     }
 
-    fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Answer {
-        let refused = |why: String| Answer::Now(Response::Error(Error::InvalidArgument(why)));
-        let pledge = match serde_json::from_slice(json) {
-            Ok(Order::StandDown(pledge)) if pledge.epoch > self.wal.epoch() => pledge,
-            Ok(Order::Forget { node }) => {
-                let rw = self.clone();
-                let forget = async move {
-                    match rw.forget(&node, deadline).await {
-                        Ok(()) => obeyed(rw.commit.last()),
-                        Err(error) => Response::Error(error),
-                    }
-                };
-                return Answer::Later(forget.boxed());
-            }
-            Ok(_) => {
-                let epoch = self.wal.epoch();
-                return refused(format!(
-                    "this node reigns epoch {epoch}; it can only be told to stand down, for a later one, and to forget a node"
-                ));
-            }
-            Err(error) => return refused(format!("no order: {error}")),
-        };
-        let rw = self.clone();
-        // On a task of its own: a node that refuses writes must not be left reigning because somebody who told it to stand down went away.
-        let stands_down = tokio::spawn(async move { rw.stand_down(pledge, deadline).await });
-        let told = async move {
-            stands_down.await.unwrap_or_else(|error| Response::Error(Error::Unknown(error.to_string())))
-        };
-        Answer::Later(told.boxed())
-    }
-
-    /// No write is accepted any more; what was accepted is answered, flushed and shipped, as far as it can be by the deadline; then the reign
-    /// ends, and with it the log, by a close record.
-    async fn stand_down(&self, pledge: Pledge, deadline: Instant) -> Response {
-        info!(epoch = %pledge.epoch, "told to stand down: no more writes");
-        let (wal, writer) = (&self.wal, &self.commit.writer);
-        if self.attacher.members.list().nodes.iter().any(|member| member.node == pledge.by) {
-            // The next RW says so itself: no RO follows this one any more.
-            self.succeeded(pledge).await;
-            return obeyed(self.commit.last());
-        }
-        if let Err(error) = self.keep(pledge).await {
-            return Response::Error(Error::InvalidArgument(format!("the pledge cannot be kept: {error}")));
-        }
-        writer.refuse();
-        let is_drained = self.commit.shows(wal.appended(), deadline).await;
-        // Only a log of which everything is visible is closed.
-        let end = wal.appended().advance(if is_drained { CLOSE_RECORD_BYTES } else { 0 });
-        let received =
-            LastRecord { lsn: end, start: wal.appended(), epoch: wal.epoch(), ..LastRecord::default() };
-        if !is_drained {
-            self.commit.give_up();
-        }
-        self.stop.stop();
-        obeyed(received)
-    }
-
-    /// Another node reigns already: this one ends at once, whatever its disk does, and writes down that it does.
-    pub(crate) async fn succeeded(&self, pledge: Pledge) {
-        let kept = self.keep(pledge);
-        self.commit.writer.refuse();
-        self.commit.give_up();
-        self.stop.stop();
-        if let Err(error) = kept.await {
-            warn!(error, "that another node reigns cannot be written down");
-        }
-    }
-
-    /// Writes a pledge down, from now on, whether or not the future is polled.
-    fn keep(&self, pledge: Pledge) -> impl Future<Output = Result<(), String>> + use<> {
-        let dir = self.wal.dir().clone();
-        let kept = tokio::task::spawn_blocking(move || dir.set_pledge(pledge));
-        async { kept.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
-    }
-
     fn status(&self) -> Response {
+        match serde_json::to_vec(&self.report()) {
+            Ok(json) => Response::Status(json.into()),
+            Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
+        }
+    }
+
+    pub(crate) fn report(&self) -> NodeReport {
+        let pledged = self.handover.lock().map_or(self.wal.epoch(), |attempt| attempt.epoch);
         let (commit, welcome) = (&self.commit, &self.attacher.welcome);
         let visible = commit.visible().get();
         let mut status = NodeStatus {
@@ -285,7 +219,7 @@ impl Rw {
             ring_bytes: self.wal.ring().bytes(),
             disk_full: self.wal.disk_full(),
             fsync_off: flushing_is_off(),
-            pledged: self.wal.epoch(),
+            pledged,
             keeps_log: true,
             members: self.attacher.members.list(),
             commit: Some(commit.rules.default),
@@ -295,13 +229,7 @@ impl Rw {
         self.counters.report(&mut status);
         let mut report = NodeReport::from(status);
         report.read_lease_grants = Some(commit.read_leases().status());
-        match serde_json::to_vec(&report) {
-            Ok(json) => Response::Status(json.into()),
-            Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
-        }
+        report.failover = Some(FailoverStatus::of_log(self.wal.history(), visible, self.wal.appended()));
+        report
     }
-}
-
-fn obeyed(received: LastRecord) -> Response {
-    Response::Obeyed(serde_json::to_vec(&Obeyed { received }).unwrap_or_default().into())
 }

@@ -93,6 +93,14 @@ impl DataDir {
         *self.node.lock()
     }
 
+    /// Gives the node a new id, durably, and keeps its files: it may lack what was acknowledged under the old one (F3).
+    pub fn renew_node_id(&self) -> Result<Uuid, FileError> {
+        let (_writing, renewed) = (self.writing.lock(), Uuid::new_v4());
+        write_node_id(&self.path, renewed)?;
+        *self.node.lock() = renewed;
+        Ok(renewed)
+    }
+
     /// When it was locked: no earlier process has it since.
     pub fn locked(&self) -> Instant {
         self.locked

@@ -1,9 +1,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{CommitMode, LastRecord};
+use uuid::Uuid;
 
 use super::*;
 use crate::scripted::{LONG, Listener, ro};
@@ -33,6 +37,8 @@ async fn those_are_missed_of_whom_an_ro_heard_just_before_its_pledge() {
                     Request::Status => {
                         let status = NodeStatus {
                             node: Uuid::from_u128(2),
+                            name: "2".into(),
+                            cluster_id: Some(Uuid::max()),
                             members: members(if pledged.load(Ordering::SeqCst) { 3 } else { 2 }),
                             commit: Some(CommitMode::Received(1)),
                             ..ro()

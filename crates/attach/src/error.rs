@@ -141,6 +141,11 @@ impl AttachError {
         matches!(self, AttachError::Refused { refusal: Refusal::TooFarBack, .. })
     }
 
+    /// Whether another running node has this node's id (F3).
+    pub fn is_duplicate_id(&self) -> bool {
+        matches!(self, AttachError::Refused { refusal: Refusal::Itself, .. })
+    }
+
     /// Whether the state here and the RW's log are of different histories (E1).
     pub fn is_divergence(&self) -> bool {
         matches!(self, AttachError::Refused { refusal: Refusal::Diverged, .. })

@@ -9,11 +9,11 @@ use crate::output::Output;
 /// Whom to promote when the RW is lost.
 #[derive(Args, Debug)]
 pub(crate) struct PromoteArgs {
-    /// The RO's name or address; if not given, the one that has received most of the log
+    /// The RO's name, address or id; if not given, the one that has received most of the log
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Go on although the RW cannot be reached and may be alive, or although too few ROs can be asked; what it has
-    /// acknowledged, or does from now on, may be lost
+    /// Continue without a quorum, or while the RW may be alive; with --to, also choose between forked histories.
+    /// Acknowledged writes may be lost
     #[arg(long)]
     force: bool,
 }
@@ -21,7 +21,7 @@ pub(crate) struct PromoteArgs {
 /// Whom to hand over to.
 #[derive(Args, Debug)]
 pub(crate) struct SwitchoverArgs {
-    /// The RO's name or address; if not given, one that has all of the log
+    /// The RO's name, address or id; if not given, one that has all of the log
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
 }

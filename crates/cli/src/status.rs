@@ -184,7 +184,16 @@ impl Report {
 }
 
 /// In one phrase, whether the node does its work.
-fn state(status: &NodeStatus) -> (Verdict, String) {
+fn state(status: &NodeReport) -> (Verdict, String) {
+    match &status.failover {
+        Some(failover) if failover.candidate => {
+            return (Verdict::Warn, "promoted: waiting for the previous epoch's leases to expire".into());
+        }
+        Some(failover) if failover.rollback_detected => {
+            return (Verdict::Fail, "has committed records that the RW lost: run `headwater promote`".into());
+        }
+        _ => {}
+    }
     if status.fsync_off {
         return (
             Verdict::Fail,

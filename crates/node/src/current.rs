@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::Error;
-use headwater_protocol::order::Order;
+use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, NodeStatus};
@@ -62,10 +62,18 @@ impl Current {
 
     /// Gives the node an order.
     pub async fn order(&self, order: &Order, patience: Duration) -> Result<(), Error> {
+        self.execute(order, patience).await.map(drop)
+    }
+
+    /// Executes a control command and returns its acknowledgement.
+    pub async fn execute(&self, order: &Order, patience: Duration) -> Result<Obeyed, Error> {
         let order = serde_json::to_vec(order).map_err(|error| Error::InvalidArgument(error.to_string()))?;
         match self.ask_now(Request::Order(order.into()), patience).await {
             Response::Error(error) => Err(error),
-            _ => Ok(()),
+            Response::Obeyed(json) => {
+                serde_json::from_slice(&json).map_err(|error| Error::Unknown(error.to_string()))
+            }
+            other => Err(Error::Unknown(format!("unexpected response to a control command: {other:?}"))),
         }
     }
 

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use headwater_protocol::status;
 use headwater_security::{Certificate, Guard, Identity, SecurityError, Users};
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
 use crate::config::{Anonymous, Common, ConfigError};
-use crate::server::{Server, ServerError, remove_ready_file, write_ready_file};
+use crate::server::held_port::HeldPort;
+use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
 use crate::{Current, Doors, Places, Service, Stop, Timer, terminated};
 
 /// Room for what is looked at by recursion: a statement's syntax tree takes up to 3 MiB in a debug build. It is memory only once it is used.
@@ -45,6 +47,7 @@ pub struct Host {
     /// Since when it runs.
     pub timer: Timer,
     listen: SocketAddr,
+    held_port: Mutex<Option<HeldPort>>,
 }
 
 impl Host {
@@ -105,6 +108,7 @@ impl Host {
                 stop,
                 timer,
                 listen,
+                held_port: Mutex::default(),
             },
             server,
             doors,
@@ -147,7 +151,34 @@ impl Host {
 
     /// Binds the address again, for the next role.
     pub fn bind(&self) -> Result<Server, ServerError> {
+        if self.held_port.lock().is_some() {
+            return Ok(Server::unbound(self.listen));
+        }
         self.runtime.block_on(Server::bind(&self.listen.to_string()))
+    }
+
+    /// Opens the port before the first role serves, so that a promotion does not take this node for down (F4).
+    pub async fn hold_port(&self) -> Result<(), ServerError> {
+        let no_role = Stop::default();
+        no_role.stop();
+        self.listen(Server::unbound(self.listen), &no_role).await.map(drop)
+    }
+
+    /// The listener for `role`. Its port stays open after the role ends.
+    async fn listen(&self, server: Server, role: &Stop) -> Result<Listener, ServerError> {
+        if server.address() != self.listen {
+            return server.listen();
+        }
+        let held = self.held_port.lock().take();
+        let reclaimed = match held {
+            Some(held) => held.reclaim().await,
+            None => None,
+        };
+        let listener = reclaimed.map_or_else(|| server.listen(), Ok)?;
+        let failed = |source| ServerError::Listen { address: self.listen.to_string(), source };
+        *self.held_port.lock() =
+            Some(HeldPort::spawn(&listener, role.clone(), self.stop.clone()).map_err(failed)?);
+        Ok(listener)
     }
 
     /// Serves until `ended`, then answers what is in flight.
@@ -159,7 +190,7 @@ impl Host {
         ended: &Stop,
     ) -> Result<(), ServerError> {
         self.runtime.block_on(async {
-            let listener = server.listen()?;
+            let listener = self.listen(server, ended).await?;
             if let Some(path) = &self.common.ready_file {
                 write_ready_file(path, &self.address)?;
             }

@@ -1,5 +1,7 @@
 //! The listener: accepts, learns from the opening who is there, and hands the connection on.
 
+pub(crate) mod held_port;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -74,7 +76,8 @@ pub enum ServerError {
 
 /// A bound address on which nothing listens yet: whoever connects is refused, and knows at once that the node is not up.
 pub struct Server {
-    socket: TcpSocket,
+    /// `None` if the [`Host`](crate::Host) still holds the port from the previous role.
+    socket: Option<TcpSocket>,
     address: SocketAddr,
 }
 
@@ -87,14 +90,13 @@ impl Server {
         let failed = |source| ServerError::Listen { address: address.to_owned(), source };
         let resolved = tokio::net::lookup_host(address).await.map_err(failed)?.next();
         let resolved = resolved.ok_or_else(|| failed(io::Error::other("the name has no address")))?;
-        let bind = || {
-            let socket = if resolved.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            socket.set_reuseaddr(true)?;
-            socket.bind(resolved)?;
-            let address = socket.local_addr()?;
-            Ok(Server { socket, address })
-        };
-        bind().map_err(failed)
+        let socket = bind_socket(resolved).map_err(failed)?;
+        Ok(Server { address: socket.local_addr().map_err(failed)?, socket: Some(socket) })
+    }
+
+    /// A server that binds `address` only when it starts to listen.
+    pub(crate) fn unbound(address: SocketAddr) -> Server {
+        Server { socket: None, address }
     }
 
     /// Where it will listen, the port as the system gave it.
@@ -106,8 +108,16 @@ impl Server {
     pub fn listen(self) -> Result<Listener, ServerError> {
         let Server { socket, address } = self;
         let failed = |source| ServerError::Listen { address: address.to_string(), source };
-        socket.listen(BACKLOG).map(Listener).map_err(failed)
+        let socket = socket.map_or_else(|| bind_socket(address), Ok);
+        socket.and_then(|socket| socket.listen(BACKLOG)).map(Listener).map_err(failed)
     }
+}
+
+fn bind_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
 }
 
 impl Listener {

@@ -5,8 +5,11 @@
 
 mod config;
 mod coordinate;
+mod data_dir_watch;
 mod doors;
-mod succession;
+mod peers;
+mod rollback;
+mod startup;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -16,7 +19,7 @@ use std::time::Instant;
 use headwater_archive::{Archive, ArchiveError};
 use headwater_node::config::{Common, ConfigError, Fsync, load};
 use headwater_node::{Host, Server, ServerError, Stop, exit_on_panic, init_logging, raise_open_files};
-use headwater_protocol::{Epoch, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_ro_node::{Beginning, Ended, Kept, RoError};
 use headwater_rw_node::ReignError;
 use headwater_shard_log::ShardLog;
@@ -30,7 +33,7 @@ use uuid::Uuid;
 use crate::config::Config;
 use crate::coordinate::Coordination;
 use crate::doors::Open;
-use crate::succession::has_successor;
+use crate::peers::Peers;
 
 /// Which program was started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +80,7 @@ pub fn main(program: Program) -> ExitCode {
     match ran {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}: {error}", program.name());
+            headwater_node::report_fatal(&format!("{}: {error}", program.name()));
             ExitCode::FAILURE
         }
     }
@@ -146,6 +149,9 @@ fn run(program: Program, config: Config) -> Result<(), RunError> {
         None => None,
     };
     host.remove_ready_file()?;
+    if let Some(dir) = &dir {
+        data_dir_watch::spawn(&host, dir);
+    }
     let id = dir.as_ref().map_or_else(Uuid::new_v4, |dir| dir.node());
     let coordination = Coordination::of(&config, &host, id)?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
@@ -171,7 +177,7 @@ impl Node {
     fn live(&self, server: Server) -> Result<(), RunError> {
         let mut role = self.first_role()?;
         let mut server = Some(server);
-        loop {
+        while !self.host.stop.is_stopped() {
             let bound = match server.take() {
                 Some(server) => server,
                 None => self.host.bind()?,
@@ -218,33 +224,45 @@ impl Node {
                     headwater_rw_node::Ended::StoodDown => self.first_role().map(Some),
                 }
             }
-            Role::Ro(beginning) => {
-                let entry_bytes_max = self.config.rw.entry_bytes_max();
-                let stands_by = Stop::default();
-                if let Some(coordination) = &self.coordination {
-                    self.host.runtime.spawn(coordination.clone().stand_by(stands_by.clone()));
-                }
-                let ended = headwater_ro_node::follow(
-                    &self.host,
-                    server,
-                    &self.config.ro,
-                    entry_bytes_max,
-                    beginning,
-                )?;
-                stands_by.stop();
-                match ended {
-                    Ended::Stopped => Ok(None),
-                    Ended::Reign(standing, pledge, handed_out) => {
-                        let mut options = ReignOptions::new(self.config.rw.lease(), Instant::now());
-                        (options.epoch, options.handed_out) = (pledge.epoch, handed_out);
-                        Ok(Some(Role::Rw(standing, options)))
-                    }
-                    Ended::Diverged(why) => {
-                        self.set_aside("diverged", &why)?;
-                        Ok(Some(Role::Ro(self.anew())))
-                    }
-                }
+            Role::Ro(beginning) => self.follow(beginning, server),
+        }
+    }
+
+    /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
+    fn follow(&self, beginning: Beginning, server: Server) -> Result<Option<Role>, RunError> {
+        let (host, role) = (&self.host, Stop::default());
+        match &self.coordination {
+            Some(coordination) => host.runtime.spawn(coordination.clone().stand_by(role.clone())),
+            None => host.runtime.spawn(rollback::recover_switchover(Peers::of(host), role.clone())),
+        };
+        let ended = headwater_ro_node::follow(
+            host,
+            server,
+            &self.config.ro,
+            self.config.rw.entry_bytes_max(),
+            beginning,
+        );
+        role.stop();
+        match ended {
+            Ok(Ended::Stopped) => Ok(None),
+            Ok(Ended::Reign(standing, pledge, handed_out)) => {
+                // The candidate has already waited for the previous epoch's leases (E3).
+                let waited =
+                    standing.identity.history.current().map(EpochStart::outlives_rw).unwrap_or_default();
+                let mut options = ReignOptions::new(self.config.rw.lease(), Instant::now() - waited);
+                (options.epoch, options.handed_out) = (pledge.epoch, handed_out);
+                Ok(Some(Role::Rw(standing, options)))
             }
+            Ok(Ended::Diverged(why)) => {
+                self.set_aside("diverged", &why)?;
+                Ok(Some(Role::Ro(self.anew())))
+            }
+            Err(RoError::Attach(error)) if error.is_duplicate_id() => {
+                let node = self.dir.as_ref().map(|dir| dir.renew_node_id()).transpose()?;
+                warn!(%error, ?node, "duplicate node id; rejoining with a new id");
+                self.first_role().map(Some)
+            }
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -268,7 +286,8 @@ impl Node {
         let Some((log, recovered, whole)) = recovered else {
             // Who knows of others has had a log. It was set aside, and of the next there is nothing yet.
             let joins = self.program == Program::Ro
-                || dir.members()?.others(dir.node(), &self.host.address).next().is_some();
+                || dir.members()?.others(dir.node(), &self.host.address).next().is_some()
+                || !startup::may_bootstrap(&self.host, &self.config.ro);
             if joins {
                 return Ok(Role::Ro(self.anew()));
             }
@@ -282,9 +301,8 @@ impl Node {
                 options,
             ));
         };
-        if self.goes_on_reigning(dir, &recovered.identity)?
-            && self.may_reign(&recovered.identity, Epoch::NONE)
-        {
+        // With etcd, every node with a log starts as an RO and takes part in the election.
+        if self.coordination.is_none() && startup::resumes(&self.host, dir, &recovered)? {
             recovered.fits(self.config.rw.ring_bytes())?;
             if recovered.end.lsn < whole {
                 let (end, dir) = (recovered.end.lsn, dir.path().display());
@@ -311,32 +329,6 @@ impl Node {
         let Some(coordination) = &self.coordination else { return true };
         let next = identity.history.epoch().next();
         self.host.runtime.block_on(coordination.may_reign(next.max(epoch), &self.host.stop))
-    }
-
-    /// Whether it reigned last, and nobody has succeeded it.
-    fn goes_on_reigning(&self, dir: &DataDir, identity: &LogIdentity) -> Result<bool, RunError> {
-        // With a coordination service a node with a log begins as an RO, and reigns when it is the one to.
-        let Some(current) = identity.history.current().filter(|_| self.coordination.is_none()) else {
-            return Ok(false);
-        };
-        let (pledge, members) = (dir.pledge()?, dir.members()?);
-        // By the members' list it may have met its successor, and have nothing of that one's log yet.
-        if current.node != dir.node() || current.epoch < pledge.epoch.max(members.epoch) {
-            return Ok(false);
-        }
-        // It has to wait for that before it reigns, and whoever promotes another meanwhile takes it for gone: so it asks after that.
-        let left = current.outlives_rw().saturating_sub(dir.locked().elapsed());
-        let others = members.others(dir.node(), &self.host.address);
-        let succeeded = async {
-            tokio::time::sleep(left).await;
-            has_successor(&self.host.identity, others, dir.node(), identity).await
-        };
-        Ok(self.host.runtime.block_on(async {
-            tokio::select! {
-                succeeded = succeeded => !succeeded,
-                () = self.host.stop.stopped() => false,
-            }
-        }))
     }
 
     /// The state as far as the log is known to be durable on the RW, what lies past that, and where the state begins to be that of one place.

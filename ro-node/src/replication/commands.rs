@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::replication::{Members, Stand};
-use headwater_protocol::{Epoch, Error, Lsn};
+use headwater_protocol::{Epoch, EpochStart, Error, Lsn};
 use headwater_wal::FileError;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use crate::replication::control::Promotion;
 use crate::state::State;
 
 /// Log filters match this name, so it does not follow the module path.
@@ -36,7 +35,8 @@ impl State {
                     return Err(refused("there is no room on its disk for all of the log that it has"));
                 }
                 self.check_room().await?;
-                self.reign(pledge, handed_out)
+                let _changing = self.control.changing.lock().await;
+                self.accept_promotion(pledge, handed_out)
             }
             Order::Follow { rw } => {
                 info!(target: LOG_TARGET, %rw, "told to follow");
@@ -51,32 +51,12 @@ impl State {
     async fn pledge(self: Arc<State>, pledge: Pledge) -> Result<Obeyed, Error> {
         let knows = self.about.lock().epoch;
         let changing = self.control.changing.lock().await;
-        {
-            let inner = self.control.inner.lock();
-            let latest = inner.pledge().epoch.max(knows);
-            if inner.pledge() != pledge && pledge.epoch <= latest {
-                return Err(refused(&format!(
-                    "this node has pledged itself to epoch {latest}, or follows it"
-                )));
-            }
-            if inner.promotion.is_some() {
-                return Err(refused("this node is about to reign"));
-            }
-            if inner.released == Some(pledge) {
-                return Err(refused("that try has been given up"));
-            }
-        }
-        // On disk first: a restart must not follow what the pledge forbids.
+        // Every change to the promises holds `changing`, so this copy stays current.
+        let mut promises = self.control.inner.lock().promises.clone();
+        promises.promise(pledge, knows).map_err(refused)?;
+        // On disk first: a restart must not follow what the promise forbids.
         self.keep(pledge).await?;
-        {
-            let mut inner = self.control.inner.lock();
-            if inner.pledge() != pledge {
-                // What was succeeded is not gone back to, but for the last.
-                let first = inner.pledges.iter().rposition(|before| before.epoch <= knows).unwrap_or(0);
-                inner.pledges.drain(..first);
-                inner.pledges.push(pledge);
-            }
-        }
+        self.control.inner.lock().promises = promises;
         drop(changing);
         info!(target: LOG_TARGET, epoch = %pledge.epoch, "pledged: no RW before that epoch is followed");
         // Not if it has come to follow the RW of that epoch while the pledge was written down.
@@ -96,7 +76,7 @@ impl State {
         };
         match epoch {
             None => Ok(Obeyed { received: stand.received }),
-            Some(epoch) => Err(refused(&format!("this node follows epoch {epoch} already"))),
+            Some(epoch) => Err(refused(format!("this node follows epoch {epoch} already"))),
         }
     }
 
@@ -105,14 +85,8 @@ impl State {
         let _changing = self.control.changing.lock().await;
         let holds = {
             let mut inner = self.control.inner.lock();
-            if inner.pledges.first() == Some(&pledge) {
-                return Err(refused(
-                    "this node was started again since, and does not know what it had pledged before",
-                ));
-            }
-            inner.released = Some(pledge);
-            inner.pledges.retain(|other| *other != pledge);
-            inner.pledge()
+            inner.promises.release(pledge).map_err(refused)?;
+            inner.promises.current()
         };
         info!(target: LOG_TARGET, epoch = %pledge.epoch, holds = %holds.epoch, "released from a pledge");
         self.wake_follower();
@@ -130,7 +104,7 @@ impl State {
         let epoch = members.epoch;
         let follows = || match *self.control.following.borrow() {
             (Some(following), stand) if following == epoch => Ok(Obeyed { received: stand.received }),
-            _ => Err(refused(&format!("this node does not follow epoch {epoch}"))),
+            _ => Err(refused(format!("this node does not follow epoch {epoch}"))),
         };
         follows()?;
         let state = self.clone();
@@ -146,28 +120,37 @@ impl State {
         on_disk(move || state.dir.as_ref().map_or(Ok(()), |dir| dir.check_room(segment_bytes))).await
     }
 
-    fn reign(&self, pledge: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
+    /// Makes this node the candidate. It stays an RO until the previous epoch's leases have expired (E3), so that
+    /// a competing promotion finds it (F5).
+    fn accept_promotion(&self, pledge: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
         if self.dir.is_none() {
             return Err(refused("this node keeps no log on disk, and cannot be the RW"));
         }
-        if self.identity.lock().is_none() {
-            return Err(refused("this node has not met an RW yet, and does not know what log it has"));
-        }
+        // Held throughout, so that the lease is that of the history with which the node takes over.
+        let identity = self.identity.lock();
+        let Some(history) = identity.as_ref().map(|identity| &identity.history) else {
+            return Err(refused("this node has never attached to an RW, and has no log"));
+        };
         let mut inner = self.control.inner.lock();
-        let (following, stand) = *self.control.following.borrow();
-        if !self.positions.is_whole(stand.received.lsn) {
+        let Some(Stand { received, .. }) = self.control.resting_stand() else {
+            return Err(refused("this node follows an RW"));
+        };
+        if !self.positions.is_whole(received.lsn) {
             return Err(refused(
-                "this node is being rebuilt from a checkpoint, and has not got the log that belongs to it",
+                "this node is being rebuilt from a checkpoint, and lacks the log that completes it",
             ));
         }
-        if inner.pledge() != pledge || following.is_some() {
-            return Err(refused("this node has not pledged itself to that"));
-        }
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, from = %stand.received.lsn, "told to reign");
-        inner.promotion = Some(Promotion { pledge, handed_out });
-        drop(inner);
-        self.role_stop.stop();
-        Ok(Obeyed { received: stand.received })
+        inner.promises.accept_promotion(pledge, history.epoch()).map_err(refused)?;
+        inner.handed_out = handed_out;
+        let (wait, role) =
+            (history.current().map_or(Duration::ZERO, EpochStart::outlives_rw), self.role_stop.clone());
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, from = %received.lsn, ?wait, "promotion accepted");
+        tokio::spawn(async move {
+            sleep(wait).await;
+            role.stop();
+        });
+        self.wake_follower();
+        Ok(Obeyed { received })
     }
 }
 
@@ -175,9 +158,9 @@ impl State {
 async fn on_disk(write: impl FnOnce() -> Result<(), FileError> + Send + 'static) -> Result<(), Error> {
     let written = tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string());
     let written = written.and_then(|written| written.map_err(|error| error.to_string()));
-    written.map_err(|error| refused(&format!("it cannot be kept: {error}")))
+    written.map_err(|error| refused(format!("it cannot be kept: {error}")))
 }
 
-fn refused(why: &str) -> Error {
-    Error::InvalidArgument(why.to_owned())
+fn refused(why: impl ToString) -> Error {
+    Error::InvalidArgument(why.to_string())
 }

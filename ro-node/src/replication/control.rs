@@ -2,6 +2,7 @@
 //!
 //! Control commands update this state. The follower checks it before it accepts an epoch's log or checkpoint.
 
+use headwater_failover::promise::Promises;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Stand;
 use headwater_protocol::{Epoch, Lsn};
@@ -23,41 +24,31 @@ pub(crate) struct Control {
     pub(super) changing: tokio::sync::Mutex<()>,
 }
 
-/// - `pledges` is never empty, and ascends; the last one holds. Those before it hold again when it is released, but for the first, before which
-///   nothing is known.
 pub(super) struct Inner {
-    pub(super) pledges: Vec<Pledge>,
-    /// The last that was released: it is not made again.
-    pub(super) released: Option<Pledge>,
-    pub(super) promotion: Option<Promotion>,
+    pub(super) promises: Promises,
+    /// On a candidate: the previous RW assigned no later LSN.
+    pub(super) handed_out: Lsn,
     /// The RW to turn to.
     pub(super) rw: Option<String>,
 }
 
-impl Inner {
-    /// The one that holds.
-    pub(super) fn pledge(&self) -> Pledge {
-        self.pledges.last().copied().unwrap_or_default()
-    }
-}
-
 impl Control {
     pub(crate) fn new(pledge: Pledge, stand: Stand) -> Control {
-        let inner = Inner { pledges: vec![pledge], released: None, promotion: None, rw: None };
+        let inner = Inner { promises: Promises::new(pledge), handed_out: Lsn::ZERO, rw: None };
         let following = watch::Sender::new((None, stand));
         Control { inner: parking_lot::Mutex::new(inner), following, changing: Default::default() }
     }
 
     /// The earliest epoch that may be followed.
     pub(crate) fn at_least(&self) -> Epoch {
-        self.inner.lock().pledge().epoch
+        self.inner.lock().promises.current().epoch
     }
 
     /// The follower begins to follow that epoch, by its log or by a checkpoint of it; false if a pledge forbids it, or this node is to reign from where
     /// it stands. Neither falls between the question and the deed, and a pledge that comes then waits until the follower rests.
     pub(crate) fn follows(&self, epoch: Epoch) -> bool {
         let inner = self.inner.lock();
-        let may = epoch >= inner.pledge().epoch && inner.promotion.is_none();
+        let may = inner.promises.may_follow(epoch);
         if may {
             self.following.send_modify(|(following, _)| *following = Some(epoch));
         }
@@ -72,20 +63,18 @@ impl Control {
     /// Whether the follower was told something that it has not taken.
     pub(crate) fn is_told(&self) -> bool {
         let inner = self.inner.lock();
-        inner.rw.is_some() || inner.promotion.is_some()
+        inner.rw.is_some() || inner.promises.is_candidate()
     }
 
     /// Whether the follower was told to leave the RW there, which reigns that epoch.
     pub(crate) fn leaves(&self, rw: &str, epoch: Epoch) -> bool {
         let inner = self.inner.lock();
-        inner.promotion.is_some()
-            || inner.pledge().epoch > epoch
-            || inner.rw.as_ref().is_some_and(|told| told != rw)
+        !inner.promises.may_follow(epoch) || inner.rw.as_ref().is_some_and(|told| told != rw)
     }
 
     /// Whether this node is to reign, from where it stands.
     pub(crate) fn is_promoted(&self) -> bool {
-        self.inner.lock().promotion.is_some()
+        self.inner.lock().promises.is_candidate()
     }
 
     /// Where the RO stands, or stood when it began to follow.
@@ -98,9 +87,16 @@ impl Control {
         self.inner.lock().rw.take()
     }
 
-    /// What this node was told to become, once.
-    pub(crate) fn take_promotion(&self) -> Option<Promotion> {
-        self.inner.lock().promotion.take()
+    /// The end of the log, unless the follower is extending it.
+    pub(crate) fn resting_stand(&self) -> Option<Stand> {
+        let (following, stand) = *self.following.borrow();
+        following.is_none().then_some(stand)
+    }
+
+    /// The promotion that this node has accepted.
+    pub(crate) fn promotion(&self) -> Option<Promotion> {
+        let Inner { promises, handed_out, .. } = &*self.inner.lock();
+        promises.is_candidate().then(|| Promotion { pledge: promises.current(), handed_out: *handed_out })
     }
 }
 
@@ -118,11 +114,12 @@ mod tests {
         assert!(control.follows(one));
         assert_eq!(control.following.borrow().0, Some(one), "a pledge waits until it rests");
         control.rests(Stand::default());
-        control.inner.lock().pledges.push(Pledge { epoch: two, ..Pledge::default() });
+        let attempt = Pledge { epoch: two, ..Pledge::default() };
+        control.inner.lock().promises.promise(attempt, one).unwrap();
         assert!(control.leaves("rw", one) && !control.leaves("rw", two));
         assert!(!control.follows(one));
         assert_eq!(control.following.borrow().0, None);
-        control.inner.lock().promotion = Some(Promotion { pledge: Pledge::default(), handed_out: Lsn::ZERO });
+        control.inner.lock().promises.accept_promotion(attempt, one).unwrap();
         assert!(control.leaves("rw", two) && !control.follows(two), "it is to reign from where it stands");
     }
 }

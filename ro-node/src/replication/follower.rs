@@ -14,6 +14,7 @@ use headwater_rdma::{Region, Transport};
 use headwater_wal::{FileError, LogCopy, LogIdentity, OpenError, Received, Receiver};
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
@@ -63,6 +64,7 @@ pub(crate) struct FollowerTask {
     pub(crate) kept: Option<Kept>,
     /// Where checkpoints are that the RW need not send.
     pub(crate) archive: Option<ArchiveSource>,
+    pub(crate) runtime: Handle,
 }
 
 /// What a follower leaves: what it holds, and what log that is, if it has any.
@@ -149,17 +151,10 @@ impl FollowerTask {
                     let in_vain = left_for_better && !attached.better.is_empty();
                     better_retry =
                         if in_vain { (better_retry * 2).min(BETTER_RETRY.1) } else { BETTER_RETRY.0 };
-                    *self.state.identity.lock() = Some(identity_of(&attached.welcome));
-                    let Welcome { commit, members, .. } = &attached.welcome;
-                    let learnt = self.state.learn_commit(*commit);
-                    match learnt.and_then(|()| self.state.learn_members(members.clone())) {
-                        Err(error) if error.is_shortage() => {
-                            wait_for_room(&self.state, &error);
-                            continue;
-                        }
-                        learnt => learnt?,
+                    if !self.adopt_history(&peer, &attached, &held)? {
+                        attached.link.close();
+                        continue;
                     }
-                    self.check_whole(&held, &attached)?;
                     ask_archive = self.archive.is_some();
                     let (began, ended);
                     began = Instant::now();
@@ -191,6 +186,9 @@ impl FollowerTask {
                             (ever, retry) = (true, RETRY.0);
                         }
                         Err(RebuildError::State(error)) => return Err(FollowError::Rebuild(error)),
+                        Err(RebuildError::Diverged(error)) => {
+                            self.resynchronize(&peer, FollowError::Rebuild(error))?;
+                        }
                         Err(error) => {
                             self.state.control.rests(held.stand());
                             warn!(target: LOG_TARGET, %error, "no checkpoint was got; trying on");
@@ -200,7 +198,8 @@ impl FollowerTask {
                         }
                     }
                 }
-                Err(error) if error.is_divergence() || (error.is_final() && !ever) => {
+                Err(error) if error.is_divergence() => self.resynchronize(&peer, error.into())?,
+                Err(error) if error.is_duplicate_id() || (error.is_final() && !ever) => {
                     return Err(error.into());
                 }
                 Err(error) => {
@@ -220,6 +219,39 @@ impl FollowerTask {
             }
         }
         Ok((held, self.state.identity.lock().clone()))
+    }
+
+    /// Ends the role with `divergence`, if the log may be quarantined (F8). Otherwise pauses before the next attempt.
+    fn resynchronize(&self, peer: &Peer, divergence: FollowError) -> Result<(), FollowError> {
+        if self.runtime.block_on(self.state.may_discard_log(peer, &divergence.to_string())) {
+            return Err(divergence);
+        }
+        std::thread::park_timeout(RETRY.1.mul_f64(jitter()));
+        Ok(())
+    }
+
+    /// Takes over the RW's history, commit mode and member list. False if this link cannot be followed.
+    fn adopt_history(&self, peer: &Peer, attached: &Attached, held: &Held) -> Result<bool, FollowError> {
+        if let Err(divergence) = self.check_whole(held, attached) {
+            attached.link.close();
+            return self.resynchronize(peer, divergence).map(|()| false);
+        }
+        let Welcome { commit, members, history, .. } = &attached.welcome;
+        // First: after a promise, neither the history nor the member list may change under the promotion.
+        if !self.state.control.follows(history.epoch()) {
+            return Ok(false);
+        }
+        match self.state.learn_commit(*commit).and_then(|()| self.state.learn_members(members.clone())) {
+            Err(error) if error.is_shortage() => {
+                self.state.control.rests(held.stand());
+                wait_for_room(&self.state, &error);
+                return Ok(false);
+            }
+            learnt => learnt?,
+        }
+        *self.state.identity.lock() = Some(identity_of(&attached.welcome));
+        self.state.rollback_detected.store(false, Ordering::Relaxed);
+        Ok(true)
     }
 
     /// What this node's checkpoint holds from beyond its place may be what the RW before had lost: then it must begin anew (E4).

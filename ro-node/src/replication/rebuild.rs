@@ -46,6 +46,9 @@ pub(crate) enum RebuildError {
     /// What was fetched is none: it is fetched again.
     #[error(transparent)]
     Checkpoint(OpenError),
+    /// The state has an epoch that the RW lacks. Nothing has changed.
+    #[error(transparent)]
+    Diverged(OpenError),
     /// Some of it is in the state, which is to be thrown away.
     #[error(transparent)]
     State(OpenError),
@@ -158,7 +161,7 @@ impl Rebuilder<'_> {
         let own = identity.iter().flat_map(|identity| &identity.history.0);
         let mut applied = own.filter(|epoch| epoch.epoch <= held.applied.epoch);
         match applied.find(|epoch| !rw.history.0.contains(epoch)) {
-            Some(EpochStart { epoch, start, .. }) => Err(RebuildError::State(OpenError::Replay {
+            Some(EpochStart { epoch, start, .. }) => Err(RebuildError::Diverged(OpenError::Replay {
                 lsn: *start,
                 what: format!("the RW's log has no such epoch {epoch}, and this node's state has"),
             })),

@@ -1,11 +1,11 @@
-//! Seed addresses for finding the RW: the configured address and the member list.
+//! Seed addresses for finding the RW: the configured addresses and the member list.
 
 use headwater_protocol::replication::Members;
 use uuid::Uuid;
 
 /// Addresses of nodes, of which any may be the RW or know it.
 pub(crate) struct SeedAddresses {
-    configured: Option<String>,
+    configured: Vec<String>,
     members: Members,
     /// This node, and its address.
     own: (Uuid, String),
@@ -14,7 +14,7 @@ pub(crate) struct SeedAddresses {
 }
 
 impl SeedAddresses {
-    pub(crate) fn new(configured: Option<String>, members: Members, own: (Uuid, String)) -> SeedAddresses {
+    pub(crate) fn new(configured: Vec<String>, members: Members, own: (Uuid, String)) -> SeedAddresses {
         SeedAddresses { configured, members, own, turn: 0 }
     }
 

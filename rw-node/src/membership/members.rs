@@ -1,19 +1,15 @@
 //! The durable list of nodes that keep a log, used to find (E5) and promote (E4) the next RW.
 //!
-//! A commit that waits for *k* ROs is on *k* + 1 members, including the RW. A promotion quorum intersects
-//! every set of *k* + 1 members in the latest list that the promotion finds. An RO may therefore count toward
-//! the commit quorum only when every successful promotion would find a list that contains it. That holds once
-//!
-//! - *k* + 1 of the members that already count have persisted such a list; or
-//! - every member has it.
+//! `headwater_failover::membership` decides when a member counts toward the commit quorum (F10).
 //!
 //! An RO's own list contains all earlier members, because the RW persists the list before it accepts the RO.
 //! The list also records which members count. A restarted RW reuses that information. A promoted RW uses the
 //! last list it received, which never counts too many.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use headwater_failover::membership::{counted, enroll, missing_confirmations};
 use headwater_protocol::History;
 use headwater_protocol::replication::{Hello, Member, Members as List};
 use headwater_wal::{DataDir, FileError, OpenError};
@@ -56,16 +52,7 @@ impl Inner {
 
     /// How many more must have the list before all in it count, and who of these has not.
     fn lacking(&self, needed: usize) -> (usize, Vec<&Member>) {
-        let nodes = &self.list.nodes;
-        let counted = nodes.iter().filter(|member| member.counts).count();
-        let (enough, by_all) = match needed {
-            0 => (0, true),
-            _ if counted > needed => (needed + 1, false),
-            _ => (nodes.len(), true),
-        };
-        let (have, lack): (Vec<_>, Vec<_>) =
-            nodes.iter().filter(|member| by_all || member.counts).partition(|member| self.has_latest(member));
-        (enough.saturating_sub(have.len()), lack)
+        missing_confirmations(&self.list, needed, |member| self.has_latest(member))
     }
 }
 
@@ -86,7 +73,7 @@ impl Members {
         // It has written the list that this one goes on with.
         let author = history.0.iter().find(|epoch| epoch.epoch == before).map(|epoch| epoch.node);
         let author = author.filter(|_| nodes.iter().any(|member| member.node == own.node));
-        write_down(&mut nodes, own);
+        enroll(&mut nodes, own);
         let epoch = history.epoch();
         let inner = Inner { list: List { epoch, ..List::default() }, known: HashMap::new() };
         let (inner, changing, news) = (Mutex::new(inner), Mutex::default(), Notify::new());
@@ -115,7 +102,7 @@ impl Members {
             counts: false,
         };
         let joins = |_: &Inner, nodes: &mut Vec<Member>| {
-            hello.keeps_log && write_down(nodes, member) && nodes.len() <= MEMBERS_MAX
+            hello.keeps_log && enroll(nodes, member) && nodes.len() <= MEMBERS_MAX
         };
         let joined = self.change(joins);
         let list = self.list();
@@ -186,7 +173,7 @@ impl Members {
     /// Why no commit may rest on that RO yet, for people; empty if one may.
     pub(crate) fn uncounted(&self, node: Uuid) -> String {
         let inner = self.inner.lock();
-        if counted(&inner.list, self.dir.node()).contains(&node) {
+        if counted(&inner.list, self.dir.node()).any(|counted| counted == node) {
             return String::new();
         }
         match inner.list.nodes.iter().find(|member| member.node == node) {
@@ -232,33 +219,10 @@ impl Members {
         self.dir.set_members(&list)?;
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
-        self.replicas.count(counted(&list, self.dir.node()));
+        self.replicas.count(counted(&list, self.dir.node()).collect());
         inner.list = list;
         self.news.notify_one();
         Ok(true)
-    }
-}
-
-/// On whom commits may rest. Nobody while the RW does not count itself, as each is on it, too: then it was promoted before it did.
-fn counted(list: &List, rw: Uuid) -> HashSet<Uuid> {
-    let counted = list.nodes.iter().filter(|member| member.counts).map(|member| member.node);
-    let counted: HashSet<_> = counted.collect();
-    if counted.contains(&rw) { counted } else { HashSet::new() }
-}
-
-/// Says whether that is news. Who counts stays so.
-fn write_down(nodes: &mut Vec<Member>, member: Member) -> bool {
-    match nodes.iter_mut().find(|other| other.node == member.node) {
-        Some(known) => {
-            let member = Member { counts: known.counts, ..member };
-            let is_news = *known != member;
-            *known = member;
-            is_news
-        }
-        None => {
-            nodes.push(member);
-            true
-        }
     }
 }
 

@@ -3,16 +3,18 @@
 //! ROs need the current list because a promotion derives its quorum from it (E4).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Connection};
+use headwater_failover::NodeView;
+use headwater_failover::serving::{Reconcile, reconcile};
 use headwater_node::Stop;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::replication::Member;
-use headwater_protocol::status::{NodeStatus, Role};
 use tokio::time::{Interval, MissedTickBehavior};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use crate::service::Rw;
@@ -80,16 +82,14 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
     loop {
         every.tick().await;
         let list = rw.attacher.members.list();
+        let mut visits = Vec::new();
         for member in list.others(welcome.node, &welcome.address) {
-            if rw.commit.replicas.has(member.node) {
-                continue;
+            if !rw.commit.replicas.has(member.node) {
+                visits.push(visit(rw, member));
             }
-            if let Err(error) = visit(rw, member).await {
-                debug!(
-                    target: LOG_TARGET, member = member.name, %error,
-                    "a member cannot be told who the RW is"
-                );
-            }
+        }
+        for error in join_all(visits).await.into_iter().filter_map(Result::err) {
+            debug!(target: LOG_TARGET, %error, "cannot reconcile a detached member");
         }
         for member in rw.attacher.members.replaced() {
             if let Err(error) = rw.remove_member(&member, Instant::now() + ANSWER_MAX).await {
@@ -108,53 +108,36 @@ fn every_so_often() -> Interval {
     every
 }
 
+/// F9.
 async fn visit(rw: &Rw, member: &Member) -> Result<(), ClientError> {
     let connection = Connection::open_as(&rw.identity, &member.address, ANSWER_MAX).await?;
-    let status = connection.status(ANSWER_MAX).await?;
-    let epoch = rw.wal.epoch();
-    let ours = status.cluster_id.is_none_or(|id| id == rw.wal.cluster_id());
-    // Its address may be another cluster's by now, or one by which this node is reached itself.
-    if !ours || status.node == rw.attacher.welcome.node {
-        return Ok(());
-    }
-    if status.epoch > epoch
-        || (status.role == Role::Rw && status.epoch == epoch && yields(rw, member, &status))
-    {
-        warn!(
-            target: LOG_TARGET, member = member.name, theirs = %status.epoch, ours = %epoch,
-            "the cluster has another RW: this node stands down"
-        );
-        // On disk, so that this node does not begin another epoch where it cannot reach that RW when it looks again.
-        rw.succeeded(Pledge { epoch: status.epoch, by: member.node }).await;
-        return Ok(());
-    }
-    if status.epoch == epoch {
-        return Ok(());
-    }
-    let order = match status.role {
-        Role::Rw => {
-            info!(
-                target: LOG_TARGET, member = member.name, epoch = %status.epoch,
-                "an RW of an earlier epoch is told to stand down"
-            );
-            Order::StandDown(Pledge { epoch, by: rw.wal.dir().node() })
+    let peer = NodeView::of(&member.address, &connection.report(ANSWER_MAX).await?);
+    let own = NodeView::of(&rw.attacher.welcome.address, &rw.report());
+    let pledge = Pledge { epoch: own.epoch, by: Uuid::new_v4() };
+    match reconcile(&own, &peer, rw.attacher.refused_history.load(Ordering::Relaxed)) {
+        Reconcile::Superseded(epoch) => {
+            warn!(target: LOG_TARGET, member = peer.name, theirs = %epoch, ours = %own.epoch, "superseded; stepping down");
+            rw.superseded(epoch).await;
         }
-        Role::Ro => {
-            if status.pledged < epoch {
-                // It would stay with the RW before as long as it has it.
-                let pledge = Order::Pledge(Pledge { epoch, by: rw.attacher.welcome.node });
-                connection.order(&pledge, ANSWER_MAX).await?;
+        Reconcile::RolledBack => {
+            error!(target: LOG_TARGET, member = peer.name, "data directory was rolled back; stepping down. Run `headwater promote`");
+            rw.rolled_back().await;
+        }
+        Reconcile::Fence => {
+            info!(target: LOG_TARGET, member = peer.name, epoch = %peer.epoch, "fencing a stale RW");
+            // A member list proves that its epoch has started. Version 0.1.0 takes only a request to step down.
+            let order =
+                if peer.log.is_some() { Order::Members(own.members) } else { Order::StandDown(pledge) };
+            connection.order(&order, ANSWER_MAX).await?;
+        }
+        Reconcile::Redirect => {
+            if peer.promised < own.epoch {
+                // Otherwise it would stay attached to a stale RW.
+                connection.order(&Order::Pledge(pledge), ANSWER_MAX).await?;
             }
-            Order::Follow { rw: rw.attacher.welcome.address.clone() }
+            connection.order(&Order::Follow { rw: own.advertised }, ANSWER_MAX).await?;
         }
-    };
-    connection.order(&order, ANSWER_MAX).await.map(drop)
-}
-
-/// Two may have begun the same epoch: one that was started again just before another was promoted. The one that fewer ROs follow is not the
-/// one that the cluster goes on with; a promotion has left it fewer than its commit mode asks for.
-fn yields(rw: &Rw, member: &Member, status: &NodeStatus) -> bool {
-    let theirs = (status.replicas.iter().filter(|ro| ro.uncounted.is_empty()).count(), member.node);
-    let ours = (rw.commit.replicas.attached() as usize, rw.attacher.welcome.node);
-    ours < theirs
+        _ => {}
+    }
+    Ok(())
 }

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use headwater_node::{ACCEPT_PAUSE, Stop};
+use headwater_failover::membership::Claim;
+use headwater_node::{ACCEPT_PAUSE, Stop, lease_clock_us};
 use headwater_protocol::regions::{PROBE_WORDS, progress, region};
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Transport, Welcome, receive, send,
@@ -18,7 +19,7 @@ use headwater_protocol::replication::{
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
-use headwater_wal::{OpenError, Wal, checkpoint};
+use headwater_wal::{OpenError, ReadError, Wal, checkpoint};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tracing::{info, warn};
@@ -84,6 +85,8 @@ pub(crate) struct Attacher {
     pub(crate) members: Arc<Members>,
     /// The latest epoch that an RO has said it has pledged itself to.
     pub(crate) pledged: AtomicU64,
+    /// An RO's log was refused as diverged in this epoch.
+    pub(crate) refused_history: AtomicBool,
     /// Conversations under way.
     pub(crate) conversing: AtomicUsize,
     /// Whether nobody else can reign now, where a coordination service says so.
@@ -188,7 +191,7 @@ impl Attacher {
                 return self.refuse(&mut stream, Refusal::Invalid, "hello comes first".into());
             }
         };
-        if let Some((refusal, message)) = self.stranger(&hello) {
+        if let Some((refusal, message)) = self.stranger(&hello).or_else(|| self.duplicate(&hello)) {
             return self.refuse(&mut stream, refusal, message);
         }
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
@@ -223,13 +226,14 @@ impl Attacher {
             Err(error) => return Err(error.into()),
         };
         let (applied, history) = (&attach.stand.applied, self.wal.history());
-        let diverged = self.diverged(applied);
+        let diverged = self.diverged(applied)?;
         // After that: what it looked for may have been recycled just then.
         let oldest = self.wal.oldest();
         match diverged {
             None if history.next_start(applied.lsn) >= oldest => {}
             // Over a state that is no part of this log a checkpoint would leave what only that one has.
             Some(message) if applied.start >= oldest || history.excludes(applied) => {
+                self.refused_history.store(true, Ordering::Relaxed);
                 return self.refuse(&mut stream, Refusal::Diverged, message);
             }
             _ => {
@@ -238,7 +242,7 @@ impl Attacher {
             }
         }
         // What it received and did not apply may be what this log lost, or what it went on with (E2, E4).
-        let keeps = match self.diverged(&attach.stand.received) {
+        let keeps = match self.diverged(&attach.stand.received)? {
             None => true,
             Some(message) => {
                 info!(
@@ -370,6 +374,7 @@ impl Attacher {
             shipped: AtomicU64::new(start.get()),
             from_segments: AtomicBool::new(false),
             heard: Mutex::new(Instant::now()),
+            claims: Mutex::default(),
         });
         let shipper = Shipper {
             replica: replica.clone(),
@@ -395,9 +400,6 @@ impl Attacher {
         if self.stop.is_stopped() {
             return Some((Refusal::Stopping, "the RW is stopping".into()));
         }
-        if hello.node == ours.node {
-            return Some((Refusal::Itself, "this is the node itself".into()));
-        }
         if hello.cluster != ours.cluster {
             let message = format!("this is cluster {:?}, not {:?}", ours.cluster, hello.cluster);
             return Some((Refusal::OtherCluster, message));
@@ -414,21 +416,39 @@ impl Attacher {
         None
     }
 
+    /// F3. Refuses an id that this RW or an attached RO has.
+    fn duplicate(&self, hello: &Hello) -> Option<(Refusal, String)> {
+        let (node, ours) = (hello.node, &self.welcome);
+        let both = |name: &str, address: &str| {
+            format!("{} at {} has the node id {node} of {name} at {address}", hello.name, hello.address)
+        };
+        if node == ours.node {
+            return Some((Refusal::Itself, both(&ours.name, &ours.address)));
+        }
+        let rival = self.commit.replicas.rival(node, &hello.name, &hello.address)?;
+        let claim = rival.claims.lock().claim(lease_clock_us(), rival.word(progress::CLOCK_ECHO));
+        // ROs of every version retry after `Stopping`.
+        let refusal = if claim == Claim::Duplicate { Refusal::Itself } else { Refusal::Stopping };
+        Some((refusal, both(&rival.name, &rival.address)))
+    }
+
     /// Where the RO's history is no prefix of ours (E1, E2), exactly; none if it is one.
-    fn diverged(&self, applied: &LastRecord) -> Option<String> {
+    fn diverged(&self, applied: &LastRecord) -> io::Result<Option<String>> {
         // Whether or not its bytes are there still, what comes after it may say that it was there.
         let is_continued = || self.wal.history().continues(applied) || self.wal.continues(applied);
         if applied.lsn == Lsn::ZERO || is_continued() {
-            return None;
+            return Ok(None);
         }
         let at = format!("LSN {} of epoch {}", applied.lsn, applied.epoch);
         if applied.lsn > self.wal.appended() {
-            return Some(format!(
+            return Ok(Some(format!(
                 "the RO's last record ends at {at}, the RW's log at {}",
                 self.wal.appended()
-            ));
+            )));
         }
-        match self.wal.record_at(applied.start) {
+        Ok(match self.wal.record_at(applied.start) {
+            // It says nothing about the history, and must not make either side give up its log.
+            Err(ReadError::Io(error)) if error.is_shortage() => return Err(io::Error::other(error)),
             Ok(record)
                 if record.end == applied.lsn
                     && record.epoch == applied.epoch
@@ -442,7 +462,7 @@ impl Attacher {
                 applied.chain, applied.start, record.end, record.epoch, record.chain
             )),
             Err(error) => Some(format!("the RO's last record ends at {at}; the RW has none there: {error}")),
-        }
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use headwater_failover::membership::IdClaims;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::status::ReplicaStatus;
@@ -37,6 +38,8 @@ pub(crate) struct Replica {
     pub(crate) from_segments: AtomicBool,
     /// When its clock was last seen to move.
     pub(crate) heard: Mutex<Instant>,
+    /// Other nodes that claim its id.
+    pub(crate) claims: Mutex<IdClaims>,
 }
 
 impl Replica {
@@ -47,6 +50,10 @@ impl Replica {
     /// How far it has come, in the order of its progress words.
     pub(crate) fn positions(&self) -> [Lsn; progress::POSITIONS] {
         std::array::from_fn(|at| Lsn::new(self.word(progress::RECEIVED + at)))
+    }
+
+    fn is_rival(&self, node: Uuid, name: &str, address: &str) -> bool {
+        self.node == node && (self.name != name || self.address != address) && !self.link.closed()
     }
 
     fn status(&self, visible: Lsn, uncounted: String) -> ReplicaStatus {
@@ -109,6 +116,11 @@ impl Replicas {
     /// Whether that node is attached.
     pub(crate) fn has(&self, node: Uuid) -> bool {
         self.attached.lock().iter().any(|replica| replica.node == node)
+    }
+
+    /// The attached RO with the id `node`, if it has another name or address (F3).
+    pub(crate) fn rival(&self, node: Uuid, name: &str, address: &str) -> Option<Arc<Replica>> {
+        self.attached.lock().iter().find(|other| other.is_rival(node, name, address)).cloned()
     }
 
     /// From now on commits may rest on these.
@@ -185,6 +197,11 @@ impl Replicas {
         if self.over.load(Ordering::Relaxed) {
             replica.link.close();
             return Err(std::io::Error::other("this node has stood down meanwhile"));
+        }
+        // Two copies can both pass the handshake before either is attached.
+        if attached.iter().any(|other| other.is_rival(replica.node, &replica.name, &replica.address)) {
+            replica.link.close();
+            return Err(std::io::Error::other(format!("node id {} is already attached", replica.node)));
         }
         let all = Arc::make_mut(&mut *attached);
         let replaced: Vec<_> = all.extract_if(.., |other| other.node == replica.node).collect();

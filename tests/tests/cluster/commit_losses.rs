@@ -187,7 +187,7 @@ async fn passed_over(mode: &'static str, stay: usize, acknowledges: bool) {
     with_it.iter().for_each(Node::pause);
     let forced = Promotion { force: true, ..Promotion::default() };
     let promoted = promote(&without_it[0].client(PATIENCE).await, &forced).await;
-    let is_fenced = promoted.told.as_ref().is_none_or(|told| told.fenced != acknowledges);
+    let is_fenced = promoted.result().fenced != acknowledges;
     assert!(is_fenced, "{mode}, {stay} with it: {promoted:?}");
 
     without_it.iter().for_each(Node::pause);

@@ -66,7 +66,7 @@ async fn a_node_that_lost_its_disk_reigns_again_and_is_followed() {
         assert_head(node, "rw").await;
     }
     assert_eq!(cluster.rw.status().await.epoch, epoch);
-    assert!(!cluster.rw.log().contains("stands down"));
+    assert!(!cluster.rw.log().contains("stepping down"));
 }
 
 /// As it does if it ends after its history has parted from the RW's, and before it has anything of that one's log.

@@ -63,7 +63,7 @@ async fn a_deposed_rw_that_nobody_has_told_answers_nothing_stale() {
     cluster.rw.pause();
     // Nobody has to insist: so many pledge themselves that the RW need not be gone.
     let promoted = promote(&client, &Promotion::default()).await;
-    assert!(promoted.told.as_ref().is_none_or(|told| told.fenced && !told.whole), "{promoted:?}");
+    assert!(promoted.result().fenced && !promoted.result().whole, "{promoted:?}");
     client.append(&shard(), "one".into()).await.unwrap();
     let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
     // It would tell it.
@@ -130,7 +130,7 @@ async fn what_waits_for_ros_does_not_hold_up_a_deposed_rw() {
     }
     let promoted = promote(&cluster.client().await, &Promotion::default()).await;
     let log = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap().log();
-    let (_, called) = log.split_once("told to reign").unwrap();
+    let (_, called) = log.split_once("promotion accepted").unwrap();
     let (called, _) = called.split_once("log opened").unwrap();
     assert!(!called.contains("trying on"), "it went on asking whom to follow:\n{called}");
     cluster.rw.resume();
@@ -174,7 +174,7 @@ async fn an_ro_that_stays_with_a_deposed_rw_reads_nothing_stale() {
     cluster.rw.pause();
     left.pause();
     let promoted = promote(&client, &Promotion::default()).await;
-    assert!(promoted.told.as_ref().is_none_or(|told| told.pledged == 3 && told.fenced), "{promoted:?}");
+    assert!(promoted.result().pledged == 3 && promoted.result().fenced, "{promoted:?}");
     client.append(&shard(), "one".into()).await.unwrap();
     let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
     next.pause();
@@ -227,12 +227,7 @@ async fn whenever_a_deposed_rw_goes_on_the_history_is_linearizable() {
                 promoted
             }
         };
-        // One that came to nothing for that the RW before went on in the middle of it is tried again.
-        let epoch = match promoted {
-            Ok(promoted) => promoted.epoch,
-            Err(_) => promote(&client, &Promotion::default()).await.epoch,
-        };
-        rw = cluster.settled(epoch).await;
+        rw = cluster.settled(promoted.unwrap().epoch).await;
     }
     load.work(40, 101).await;
     let counts = load.stop().await.assert_linearizable();
@@ -352,14 +347,15 @@ async fn who_would_lose_an_acknowledged_write_is_not_promoted() {
     for ro in &cluster.ros {
         ro.until("it has the write", |status| status.entries == 1).await;
     }
-    cluster.ros[0].pause();
-    cluster.ros[1].pause();
+    // Not paused: the write would still reach their ring or socket.
+    cluster.ros[0].kill();
+    cluster.ros[1].kill();
     let (_, one) = client.append(&shard(), "one".into()).await.unwrap();
     cluster.rw.on_an_ros_disk(one).await;
     cluster.rw.kill();
     cluster.ros[2].kill();
-    cluster.ros[0].resume();
-    cluster.ros[1].resume();
+    cluster.ros[0].start().await;
+    cluster.ros[1].start().await;
     let client = cluster.ros[0].client(PATIENCE).await;
     assert_misses(&client, 3, 3, &cluster.ros[2]).await;
     assert_eq!(cluster.ros[0].status().await.pledged, Epoch::NONE, "nobody was asked");
@@ -373,7 +369,7 @@ async fn who_would_lose_an_acknowledged_write_is_not_promoted() {
     cluster.ros[2].start().await;
     let promoted = promote(&client, &Promotion::default()).await;
     assert_eq!(promoted.name, "ro2");
-    assert!(promoted.told.as_ref().is_none_or(|told| told.fenced), "{promoted:?}");
+    assert!(promoted.result().fenced, "{promoted:?}");
     cluster.rw.start().await;
     cluster.settled(promoted.epoch).await;
     for node in cluster.nodes() {
@@ -394,7 +390,7 @@ async fn who_insists_has_whoever_is_there_promoted() {
     assert_misses(&client, 2, 2, &cluster.ros[1]).await;
     let promoted = promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
     assert_eq!(promoted.name, "ro0");
-    assert!(promoted.told.as_ref().is_none_or(|told| !told.fenced), "{promoted:?}");
+    assert!(!promoted.result().fenced, "{promoted:?}");
     cluster.ros[1].start().await;
     client.append(&shard(), "one".into()).await.unwrap();
 }

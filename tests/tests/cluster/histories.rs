@@ -54,7 +54,8 @@ fn set_aside(node: &Node, what: &str) -> bool {
 /// it does not stream on as if nothing were.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_ahead_of_a_restarted_rw_is_found_out_and_rebuilt_with_its_files_kept() {
-    let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    // With fsync on, the ROs keep their logs instead: `failover.rs`.
+    let mut cluster = Cluster::start(&[("fsync", "off")], &["shm", "tcp"]).await;
     let client = cluster.rw.client(PATIENCE).await;
     let (_, kept) = client.append(&shard("kept"), "one".into()).await.unwrap();
     let (_, lost) = client.append(&shard("lost"), "two".into()).await.unwrap();
@@ -167,7 +168,7 @@ async fn an_ro_that_received_what_the_rw_lost_keeps_what_was_acknowledged_before
     ro.until("it follows the RW again", follows).await;
     cluster.rw.kill();
     let promoted = promote(&ro.client(PATIENCE).await, &Promotion::default()).await;
-    let has_it = promoted.told.as_ref().is_none_or(|told| told.from >= lsn);
+    let has_it = promoted.result().from >= lsn;
     assert!(has_it, "{promoted:?} lacks what was acknowledged at {lsn}");
 }
 
@@ -185,7 +186,7 @@ async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
     let status = cluster.ros[0].status().await;
     assert!(status.positions.received >= Some(acknowledged), "{status:?}");
     let client = cluster.ros[0].client(PATIENCE).await;
-    promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    promote(&client, &Promotion::default()).await;
     let reigns = || async { (cluster.ros[0].status().await.role == Role::Rw).then_some(()) };
     eventually("it reigns", reigns).await;
     let head =

@@ -31,3 +31,7 @@ mod rdma;
 mod read_leases;
 mod security;
 mod stop;
+mod deployments;
+mod clients;
+mod host_accidents;
+mod failover;

@@ -60,19 +60,17 @@ async fn a_node_that_is_started_again_knows_who_reigned_last() {
 async fn a_switchover_loses_nothing_and_the_rw_before_comes_back_as_an_ro() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
     let load = load(&cluster, 300).await;
-    let (mut epoch, mut in_order) = (Epoch::new(1), 0);
+    let mut epoch = Epoch::new(1);
     for to in ["ro0", "ro1", "rw"] {
         load.writes(50).await;
         let promoted = hand_over(&cluster.client().await, to).await;
         assert!(promoted.name == to && promoted.epoch > epoch, "{promoted:?} after epoch {epoch}");
-        assert!(promoted.told.as_ref().is_none_or(|told| told.whole), "{promoted:?}");
-        in_order += usize::from(promoted.told.is_some());
+        assert!(promoted.result().whole, "{promoted:?}");
         epoch = promoted.epoch;
         load.writes(50).await;
         let rw = cluster.settled(epoch).await;
         assert_eq!(cluster.nodes().nth(rw).unwrap().status().await.name, to);
     }
-    assert!(in_order > 0, "each time it took force");
     load.stop().await.assert_linearizable();
     assert_equal(&cluster).await;
 }
@@ -94,7 +92,7 @@ async fn an_rw_that_nobody_follows_is_not_taken_down() {
 
     network.set(Mode::Open);
     let promoted = promote(&client, &Promotion::default()).await;
-    assert!(promoted.told.as_ref().is_none_or(|told| told.whole), "{promoted:?}");
+    assert!(promoted.result().whole, "{promoted:?}");
     let head = cluster.ros[0].client(PATIENCE).await.head(&shard, Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "two");
 }
@@ -138,7 +136,7 @@ async fn the_furthest_ro_takes_over_from_an_rw_that_was_killed() {
     cluster.rw.kill();
     cluster.ros[1].resume();
     let promoted = promote(&cluster.client().await, &Promotion::default()).await;
-    assert!(promoted.told.as_ref().is_none_or(|told| !told.whole), "{promoted:?}");
+    assert!(!promoted.result().whole, "{promoted:?}");
     progress.writes(50).await;
     cluster.rw.start().await;
     cluster.settled(promoted.epoch).await;

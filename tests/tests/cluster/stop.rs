@@ -232,7 +232,7 @@ async fn tell_to_stand_down(rw: &Node, epoch: Epoch) {
     let pledge = Pledge { epoch: epoch.next(), ..Pledge::default() };
     let told =
         tokio::spawn(async move { teller.order(&Order::StandDown(pledge), Duration::from_secs(1)).await });
-    rw.logged("told to stand down").await;
+    rw.logged("stepping down for a promotion").await;
     told.abort();
 }
 

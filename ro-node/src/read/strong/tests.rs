@@ -87,7 +87,7 @@ impl Pair {
             headwater_node::Timer::start(),
             &Beginning::anew(None, None),
             None,
-            SeedAddresses::new(None, Default::default(), Default::default()),
+            SeedAddresses::new(Vec::new(), Default::default(), Default::default()),
             Default::default(),
             Default::default(),
         ));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use headwater_protocol::{Epoch, EpochStart, Lsn};
+use headwater_failover::NodeView;
+use headwater_failover::quorum::Quorum;
+use headwater_protocol::{CommitMode, Epoch, EpochStart, Lsn};
 use headwater_wal::turn_flushing_off;
 use tempfile::TempDir;
 
@@ -82,7 +84,7 @@ impl Life {
 
     /// A write that is acknowledged as soon as it may be, with the ROs that were drawn. None can be without so many that count.
     fn write(&mut self, others: &[usize]) -> String {
-        let counted = counted(&self.members.list(), self.dirs[self.rw].node());
+        let counted: Vec<_> = counted(&self.members.list(), self.dirs[self.rw].node()).collect();
         let counts =
             |node: &&usize| self.attached.contains(node) && counted.contains(&self.dirs[**node].node());
         let on: Set = others.iter().filter(counts).take(self.needed).copied().collect();
@@ -104,15 +106,18 @@ impl Life {
         }
     }
 
-    /// Whether these, without the RW, may have one of them promoted; as `headwater_client` asks. Gives the latest list that they have.
+    /// Whether these, without the RW, may have one of them promoted. Gives the latest list that they have.
     fn may_promote(&self, pledged: &Set) -> Option<List> {
-        let lists = pledged.iter().map(|node| &self.lists[*node]);
-        let latest = lists.max_by_key(|list| list.version())?;
-        let is_member = |node: &&usize| latest.nodes.iter().any(|m| m.node == self.dirs[**node].node());
-        let count = pledged.iter().filter(is_member).count();
-        let all = latest.nodes.len();
-        let needed = if all > self.needed { all - self.needed } else { all };
-        (count >= needed).then(|| latest.clone())
+        let view = |node: &usize| {
+            let mut view = NodeView::default();
+            (view.id, view.name) = (self.dirs[*node].node(), node.to_string());
+            (view.members, view.commit) =
+                (self.lists[*node].clone(), Some(CommitMode::Received(self.needed as _)));
+            view
+        };
+        let views: Vec<_> = pledged.iter().map(view).collect();
+        let quorum = Quorum::of(views.iter());
+        quorum.is_met_by(views.iter()).then_some(quorum.members)
     }
 
     /// Every set of nodes that is left when the RW is lost, and others with it.

@@ -19,6 +19,7 @@ impl Replica {
             shipped: AtomicU64::new(0),
             from_segments: AtomicBool::new(false),
             heard: Mutex::new(Instant::now()),
+            claims: Mutex::default(),
         })
     }
 

@@ -1,0 +1,140 @@
+//! One promotion command: yields to a competing command, and repeats attempts that fail for a transient reason.
+
+use std::time::Duration;
+
+use headwater_failover::promotion::{Attempt, Contention, Mode, Refusal, Request, Survey};
+use headwater_protocol::Epoch;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+use uuid::Uuid;
+
+use super::steps::Steps;
+use super::{ControlPlane, Promoted, PromotionError};
+
+/// How long another attempt may hold promises before this command outbids it. Safety does not depend on it.
+const PROMISED_GRACE: Duration = Duration::from_secs(3);
+/// The same while its candidate may be changing roles.
+const CANDIDATE_GRACE: Duration = Duration::from_secs(10);
+/// A refusal is repeated for this long, and once more: a node may have been slow, or about to attach.
+const REFUSED_RETRY: Duration = Duration::from_secs(1);
+/// The same when only waiting helps: for a candidate to attach, or for a competing command to finish.
+const WAITING_RETRY: Duration = Duration::from_secs(5);
+/// The same once the RW may have stepped down.
+const DISRUPTED_RETRY: Duration = Duration::from_secs(20);
+/// The shortest pause between two surveys.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Why an attempt did not promote the requested node.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// A decision stopped it.
+    Refused(Refusal),
+    /// A request failed; another attempt may succeed.
+    Transient(PromotionError),
+    /// The command ends with this error.
+    Final(PromotionError),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure::Refused(refusal)
+    }
+}
+
+impl From<Failure> for PromotionError {
+    fn from(failure: Failure) -> PromotionError {
+        match failure {
+            Failure::Refused(refusal) => refusal.into(),
+            Failure::Transient(error) | Failure::Final(error) => error,
+        }
+    }
+}
+
+/// What the attempts of one command share.
+pub(super) struct Command<'a, P> {
+    pub(super) plane: &'a P,
+    pub(super) request: &'a Request,
+    /// The start of the command, then the step-down.
+    pub(super) without_rw_since: Instant,
+    /// The RW that may have stepped down for this command.
+    pub(super) disrupted: Option<Uuid>,
+    /// The epoch that the first survey found. A later term is another command's.
+    found: Option<Epoch>,
+}
+
+/// Runs a promotion through `plane`. Also returns the address at which `plane` reaches the new RW.
+pub async fn run_promotion(
+    plane: &impl ControlPlane,
+    request: &Request,
+) -> Result<(Promoted, String), PromotionError> {
+    let began = Instant::now();
+    let mut command = Command { plane, request, without_rw_since: began, disrupted: None, found: None };
+    loop {
+        let (age, id) = (began.elapsed(), Uuid::new_v4());
+        let failure = match command.attempt(id).await {
+            Ok(promoted) => return Ok(promoted),
+            Err(failure) => failure,
+        };
+        if age >= command.retry_period(&failure) {
+            return Err(command.explain(failure));
+        }
+        debug!(?failure, "promotion attempt aborted; retrying");
+        // Random, so that commands that split the promises do not do so again.
+        sleep(PAUSE + Duration::from_millis(id.as_bytes()[0].into())).await;
+    }
+}
+
+impl<P: ControlPlane> Command<'_, P> {
+    async fn attempt(&mut self, id: Uuid) -> Result<(Promoted, String), Failure> {
+        let attempt = Attempt::plan(self.request, self.quiet_survey().await?, id)?;
+        Steps::new(self, attempt).run().await
+    }
+
+    /// Surveys the cluster until no other attempt seems to be running (F5).
+    async fn quiet_survey(&mut self) -> Result<Survey, Refusal> {
+        let began = Instant::now();
+        loop {
+            let survey = Survey::new(self.plane.survey().await);
+            self.found = self.found.or(Some(survey.epoch()).filter(|epoch| *epoch != Epoch::NONE));
+            let grace = match survey.contention(self.found.unwrap_or_default()) {
+                Contention::Won(winner) => return Err(Refusal::Lost(winner.name.clone())),
+                Contention::Promised => PROMISED_GRACE,
+                Contention::CandidateUnknown => CANDIDATE_GRACE,
+                _ => Duration::ZERO,
+            };
+            if began.elapsed() >= grace || !matches!(self.request.mode, Mode::Failover | Mode::Switchover) {
+                return Ok(survey);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn retry_period(&self, failure: &Failure) -> Duration {
+        match failure {
+            // A node that promotes itself has its own schedule.
+            _ if matches!(self.request.mode, Mode::Election | Mode::Recovery) => Duration::ZERO,
+            Failure::Final(_)
+            | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => {
+                Duration::ZERO
+            }
+            _ if self.disrupted.is_some() => DISRUPTED_RETRY,
+            Failure::Refused(Refusal::Contested(_) | Refusal::Detached { by_promise: false, .. }) => {
+                WAITING_RETRY
+            }
+            _ => REFUSED_RETRY,
+        }
+    }
+
+    fn explain(&self, failure: Failure) -> PromotionError {
+        if self.disrupted.is_none()
+            || matches!(failure, Failure::Final(_) | Failure::Refused(Refusal::Lost(_)))
+        {
+            return failure.into();
+        }
+        PromotionError::Unfinished(format!(
+            "{}. The RW may have stepped down; it takes its role back when enough members respond. \
+             Check `headwater status`",
+            PromotionError::from(failure)
+        ))
+    }
+}

@@ -1,0 +1,252 @@
+//! The requests of one promotion attempt, in the order that `headwater_failover::promotion` prescribes.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_all};
+use headwater_failover::promotion::{Attempt, Choice, Mode, Promise, Refusal};
+use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::ErrorKind;
+use headwater_protocol::order::Order;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::command::{Command, Failure};
+use super::{ControlPlane, Promoted, PromotionError};
+use crate::ClientError;
+
+/// How long a node may take to respond to a command that it only has to persist.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the RW may take to commit its pending writes.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it may then take to ship its log, and to return as an RO.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the candidate may take to serve. It waits for 1.25 leases, and a lease lasts at most 60 s.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The shortest interval between two status requests to one node.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) struct Steps<'c, 'a, P> {
+    command: &'c mut Command<'a, P>,
+    attempt: Attempt,
+    voters: Vec<NodeView>,
+    promises: Vec<Promise>,
+}
+
+impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
+    pub(super) fn new(command: &'c mut Command<'a, P>, attempt: Attempt) -> Self {
+        let voters = attempt.voters().cloned().collect();
+        Steps { command, attempt, voters, promises: Vec::new() }
+    }
+
+    pub(super) async fn run(mut self) -> Result<(Promoted, String), Failure> {
+        // Before anything changes. The check that safety depends on follows the promises.
+        check_down(self.attempt.must_be_down(self.voters.iter())).await?;
+        self.step_down().await?;
+        let (choice, rollback_cause) = match self.elect().await {
+            Ok(elected) => elected,
+            Err(failure) => {
+                // Also to nodes that did not respond: they may yet promise.
+                self.broadcast(self.voters.iter().collect(), &Order::Release(self.attempt.pledge())).await;
+                return Err(failure);
+            }
+        };
+        let promoted = self.complete(&choice).await?;
+        let rw = choice.candidate.node;
+        let is_back = self.command.disrupted == Some(rw.id);
+        match rollback_cause.or(is_back.then(|| "no RO received the whole log".into())) {
+            Some(cause) => Err(Failure::Final(PromotionError::Unfinished(format!(
+                "the switchover was rolled back, and {} is the RW again with all of its writes. Cause: {cause}",
+                rw.name
+            )))),
+            None => Ok((promoted, rw.address)),
+        }
+    }
+
+    /// Asks a serving RW to step down, and waits until it has shipped what it can.
+    async fn step_down(&mut self) -> Result<(), Failure> {
+        let Some(rw) = self.attempt.rw_to_step_down().cloned() else { return Ok(()) };
+        let order = Order::StandDown(self.attempt.pledge());
+        let response = self.command.plane.command(&rw.address, &order, STEP_DOWN_TIMEOUT).await;
+        if !response.as_ref().is_err_and(had_no_effect) {
+            self.command.disrupted = Some(rw.id);
+        }
+        let end = match response {
+            Ok(obeyed) => obeyed.received,
+            Err(error) if error.is_transient() || self.command.request.mode == Mode::Forced => {
+                return Ok(self.attempt.rw_unreachable()?);
+            }
+            Err(error) => return Err(Failure::Transient(error.into())),
+        };
+        info!(rw = rw.name, end = %end.lsn, "the RW stepped down");
+        self.attempt.stepped_down(end);
+        self.command.without_rw_since = Instant::now();
+        let is_over =
+            |node: &NodeView| node.role == NodeRole::Ro && (node.id == rw.id || node.received >= end.lsn);
+        let mut polls = vec![Box::pin(self.poll(&rw.address, HANDOVER_TIMEOUT, is_over))];
+        for candidate in self.attempt.candidates() {
+            polls.push(Box::pin(self.poll(&candidate.address, HANDOVER_TIMEOUT, is_over)));
+        }
+        select_all(polls).await;
+        Ok(())
+    }
+
+    /// Makes a node the candidate. Also returns why the attempt was rolled back, if it was (F7).
+    /// After an error, no node is or will be this attempt's candidate.
+    async fn elect(&mut self) -> Result<(Choice, Option<String>), Failure> {
+        self.collect_promises().await?;
+        let failure = match self.appoint().await {
+            Ok(choice) => return Ok((choice, None)),
+            Err(failure) => failure,
+        };
+        let Some(rw) = self.attempt.previous_rw().cloned() else { return Err(failure) };
+        self.poll(&rw.address, HANDOVER_TIMEOUT, |node| node.role != NodeRole::Rw).await;
+        if !self.voters.contains(&rw) {
+            self.voters.push(rw);
+        }
+        self.collect_promises().await?;
+        let cause = match self.appoint().await {
+            Ok(choice) => return Ok((choice, None)),
+            Err(failure) => PromotionError::from(failure).to_string(),
+        };
+        warn!(cause, "rolling the switchover back");
+        self.attempt.roll_back();
+        Ok((self.appoint().await?, Some(cause)))
+    }
+
+    /// Asks the voters that have not promised yet.
+    async fn collect_promises(&mut self) -> Result<(), Refusal> {
+        let mut requests = Vec::new();
+        for voter in &self.voters {
+            if self.promises.iter().all(|promise| promise.node.address != voter.address) {
+                requests.push(self.request_promise(voter));
+            }
+        }
+        for promise in join_all(requests).await {
+            self.promises.extend(promise?);
+        }
+        Ok(())
+    }
+
+    async fn request_promise(&self, voter: &NodeView) -> Result<Option<Promise>, Refusal> {
+        let (plane, pledge) = (self.command.plane, self.attempt.pledge());
+        let error = match plane.command(&voter.address, &Order::Pledge(pledge), COMMAND_TIMEOUT).await {
+            Ok(obeyed) => match plane.view(&voter.address, COMMAND_TIMEOUT).await {
+                Ok(node) if node.id == voter.id => return Ok(Some(Promise::new(node, obeyed.received))),
+                Ok(_) => return Ok(None),
+                Err(error) => error,
+            },
+            Err(error) => error,
+        };
+        warn!(ro = voter.name, %error, "an RO did not promise");
+        if matches!(error, ClientError::Refused(_)) && had_no_effect(&error) {
+            // A node that stops responding now may be a candidate that is becoming the RW.
+            let node = plane.view(&voter.address, COMMAND_TIMEOUT).await.ok();
+            if node.is_none_or(|node| self.attempt.is_outbid_at(&node)) {
+                return Err(Refusal::Contested(voter.name.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Chooses the candidate and sends it the promotion. Fails only if it certainly has not accepted.
+    async fn appoint(&self) -> Result<Choice, Failure> {
+        let suspects = self.attempt.must_be_down(self.promises.iter().map(|promise| &promise.node));
+        check_down(suspects).await?;
+        let choice = self.attempt.choose(&self.promises)?;
+        let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
+        let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
+        match self.command.plane.command(&choice.candidate.node.address, &order, COMMAND_TIMEOUT).await {
+            Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
+            _ => Ok(choice),
+        }
+    }
+
+    /// Waits until the candidate serves, then redirects the other nodes.
+    async fn complete(&self, choice: &Choice) -> Result<Promoted, Failure> {
+        let (rw, epoch) = (&choice.candidate.node, self.attempt.pledge().epoch);
+        info!(rw = rw.name, %epoch, from = %choice.candidate.last.lsn, "promoted");
+        let unfinished = |what| PromotionError::Unfinished(format!("{} was promoted but {what}", rw.name));
+        // A candidate of version 0.1.0 looks like any RO.
+        let is_settled =
+            |node: &NodeView| node.role == NodeRole::Rw || (node.role == NodeRole::Ro && node.log.is_some());
+        match self.poll(&rw.address, SERVE_TIMEOUT, is_settled).await {
+            Some(node) if node.role == NodeRole::Rw && node.epoch.next_term() == epoch.next_term() => {}
+            // The promises stay: the promotion may still arrive.
+            Some(_) => {
+                return Err(Failure::Transient(unfinished("did not take over: run the command again")));
+            }
+            None => return Err(Failure::Final(unfinished("does not serve: check `headwater status`"))),
+        }
+        let without_rw_ms = self.command.without_rw_since.elapsed().as_millis() as u64;
+        let others = self.promises.iter().map(|promise| &promise.node).filter(|ro| *ro != rw).collect();
+        self.broadcast(others, &Order::Follow { rw: rw.advertised.clone() }).await;
+        Ok(Promoted {
+            name: rw.name.clone(),
+            address: rw.advertised.clone(),
+            epoch,
+            from: choice.candidate.last.lsn,
+            whole: choice.lossless,
+            pledged: self.promises.len(),
+            fenced: choice.fenced,
+            without_rw_ms,
+        })
+    }
+
+    /// Sends a command whose failure costs only time.
+    async fn broadcast(&self, nodes: Vec<&NodeView>, order: &Order) {
+        let mut requests = Vec::new();
+        for node in &nodes {
+            requests.push(self.command.plane.command(&node.address, order, COMMAND_TIMEOUT));
+        }
+        for (response, node) in join_all(requests).await.into_iter().zip(nodes) {
+            if let Err(error) = response {
+                warn!(ro = node.name, ?order, %error, "control command failed");
+            }
+        }
+    }
+
+    /// The node at `address` once it meets `condition`; `None` after `limit`.
+    async fn poll(
+        &self,
+        address: &str,
+        limit: Duration,
+        condition: impl Fn(&NodeView) -> bool,
+    ) -> Option<NodeView> {
+        let began = Instant::now();
+        while began.elapsed() < limit {
+            match self.command.plane.view(address, COMMAND_TIMEOUT).await {
+                Ok(node) if condition(&node) => return Some(node),
+                // Each request is a connection, so a long wait polls less often.
+                _ => sleep(POLL_INTERVAL.max(began.elapsed() / 32)).await,
+            }
+        }
+        None
+    }
+}
+
+/// Whether a failed control command was certainly not executed.
+fn had_no_effect(error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused(error) => error.kind() == ErrorKind::Determinate && !error.is_transient(),
+        ClientError::Unreachable { .. }
+        | ClientError::NotAdmitted { .. }
+        | ClientError::NotHeadwater { .. } => true,
+        _ => false,
+    }
+}
+
+/// F4. A node keeps its port open from before it serves until it exits, so a refusal shows that it is down.
+async fn check_down(addresses: Vec<String>) -> Result<(), Failure> {
+    for address in addresses {
+        let why = match timeout(COMMAND_TIMEOUT, TcpStream::connect(&address)).await {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
+            Ok(Err(error)) => error.to_string(),
+            Ok(Ok(_)) => "it accepts connections but does not respond".into(),
+            Err(_) => "the connection timed out".into(),
+        };
+        return Err(Failure::Transient(PromotionError::MayBeAlive { address, why }));
+    }
+    Ok(())
+}

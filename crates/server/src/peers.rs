@@ -1,0 +1,98 @@
+//! This node's requests to the cluster. Those for the node itself bypass the network.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_client::{ClientError, Connection, ControlPlane, PromotionError, run_promotion};
+use headwater_failover::NodeView;
+use headwater_failover::promotion::{Mode, Request};
+use headwater_node::{Current, Host};
+use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::{Epoch, Error};
+use headwater_security::Identity;
+use tracing::debug;
+
+/// How long a node may take to accept a connection, and then to send its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The cluster as this node reaches it.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    current: Current,
+    identity: Identity,
+    /// This node's advertised address.
+    address: String,
+    /// Addresses to survey in addition to the members.
+    seeds: Vec<String>,
+}
+
+impl Peers {
+    pub(crate) fn of(host: &Host) -> Peers {
+        let (current, identity) = (host.current.clone(), host.identity.clone());
+        Peers { current, identity, address: host.address.clone(), seeds: Vec::new() }
+    }
+
+    /// This node; `None` between two roles.
+    pub(crate) async fn own(&self) -> Option<NodeView> {
+        self.view(&self.address, STATUS_TIMEOUT).await.ok()
+    }
+
+    /// The nodes at `addresses` that respond.
+    pub(crate) async fn ask(&self, addresses: &[String]) -> Vec<NodeView> {
+        let responses = join_all(addresses.iter().map(|address| self.view(address, STATUS_TIMEOUT))).await;
+        let log = |error: &ClientError| debug!(%error, "a peer did not send its status");
+        responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
+    }
+
+    /// Makes one attempt to promote this node to an epoch later than `after`.
+    pub(crate) async fn promote_self(
+        &self,
+        mode: Mode,
+        after: Epoch,
+        seeds: Vec<String>,
+    ) -> Result<(), PromotionError> {
+        let request = Request::new(mode, Some(self.address.clone()), after);
+        run_promotion(&Peers { seeds, ..self.clone() }, &request).await.map(drop)
+    }
+}
+
+impl ControlPlane for Peers {
+    async fn survey(&self) -> Vec<NodeView> {
+        let mut nodes = Vec::from_iter(self.own().await);
+        let mut asked = BTreeSet::from([self.address.clone()]);
+        while let Some(cluster) = nodes.first().map(|own| own.cluster_id) {
+            let mut unasked = self.seeds.clone();
+            unasked.extend(
+                nodes.iter().flat_map(|node| &node.members.nodes).map(|member| member.address.clone()),
+            );
+            unasked.retain(|address| asked.insert(address.clone()));
+            if unasked.is_empty() {
+                break;
+            }
+            for node in self.ask(&unasked).await {
+                let is_new = nodes.iter().all(|known| known.advertised != node.advertised);
+                if is_new && node.cluster_id.or(cluster) == cluster {
+                    nodes.push(node);
+                }
+            }
+        }
+        nodes
+    }
+
+    async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
+        let report = if address == self.address {
+            self.current.report(timeout).await.ok_or(Error::Stopping)?
+        } else {
+            Connection::open_as(&self.identity, address, timeout).await?.report(timeout).await?
+        };
+        Ok(NodeView::of(address, &report))
+    }
+
+    async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
+        if address == self.address {
+            return Ok(self.current.execute(order, timeout).await?);
+        }
+        Connection::open_as(&self.identity, address, timeout).await?.order(order, timeout).await
+    }
+}

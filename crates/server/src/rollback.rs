@@ -1,0 +1,39 @@
+//! Takes the RW role back after a switchover whose command never completed (F7).
+
+use std::time::Duration;
+
+use headwater_failover::promotion::{Mode, awaits_successor};
+use headwater_node::Stop;
+use headwater_protocol::Epoch;
+use tracing::warn;
+
+use crate::peers::Peers;
+
+/// How long the command has to appoint a candidate, and the pause between attempts.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Runs beside the RO role, until that ends or this node is no longer the last RW that it knows.
+pub(crate) async fn recover_switchover(peers: Peers, role: Stop) {
+    let recover = async {
+        let mut promised = None;
+        loop {
+            tokio::time::sleep(GRACE).await;
+            let Some(own) = peers.own().await else { continue };
+            if !own.was_last_rw() {
+                return;
+            }
+            // A newer promise belongs to a command that may still be running.
+            let is_stale = promised.replace(own.promised).is_none_or(|before| before == own.promised);
+            if is_stale
+                && awaits_successor(&own)
+                && let Err(error) = peers.promote_self(Mode::Recovery, Epoch::NONE, Vec::new()).await
+            {
+                warn!(%error, "this node stepped down, has no successor yet, and cannot take its role back");
+            }
+        }
+    };
+    tokio::select! {
+        () = recover => {}
+        () = role.stopped() => {}
+    }
+}

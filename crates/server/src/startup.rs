@@ -1,0 +1,121 @@
+//! Asks the other nodes whether this one may start as the RW (F1 to F3).
+
+use std::time::{Duration, Instant};
+
+use headwater_failover::NodeView;
+use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, objection};
+use headwater_node::Host;
+use headwater_protocol::EpochStart;
+use headwater_protocol::status::FailoverStatus;
+use headwater_wal::{DataDir, Recovered, flushing_is_off};
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use crate::RunError;
+use crate::peers::Peers;
+
+/// The pause between two rounds of status requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// F1. Whether a node with an empty data directory creates the cluster. False if the process stops first.
+pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> bool {
+    let own = [host.address.clone(), host.common.listen.clone(), host.near().to_string()];
+    let others = |address: &String| !own.contains(address);
+    let required: Vec<_> = config.peers().map(str::to_owned).filter(others).collect();
+    let optional = config.rw().map(str::to_owned).filter(others);
+    let (peers, addresses) = (Peers::of(host), [&required, optional.as_slice()].concat());
+    let decide = async {
+        let mut reported = None;
+        loop {
+            let responses = peers.ask(&addresses).await;
+            match bootstrap(&host.common.cluster, &required, &responses) {
+                Bootstrap::Create => {
+                    if let Some(rw) = optional.filter(|rw| responses.iter().all(|peer| !peer.is_at(rw))) {
+                        warn!(
+                            rw,
+                            "`rw` does not respond; bootstrapping a new cluster. Set `peers` to wait instead"
+                        );
+                    }
+                    return true;
+                }
+                Bootstrap::WaitFor(peer) => {
+                    if reported.replace(peer.to_owned()).as_deref() != Some(peer) {
+                        warn!(peer, "waiting for a peer to respond before bootstrapping");
+                    }
+                }
+                _ => {
+                    info!("the cluster already exists; joining it as an RO");
+                    return false;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    until_stopped(host, decide).unwrap_or(false)
+}
+
+/// F2. Whether this node resumes as the RW. Gives it a new id if its disk was rolled back or copied (F3).
+pub(crate) fn resumes(host: &Host, dir: &DataDir, recovered: &Recovered) -> Result<bool, RunError> {
+    let history = &recovered.identity.history;
+    let mut own = NodeView::default();
+    (own.id, own.cluster_id, own.epoch) = (dir.node(), Some(recovered.identity.cluster_id), history.epoch());
+    (own.promised, own.members, own.fsync_off) = (dir.pledge()?.epoch, dir.members()?, flushing_is_off());
+    own.advertised.clone_from(&host.address);
+    own.log = Some(FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn));
+    if !may_resume(&own) {
+        return Ok(false);
+    }
+    let lease_wait = history.current().map_or(Duration::ZERO, EpochStart::outlives_rw);
+    let ask = async {
+        // The RW has to wait for this anyway (E3). An operator may promote another node meanwhile.
+        sleep(lease_wait.saturating_sub(dir.locked().elapsed())).await;
+        // Port first, then the survey. A promotion collects promises first and then probes the port, so one
+        // of the two sees the other.
+        host.hold_port().await?;
+        Ok::<_, RunError>(find_objection(host, &own, lease_wait).await)
+    };
+    let Some(found) = until_stopped(host, ask).transpose()? else { return Ok(false) };
+    let Some((objection, NodeView { name: member, address, .. })) = found else { return Ok(true) };
+    match objection {
+        Objection::DuplicateId => {
+            error!(node = %own.id, member, address, "duplicate node id; starting as an RO with a new id")
+        }
+        Objection::RolledBack => {
+            error!(member, "data directory was rolled back; starting as an RO. Run `headwater promote`")
+        }
+        _ => info!(member, epoch = %own.epoch, "superseded; starting as an RO"),
+    }
+    if objection.needs_new_id() {
+        dir.renew_node_id()?;
+    }
+    Ok(false)
+}
+
+/// Asks silent members for up to `patience`. No longer: an RW whose ROs are all down must be able to start.
+async fn find_objection(host: &Host, own: &NodeView, patience: Duration) -> Option<(Objection, NodeView)> {
+    // This node's previous address is among them: the original of a copied directory responds there.
+    let addresses = own.members.nodes.iter().map(|member| member.address.clone());
+    let addresses: Vec<_> = addresses.filter(|address| *address != host.address).collect();
+    let (peers, began) = (Peers::of(host), Instant::now());
+    loop {
+        let is_last = began.elapsed() >= patience;
+        let responses = peers.ask(&addresses).await;
+        if let Some((objection, peer)) = objection(own, &responses) {
+            return Some((objection, peer.clone()));
+        }
+        let mut others = own.members.others(own.id, &host.address);
+        if is_last || others.all(|member| responses.iter().any(|peer| peer.is_at(&member.address))) {
+            return None;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn until_stopped<T>(host: &Host, work: impl Future<Output = T>) -> Option<T> {
+    host.runtime.block_on(async {
+        tokio::select! {
+            result = work => Some(result),
+            () = host.stop.stopped() => None,
+        }
+    })
+}

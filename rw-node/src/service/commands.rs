@@ -1,0 +1,120 @@
+//! The RW's control commands, and the three ways in which it steps down: for a promotion attempt, because it is
+//! superseded, and because its disk was rolled back.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::FutureExt;
+use headwater_failover::serving::may_step_down;
+use headwater_node::Answer;
+use headwater_protocol::order::{Obeyed, Order, Pledge};
+use headwater_protocol::response::Response;
+use headwater_protocol::{Epoch, Error, LastRecord};
+use headwater_wal::{DataDir, FileError, HEADER_BYTES};
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::Rw;
+
+/// A close record has no body.
+const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
+
+impl Rw {
+    pub(super) fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Answer {
+        let order = match serde_json::from_slice(json) {
+            Ok(order) => order,
+            Err(error) => {
+                return Answer::Now(Response::Error(Error::InvalidArgument(format!("no order: {error}"))));
+            }
+        };
+        // On its own task: a step-down must complete even if its client disconnects.
+        let executed = tokio::spawn(self.clone().execute(order, deadline)).map(|result| match result {
+            Ok(Ok(received)) => {
+                Response::Obeyed(serde_json::to_vec(&Obeyed { received }).unwrap_or_default().into())
+            }
+            Ok(Err(error)) => Response::Error(error),
+            Err(error) => Response::Error(Error::Unknown(error.to_string())),
+        });
+        Answer::Later(executed.boxed())
+    }
+
+    async fn execute(self: Arc<Self>, order: Order, deadline: Instant) -> Result<LastRecord, Error> {
+        let epoch = self.wal.epoch();
+        match order {
+            Order::StandDown(attempt) => return self.hand_over(attempt, deadline).await,
+            Order::Forget { node } => self.forget(&node, deadline).await?,
+            Order::Members(list) if list.epoch > epoch => {
+                warn!(theirs = %list.epoch, ours = %epoch, "superseded; stepping down");
+                self.superseded(list.epoch).await;
+            }
+            _ => {
+                let why = format!("this node is the RW of epoch {epoch}, and that command is for an RO");
+                return Err(Error::InvalidArgument(why));
+            }
+        }
+        Ok(self.commit.last())
+    }
+
+    /// Promises `attempt`, commits the pending writes until `deadline` and ends the role. Returns the log's end.
+    async fn hand_over(&self, attempt: Pledge, deadline: Instant) -> Result<LastRecord, Error> {
+        let (wal, epoch) = (&self.wal, self.wal.epoch());
+        {
+            let mut handover = self.handover.lock();
+            if !may_step_down(epoch, *handover, attempt) {
+                let why = format!(
+                    "the RW of epoch {epoch} steps down only for the first promotion to a later epoch"
+                );
+                return Err(Error::InvalidArgument(why));
+            }
+            *handover = Some(attempt);
+        }
+        info!(epoch = %attempt.epoch, "stepping down for a promotion");
+        if let Err(error) = self.persist(move |dir| dir.set_pledge(attempt)).await {
+            *self.handover.lock() = None;
+            return Err(Error::InvalidArgument(format!("cannot persist the promise: {error}")));
+        }
+        self.commit.writer.refuse();
+        let is_drained = self.commit.shows(wal.appended(), deadline).await;
+        // Only a fully committed log gets a close record.
+        let start = wal.appended();
+        let lsn = start.advance(if is_drained { CLOSE_RECORD_BYTES } else { 0 });
+        if !is_drained {
+            self.commit.give_up();
+        }
+        self.stop.stop();
+        Ok(LastRecord { lsn, start, epoch, ..LastRecord::default() })
+    }
+
+    /// Ends the role at once, even if the disk hangs. The promise keeps a restart from resuming it.
+    pub(crate) async fn superseded(&self, epoch: Epoch) {
+        let pledge = self.handover.lock().filter(|attempt| attempt.epoch >= epoch);
+        let pledge = pledge.unwrap_or(Pledge { epoch, by: Uuid::new_v4() });
+        let persisted = self.persist(move |dir| dir.set_pledge(pledge));
+        self.commit.writer.refuse();
+        self.commit.give_up();
+        self.stop.stop();
+        if let Err(error) = persisted.await {
+            warn!(error, "cannot persist that this RW is superseded");
+        }
+    }
+
+    /// Ends the role under a new id, with which the node neither resumes it nor counts toward a quorum (F3).
+    pub(crate) async fn rolled_back(&self) {
+        self.commit.writer.refuse();
+        self.commit.give_up();
+        if let Err(error) = self.persist(|dir| dir.renew_node_id().map(drop)).await {
+            warn!(error, "cannot persist a new node id");
+        }
+        self.stop.stop();
+    }
+
+    /// Starts `write` now, whether or not the future is polled.
+    fn persist<W>(&self, write: W) -> impl Future<Output = Result<(), String>> + use<W>
+    where
+        W: FnOnce(&DataDir) -> Result<(), FileError> + Send + 'static,
+    {
+        let dir = self.wal.dir().clone();
+        let written = tokio::task::spawn_blocking(move || write(&dir));
+        async { written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
+    }
+}

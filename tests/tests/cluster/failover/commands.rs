@@ -1,0 +1,140 @@
+//! Concurrent, interrupted and ambiguous promotion commands (F4, F5, F7).
+
+use std::fs;
+
+use futures_util::future::join_all;
+use headwater_client::{Promotion, PromotionError};
+use headwater_protocol::Epoch;
+use headwater_protocol::order::{Order, Pledge};
+use headwater_protocol::status::{NodeReport, Role};
+use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::promotion::{assert_not_promoted, hand_over};
+
+use super::{append, assert_entries, shard, start};
+
+fn switchover(to: &str) -> Promotion {
+    Promotion { to: Some(to.into()), in_order: true, ..Promotion::default() }
+}
+
+fn lost_the_race(error: &PromotionError) -> bool {
+    error.to_string().contains("another promotion has chosen")
+}
+
+fn first_attempt() -> Pledge {
+    Pledge { epoch: Epoch::NONE.next_term(), ..Pledge::default() }
+}
+
+/// The first steps of a switchover whose command then dies.
+async fn abandon_switchover(cluster: &Cluster) {
+    cluster.rw.connect().await.order(&Order::StandDown(first_attempt()), PATIENCE).await.unwrap();
+    cluster.rw.until("it is an RO", |status| status.role == Role::Ro).await;
+    cluster.ros[0].connect().await.order(&Order::Pledge(first_attempt()), PATIENCE).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f5_a_second_promotion_fails_during_the_longest_lease() {
+    let mut cluster = Cluster::start(&[("lease", "60s")], &[]).await;
+    for name in ["ro0", "ro1"] {
+        let mut ro = cluster.ro(name, cluster.rw.address(), "tcp");
+        ro.start().await;
+        cluster.ros.push(ro);
+    }
+    append(&cluster.rw).await;
+    for ro in &cluster.ros {
+        ro.until("it has the log", |status| status.entries == 5).await;
+    }
+    cluster.rw.kill();
+    let client = cluster.client().await;
+    let to_first = Promotion { to: Some("ro0".into()), ..Promotion::default() };
+    let is_candidate = |report: &NodeReport| report.failover.as_ref().unwrap().candidate;
+    tokio::select! {
+        result = client.promote(&to_first) => panic!("it did not wait for the leases: {result:?}"),
+        _ = cluster.ros[0].until_report("it is the candidate", is_candidate) => {}
+    }
+    for force in [false, true] {
+        assert_not_promoted(&client, &Promotion { force, ..Promotion::default() }, lost_the_race).await;
+    }
+    // A candidate that shuts down has not waited long enough to start its epoch.
+    cluster.ros[0].terminate();
+    assert!(cluster.ros[0].exited().await.success());
+    cluster.ros[0].start().await;
+    assert_eq!(cluster.ros[0].status().await.epoch, Epoch::new(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f5_one_of_several_simultaneous_commands_wins() {
+    for (commit, is_rw_down) in [("local", true), ("flushed 1", false)] {
+        let mut cluster = start(&[("commit", commit), ("lease", "2s")]).await;
+        let clients = join_all((0..4).map(|_| cluster.client())).await;
+        if is_rw_down {
+            cluster.rw.kill();
+        }
+        let promotion = Promotion { in_order: !is_rw_down, ..Promotion::default() };
+        let results = join_all(clients.iter().map(|client| client.promote(&promotion))).await;
+        let losers = results.iter().filter(|result| result.as_ref().is_err_and(lost_the_race));
+        assert_eq!((results.iter().flatten().count(), losers.count()), (1, 3), "{results:?}");
+        assert_eq!(clients[0].append(&shard(), "next".into()).await.unwrap().0.get(), 5);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f7_a_switchover_whose_target_fails_is_rolled_back() {
+    for commit in ["local", "flushed 1"] {
+        let cluster = start(&[("commit", commit)]).await;
+        // The target cannot persist its promise.
+        let obstacle = cluster.ros[0].data_dir().join("pledge.creating");
+        fs::create_dir(&obstacle).unwrap();
+        let is_rolled_back =
+            |error: &PromotionError| error.to_string().contains("rolled back, and rw is the RW");
+        assert_not_promoted(&cluster.client().await, &switchover("ro0"), is_rolled_back).await;
+        fs::remove_dir(obstacle).unwrap();
+        assert_eq!(cluster.rw.status().await.role, Role::Rw);
+        append(&cluster.rw).await;
+        assert_entries(&cluster, 10).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f7_the_rw_takes_its_role_back_after_an_abandoned_switchover() {
+    let cluster = start(&[]).await;
+    abandon_switchover(&cluster).await;
+    cluster.rw.until("it is the RW again", |status| status.role == Role::Rw).await;
+    append(&cluster.rw).await;
+    assert_entries(&cluster, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f7_repeating_an_abandoned_switchover_completes_it() {
+    let cluster = start(&[("commit", "flushed 1")]).await;
+    let client = cluster.client().await;
+    abandon_switchover(&cluster).await;
+    assert_eq!(cluster.settled(hand_over(&client, "ro1").await.epoch).await, 2);
+    assert_entries(&cluster, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f4_a_node_between_roles_is_not_taken_for_down() {
+    let mut cluster = start(&[]).await;
+    cluster.rw.kill();
+    let disk = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    cluster.rw.start().await;
+    cluster.all_attached().await;
+    // Its role ends, and its close record cannot be flushed.
+    disk.set_disk_hangs(true);
+    cluster.rw.connect().await.order(&Order::StandDown(first_attempt()), PATIENCE).await.unwrap();
+    let may_be_alive = |error: &PromotionError| matches!(error, PromotionError::MayBeAlive { .. });
+    assert_not_promoted(&cluster.client().await, &Promotion::default(), may_be_alive).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ambiguous_target_is_an_error() {
+    let cluster = start(&[("name", "node")]).await;
+    let client = cluster.client().await;
+    let names_both =
+        |error: &PromotionError| cluster.ros.iter().all(|ro| error.to_string().contains(ro.address()));
+    assert_not_promoted(&client, &switchover("node"), names_both).await;
+    assert_eq!(cluster.rw.status().await.epoch, Epoch::new(1));
+    let id = cluster.ros[1].status().await.node.to_string();
+    assert_eq!(hand_over(&client, &id).await.result().address, cluster.ros[1].address());
+}
