@@ -5,9 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{ArgAction, Args, value_parser};
 use fastrand::Rng;
 use futures_util::FutureExt;
+use headwater_harness::accidents::Recovery;
+use headwater_harness::files::copy_all;
+use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::Snapshot;
@@ -23,6 +26,7 @@ mod cluster;
 mod faults;
 mod files;
 mod report;
+mod testbed;
 
 use cluster::{Cluster, contents};
 use faults::Fault;
@@ -32,14 +36,12 @@ use report::Report;
 const SHARDS: usize = 3;
 /// Bytes of the writers' entries, one writer each: two meet in every shard.
 const WRITERS: [usize; 2 * SHARDS] = [60, 120, 300, 700, 1500, 4000];
-/// How long a client rests after each turn.
-const PACE: Duration = Duration::from_millis(3);
 /// Writes that must be accepted between two faults.
 const WRITES_BETWEEN: u64 = 30;
 /// How long a cluster with nothing wrong may take until it accepts them, or a node until it gives all that it holds.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The part of the time, at most one in so many, in which the history is judged while it goes on.
-const JUDGING_PART: u32 = 8;
+const JUDGING_PART: u32 = 30;
 
 /// What to do to a cluster, and for how long.
 #[derive(Args, Debug)]
@@ -47,6 +49,12 @@ pub(crate) struct ChaosArgs {
     /// How long to do it
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
+    /// How many times to inject each fault, instead of running for --seconds
+    #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = value_parser!(u64).range(1..))]
+    rounds: Option<u64>,
+    /// Each client's pause between operations, in ms; a longer one saves CPU time and memory
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u64).range(1..=1000))]
+    pace_ms: u64,
     /// What the faults are drawn from [default: another one each time]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -85,7 +93,7 @@ pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     let leases = if args.read_lease { ", read leases on" } else { "" };
     chaos.say(format!("seed {seed}, commit mode {}{leases}", args.commit));
     let judged = tokio::select! {
-        judged = chaos.exercise_and_judge(args.seconds) => Some(judged),
+        judged = chaos.exercise_and_judge(&args) => Some(judged),
         () = signals.next() => None,
     };
     let is_interrupted = judged.is_none();
@@ -122,10 +130,7 @@ impl Chaos {
     async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Chaos {
         let history: Arc<History> = Arc::default();
         let load = Load::new(history.clone(), SHARDS);
-        let mut cluster = Cluster::new(dir, args.commit, &history).await;
-        if args.read_lease {
-            cluster.enable_read_leases();
-        }
+        let cluster = Cluster::new(dir, args.commit, args.read_lease, &history).await;
         Chaos {
             out,
             rng: Rng::with_seed(seed),
@@ -143,8 +148,8 @@ impl Chaos {
     /// An error if a fault was asked for by name that cannot be had.
     fn check_only(&self) -> Result<(), Failure> {
         for fault in &self.only {
-            if let (Some(fault), Some(why)) = (fault.to_possible_value(), self.obstacle(*fault)) {
-                return Err(Failure::Usage(format!("--only {}: {why}", fault.get_name())));
+            if let Some(why) = self.obstacle(*fault) {
+                return Err(Failure::Usage(format!("--only {fault}: {why}")));
             }
         }
         Ok(())
@@ -162,9 +167,9 @@ impl Chaos {
     }
 
     /// All of it. An error says what the cluster did not do.
-    async fn exercise_and_judge(&mut self, seconds: u64) -> Result<(), String> {
+    async fn exercise_and_judge(&mut self, args: &ChaosArgs) -> Result<(), String> {
         let exercised = async {
-            let rw = self.exercise(seconds).await;
+            let rw = self.exercise(args).await;
             self.stop_load().await;
             self.compare(rw?).await
         };
@@ -178,26 +183,29 @@ impl Chaos {
     }
 
     /// Disturbs a cluster until its time is over. Gives the node that reigns then.
-    async fn exercise(&mut self, seconds: u64) -> Result<usize, String> {
+    async fn exercise(&mut self, args: &ChaosArgs) -> Result<usize, String> {
         self.cluster.start().await?;
-        let mut rw = self.heal().await?;
-        self.start_load().await;
+        let mut rw = self.heal(Recovery::PATIENT).await?;
+        self.start_load(Duration::from_millis(args.pace_ms)).await;
         self.began = Instant::now();
         if let Err(why) = self.cluster.disk() {
             self.report.skipped.insert(Fault::FullDisk, why.clone());
             self.say(format!("no disk is filled: {why}"));
         }
-        let (until, mut judged) = (self.began + Duration::from_secs(seconds), Duration::ZERO);
+        let (mut round, mut judged) = (0, Duration::ZERO);
         let mut faults: Vec<Fault> = Vec::new();
-        while Instant::now() < until && self.report.is_right() {
+        while self.report.is_right()
+            && args.rounds.map_or(self.began.elapsed().as_secs() < args.seconds, |rounds| round <= rounds)
+        {
             let Some(fault) = faults.pop() else {
+                round += 1;
                 faults = self.possible();
                 self.rng.shuffle(&mut faults);
                 continue;
             };
-            self.inflict(fault, rw).await?;
             *self.report.faults.entry(fault).or_default() += 1;
-            rw = self.heal().await?;
+            self.inflict(fault, rw).await?;
+            rw = self.heal(Recovery::PATIENT).await?;
             self.undisturbed().await?;
             // The next fault may reset the nodes' counters.
             self.report.lease_reads = self.cluster.sample_lease_reads().await;
@@ -210,9 +218,9 @@ impl Chaos {
         Ok(rw)
     }
 
-    async fn start_load(&mut self) {
+    async fn start_load(&mut self, pace: Duration) {
         let Some(load) = &mut self.load else { return };
-        load.pace(PACE);
+        load.pace(pace);
         let nodes: Vec<_> = self.cluster.nodes.iter().collect();
         for bytes in WRITERS {
             load.writer_of(&nodes, bytes).await;
@@ -251,32 +259,31 @@ impl Chaos {
     }
 
     /// Puts right what was done, and waits until one node reigns and all others follow it. Gives the one that reigns.
-    async fn heal(&mut self) -> Result<usize, String> {
+    async fn heal(&mut self, recovery: Recovery) -> Result<usize, String> {
         self.cluster.restore();
         self.say_who_ended();
         let began = Instant::now();
         let mut asked = began;
         let mut last = String::new();
         loop {
-            let (settled, without_rw) = self.cluster.settled().await;
-            match settled {
+            match health::check(&self.cluster.nodes).await {
                 Ok(rw) => {
                     let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
-                    self.say(format!("   healed after {ms} ms{last}: {name} reigns"));
+                    self.say(format!("   healed after {ms} ms{last}: {name} is the RW"));
                     return Ok(rw);
                 }
                 Err(why) if began.elapsed() > PATIENCE => {
                     return Err(format!("not healed within {PATIENCE:?}: {why}"));
                 }
                 // As a person would who finds the cluster so.
-                Err(why) if without_rw && asked.elapsed() > Duration::from_secs(3) => {
+                Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {
                     self.say(format!("   {why}"));
                     self.promote(&Default::default()).await;
                     asked = Instant::now();
                 }
                 Err(why) => {
                     last = format!(", until when {why}");
-                    tokio::time::sleep(Duration::from_millis(10)).await;
+                    tokio::time::sleep(health::poll_interval(began.elapsed())).await;
                 }
             }
         }
@@ -342,11 +349,14 @@ impl Chaos {
         self.say_who_ended();
         self.report.seconds = self.began.elapsed().as_secs_f64();
         self.report.without_writes_ms_max = self.history.longest_without_writes().as_millis() as u64;
-        for node in &self.cluster.nodes {
-            let aside = files::set_aside(&node.data_dir());
-            self.report.rebuilt += aside.damaged + aside.diverged;
-            self.report.rebuilt_diverged += aside.diverged;
-        }
+        (0..self.cluster.nodes.len()).for_each(|node| self.count_rebuilds(node));
+    }
+
+    /// Counts the quarantined logs on a disk that is no longer used.
+    fn count_rebuilds(&mut self, node: usize) {
+        let aside = files::set_aside(&self.cluster.nodes[node].data_dir());
+        self.report.rebuilt += aside.damaged + aside.diverged;
+        self.report.rebuilt_diverged += aside.diverged;
     }
 
     /// Writes down what was done and what clients were told, beside the nodes' logs and files: as much of it as there is room for.
@@ -365,7 +375,7 @@ impl Chaos {
         ];
         if let Ok((_, node)) = self.cluster.disk() {
             let (from, to) = (self.cluster.nodes[node].data_dir(), dir.join(self.cluster.nodes[node].name()));
-            kept.push(files::copy_all(&from, &to).map_err(Failure::file("copy", &from)));
+            kept.push(copy_all(&from, &to).map_err(Failure::file("copy", &from)));
         }
         kept.into_iter().filter_map(Result::err).for_each(|failure| self.out.note(failure));
     }
@@ -379,6 +389,8 @@ mod tests {
         let only = only.to_vec();
         let args = ChaosArgs {
             seconds: 1,
+            rounds: None,
+            pace_ms: 3,
             seed: None,
             commit: CommitMode::Local,
             read_lease: false,

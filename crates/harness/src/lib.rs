@@ -7,12 +7,19 @@
 //! | `proxy`, `small_disk` | network faults, and a disk that fills up |
 //! | `delay` | a proxy that adds network latency |
 //! | `promotion` | promotes an RO and waits for the new epoch |
+//! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
+//! | `health` | decides whether a cluster has recovered |
 //! | `load` | clients whose operations are recorded in a history |
 //! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
 //! | `bench` | the load generator that measures throughput and latency |
 
 pub mod bench;
 pub mod delay;
+pub mod files;
+#[cfg(feature = "cluster")]
+pub mod accidents;
+#[cfg(feature = "cluster")]
+pub mod health;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "cluster")]

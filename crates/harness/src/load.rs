@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_client::{Cas, ClientError, Options, ReadFrom};
+use headwater_client::{Cas, ClientError, Connection, Options, ReadFrom};
 use headwater_protocol::{Consistency, Error, ErrorKind, Seqno, ShardName};
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Node, connect, eventually};
@@ -19,6 +19,8 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const KEPT: u64 = 32;
 /// Entries that a reader scans at most.
 const SCAN_LIMIT: u32 = 20;
+/// The pause between two reads of a probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Running clients.
 pub struct Load {
@@ -28,6 +30,8 @@ pub struct Load {
     shards: Vec<ShardName>,
     progress: Arc<Progress>,
     pace: Duration,
+    /// Writers share this lock while they have a request in flight.
+    writing: Arc<RwLock<()>>,
 }
 
 /// What the clients have achieved, for tests that wait for some of it.
@@ -61,6 +65,7 @@ impl Load {
             shards: shards.collect(),
             progress: Arc::default(),
             pace: Duration::ZERO,
+            writing: Arc::default(),
         }
     }
 
@@ -112,7 +117,7 @@ impl Load {
         };
         let client = self.history.client(connect(options).await, "the RW");
         let (progress, stop) = (self.progress.clone(), self.stop.subscribe());
-        let pace = self.pace;
+        let (pace, writing) = (self.pace, self.writing.clone());
         self.clients.spawn(async move {
             let mut head = None;
             for n in 0u64.. {
@@ -121,6 +126,7 @@ impl Load {
                 }
                 let mut data = format!("{name}/{n}/").into_bytes();
                 data.resize(data.len().max(bytes), b'.');
+                let in_flight = writing.read().await;
                 match client.compare_and_set(&shard, head, Bytes::from(data)).await {
                     Ok(Cas::Committed(seqno, _)) => {
                         progress.committed.fetch_add(1, Ordering::Relaxed);
@@ -130,6 +136,7 @@ impl Load {
                     Ok(Cas::Mismatch { head: actual, .. }) => head = actual,
                     Err(error) => ask_again(&error).await,
                 }
+                drop(in_flight);
                 rest(pace).await;
             }
         });
@@ -161,6 +168,30 @@ impl Load {
                 rest(pace).await;
             }
         });
+    }
+
+    /// Waits for the writes in flight, and holds back new ones until the result is dropped.
+    pub(crate) async fn suspend_writes(&self) -> OwnedRwLockWriteGuard<()> {
+        self.writing.clone().write_owned().await
+    }
+
+    /// Records strong reads from `node` until the result is dropped. Each read uses a new connection, so no
+    /// check in the client can hide a node that serves another history.
+    pub(crate) fn probe(&self, node: &Node) -> JoinSet<()> {
+        let (address, shards) = (node.address().to_owned(), self.shards.clone());
+        let recorder = self.history.recorder(node.name());
+        let mut probe = JoinSet::new();
+        probe.spawn(async move {
+            for shard in shards.iter().cycle() {
+                if let Ok(connection) = Connection::open(&address, DEADLINE).await {
+                    let read = connection.head(shard, Consistency::Strong, DEADLINE);
+                    // The node may refuse. The history checks every response.
+                    let _ = recorder.head(shard, Consistency::Strong, read).await;
+                }
+                rest(PROBE_INTERVAL).await;
+            }
+        });
+        probe
     }
 
     /// Ends the clients, each after the call that it is in.

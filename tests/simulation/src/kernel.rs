@@ -91,6 +91,12 @@ pub(crate) fn lose_power(host: usize) {
     outside(|| world().lose_power(host));
 }
 
+/// Replaces the disk of a host whose processes have ended. The directory `with` becomes the disk; by default
+/// it is empty.
+pub(crate) fn replace_disk(host: usize, with: Option<&Path>) -> std::io::Result<()> {
+    outside(|| world().disks.replace(host, with))
+}
+
 /// Cuts the link between two hosts, or mends it.
 pub(crate) fn set_cut(a: usize, b: usize, is_cut: bool) {
     outside(|| world().set_cut(a, b, is_cut));

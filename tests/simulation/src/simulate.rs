@@ -36,9 +36,8 @@ struct Args {
     /// Run this seed only
     #[arg(long, conflicts_with_all = ["seeds", "lasts", "first"])]
     seed: Option<u64>,
-    /// How many things befall each cluster
-    #[arg(long, default_value_t = 8)]
-    turns: u32,
+    #[command(flatten)]
+    plan: Plan,
     /// Write the nodes' logs there
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
@@ -48,6 +47,28 @@ struct Args {
     /// What they log
     #[arg(long, default_value = "info")]
     level: String,
+}
+
+/// How many faults a seed injects.
+#[derive(clap::Args, Clone, Copy, Debug)]
+struct Plan {
+    /// Turns per seed; each injects up to three overlapping faults
+    #[arg(long, default_value_t = 8)]
+    turns: u32,
+    /// Operator accidents per seed: rolled-back, cloned or wiped disks, concurrent or interrupted promotions
+    #[arg(long, default_value_t = 2)]
+    accidents: u32,
+}
+
+impl Plan {
+    /// The arguments that run `seed` with this plan.
+    fn args(self, seed: u64) -> [String; 3] {
+        [
+            format!("--seed={seed}"),
+            format!("--turns={}", self.turns),
+            format!("--accidents={}", self.accidents),
+        ]
+    }
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -74,9 +95,10 @@ pub(crate) fn main() -> ExitCode {
     std::env::set_current_dir(dir.path()).expect("the folder is there");
     std::fs::create_dir("disks").expect("a folder can be made");
     kernel::set_disks(Path::new("disks"));
-    (1..=3).for_each(|host| std::fs::create_dir(kernel::disk(host)).expect("a folder can be made"));
+    (1..=scenario::NODES_MAX)
+        .for_each(|host| std::fs::create_dir(kernel::disk(host)).expect("a folder can be made"));
     // What this thread drew by chance so far was drawn from outside.
-    let lives = std::thread::spawn(move || live(seed, args.turns));
+    let lives = std::thread::spawn(move || live(seed, args.plan));
     let outcome = lives.join().expect("the scenario does not panic");
     kernel::outside(|| {
         println!("{}", serde_json::to_string(&outcome).expect("an outcome is JSON"));
@@ -85,12 +107,12 @@ pub(crate) fn main() -> ExitCode {
     })
 }
 
-fn live(seed: u64, turns: u32) -> scenario::Outcome {
+fn live(seed: u64, plan: Plan) -> scenario::Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // One listener for signals serves all runtimes of a process: it must not be a node's that ends.
     let listened = runtime.block_on(async { terminated().map(drop) });
     listened.expect("signals can be listened to");
-    let mut outcome = runtime.block_on(scenario::run(seed, turns));
+    let mut outcome = runtime.block_on(scenario::run(seed, plan));
     let (digest, calls) = kernel::digest();
     (outcome.digest, outcome.calls) = (format!("{digest:016x}"), calls);
     outcome.seconds = kernel::now() as f64 / 1e9;

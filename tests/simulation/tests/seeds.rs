@@ -5,6 +5,8 @@
 
 use std::process::Command;
 
+use headwater_harness::accidents::Accident;
+
 /// Runs `simulate`; gives whether all was right, and what it printed.
 fn simulate(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
@@ -15,12 +17,15 @@ fn simulate(args: &[&str]) -> (bool, String) {
 #[test]
 fn clusters_keep_their_promises() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "40".into());
-    let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3"]);
+    let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3", "--accidents", "1"]);
     println!("{said}");
     assert!(is_right, "{said}");
     let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
     let count = |field: &str| report[field].as_u64().unwrap();
     assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases: {said}");
+    for (_, accident) in Accident::ALL {
+        assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
+    }
     for fault in ["frozen", "killed"] {
         assert!(report["write_pause_ms_max"][fault].is_u64(), "no seed timed a {fault} holder: {said}");
     }
@@ -31,7 +36,7 @@ fn clusters_keep_their_promises() {
 fn a_seed_replays_exactly() {
     // Odd seeds use read leases.
     for seed in ["1000", "1001"] {
-        let run = || simulate(&["--seed", seed, "--turns", "2"]).1;
+        let run = || simulate(&["--seed", seed, "--turns", "2", "--accidents", "1"]).1;
         let first = run();
         assert!(first.contains("digest"), "{first}");
         assert_eq!(first, run());
@@ -49,7 +54,7 @@ fn a_seed_does_not_depend_on_thread_ids() {
     if !unshare("true").status().is_ok_and(|status| status.success()) {
         return eprintln!("skipped: this user cannot create namespaces");
     }
-    let args = ["--seed", "2", "--turns", "2"];
+    let args = ["--seed", "2", "--turns", "2", "--accidents", "1"];
     let inside = unshare(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
     assert_eq!(simulate(&args), (true, String::from_utf8(inside.stdout).unwrap()));
 }

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use headwater_harness::accidents::Accident;
 use headwater_tests::cluster::program;
 use serde_json::Value;
 
@@ -37,6 +38,26 @@ fn chaos_with_read_leases_shows_nothing_stale() {
     let report = run_chaos(&["--seconds", "15", "--read-lease", "on"]);
     assert_eq!(report["read_lease"], true);
     assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
+}
+
+#[test]
+fn chaos_survives_every_operator_accident() {
+    let accidents: Vec<_> = Accident::ALL.iter().map(|(_, name)| *name).collect();
+    let only = accidents.join(",");
+    let report = run_chaos(&["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--only", &only]);
+    for accident in accidents {
+        assert_eq!(report["faults"][accident], 1, "{accident}: {report:#}");
+    }
+}
+
+#[test]
+fn chaos_rejects_invalid_rounds_and_paces() {
+    for args in [&["--rounds", "0"][..], &["--rounds", "1", "--seconds", "1"], &["--pace-ms", "0"]] {
+        let output = Command::new(program("headwater")).arg("chaos").args(args).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains(args[0]), "{error}");
+    }
 }
 
 #[test]

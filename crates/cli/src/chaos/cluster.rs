@@ -1,22 +1,25 @@
-//! The four processes, the network between them, and whether they are well.
+//! The node processes, their disks, and the network between them.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use headwater_archive::{Archive, Until};
 use headwater_client::{Client, ClientError, Options, ReadFrom};
+use headwater_harness::accidents::Disk;
 use headwater_harness::cluster::{LeaseReadTally, Node};
+use headwater_harness::files::copy_all;
+use headwater_harness::health::status;
 use headwater_harness::history::History;
 use headwater_harness::proxy::{Mode, Proxy};
 use headwater_harness::small_disk::SmallDisk;
 use headwater_harness::snapshot::{Snapshot, snapshot};
-use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
+use headwater_protocol::{CommitMode, Consistency, Error};
 use tokio::task::JoinHandle;
 
-use super::PATIENCE;
+use super::{PATIENCE, files};
 
 /// By which transport each attaches while it is an RO.
 const TRANSPORTS: [&str; 4] = ["shm", "shm", "tcp", "tcp"];
@@ -25,68 +28,114 @@ const ON_SMALL_DISK: usize = 1;
 const SMALL_DISK_BYTES: u64 = 64 << 20;
 /// How long a node's right lasts. Long enough for a busy machine, short enough for many faults in a minute.
 pub(super) const LEASE: Duration = Duration::from_millis(200);
-/// How long a node may take to say how it is.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The permanent nodes and one clone.
+const NODES_MAX: usize = TRANSPORTS.len() + 1;
 
-/// Four nodes; which of them reigns changes.
+/// Four nodes, and at times a clone. Any of them can be the RW.
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The network before each, by which the others know it. Clients do not go by it, unless they are told of the RW by an RO.
     proxies: Vec<Arc<Proxy>>,
     /// Opens the network before a node that was started, once it listens.
-    opens: Vec<Option<JoinHandle<()>>>,
-    paused: [bool; TRANSPORTS.len()],
+    opens: [Option<JoinHandle<()>>; NODES_MAX],
+    paused: [bool; NODES_MAX],
     /// Whether the node is to run: one that does not, and should, has ended by itself.
-    running: [bool; TRANSPORTS.len()],
+    running: [bool; NODES_MAX],
     /// Who did, in words, since that was asked last.
     ended: Vec<String>,
     disk: Result<SmallDisk, String>,
     /// Where the nodes' folders are, and the archive.
     dir: PathBuf,
     lease_reads: LeaseReadTally,
+    commit: CommitMode,
+    read_leases: bool,
+    history: Arc<History>,
 }
 
 impl Cluster {
     /// None of them started. What their clients do is recorded there.
-    pub(super) async fn new(dir: &Path, commit: CommitMode, history: &Arc<History>) -> Cluster {
-        let disk = SmallDisk::mount(&dir.join("disk"), SMALL_DISK_BYTES);
-        let (mut nodes, mut proxies): (Vec<Node>, Vec<Arc<Proxy>>) = (Vec::new(), Vec::new());
-        for (i, transport) in TRANSPORTS.into_iter().enumerate() {
-            let name = format!("n{}", i + 1);
-            let mut node = match proxies.first() {
-                None => Node::rw(dir, &name),
-                Some(rw) => Node::ro(dir, &name, rw.address(), transport),
-            };
-            let proxy = Arc::new(Proxy::start(node.address()).await);
-            proxy.set(Mode::Refused);
-            node.record_in(history)
-                .set("advertise", proxy.address())
-                .set("transport", transport)
-                .set("commit", commit)
-                .set("lease", format!("{}ms", LEASE.as_millis()))
-                // So small that within a minute nodes begin from checkpoints, and are left behind by the log.
-                .set("checkpoint-bytes", "512KiB")
-                .set("log-keep-bytes", "1MiB")
-                .set("archive", archive(dir).display())
-                .set("archive-every", "200ms");
-            if let (Ok(disk), ON_SMALL_DISK) = (&disk, i) {
-                node.set("data-dir", disk.path().join(&name).display());
-            }
-            nodes.push(node);
-            proxies.push(proxy);
+    pub(super) async fn new(
+        dir: &Path,
+        commit: CommitMode,
+        read_leases: bool,
+        history: &Arc<History>,
+    ) -> Cluster {
+        let mut cluster = Cluster {
+            nodes: Vec::new(),
+            proxies: Vec::new(),
+            opens: Default::default(),
+            paused: [false; NODES_MAX],
+            running: [false; NODES_MAX],
+            ended: Vec::new(),
+            disk: SmallDisk::mount(&dir.join("disk"), SMALL_DISK_BYTES),
+            dir: dir.to_owned(),
+            lease_reads: LeaseReadTally::default(),
+            commit,
+            read_leases,
+            history: history.clone(),
+        };
+        for transport in TRANSPORTS {
+            cluster.add(transport).await;
         }
-        let none = [false; TRANSPORTS.len()];
-        let opens = nodes.iter().map(|_| None).collect();
-        let (ended, dir) = (Vec::new(), dir.to_owned());
-        let lease_reads = LeaseReadTally::default();
-        Cluster { nodes, proxies, opens, paused: none, running: none, ended, disk, dir, lease_reads }
+        cluster
     }
 
-    /// Makes every node request a read lease while it is an RO. Call it before [`Cluster::start`].
-    pub(super) fn enable_read_leases(&mut self) {
-        for node in &mut self.nodes {
+    /// Adds a node without starting it, and returns its index.
+    pub(super) async fn add(&mut self, transport: &str) -> usize {
+        let index = self.nodes.len();
+        let name = format!("n{}", index + 1);
+        let mut node = match self.proxies.first() {
+            None => Node::rw(&self.dir, &name),
+            Some(rw) => Node::ro(&self.dir, &name, rw.address(), transport),
+        };
+        let proxy = Arc::new(Proxy::start(node.address()).await);
+        proxy.set(Mode::Refused);
+        node.record_in(&self.history)
+            .set("advertise", proxy.address())
+            .set("transport", transport)
+            .set("commit", self.commit)
+            .set("lease", format!("{}ms", LEASE.as_millis()))
+            // So small that within a minute nodes begin from checkpoints, and are left behind by the log.
+            .set("checkpoint-bytes", "512KiB")
+            .set("log-keep-bytes", "1MiB")
+            .set("archive", archive(&self.dir).display())
+            .set("archive-every", "200ms");
+        if self.read_leases {
             node.set("read-lease", "on");
         }
+        if let (Ok(disk), ON_SMALL_DISK) = (&self.disk, index) {
+            node.set("data-dir", disk.path().join(&name).display());
+        }
+        self.nodes.push(node);
+        self.proxies.push(proxy);
+        index
+    }
+
+    /// Drops the node that was added last, after it was killed.
+    pub(super) fn remove_last(&mut self) {
+        self.nodes.pop();
+        self.proxies.pop();
+    }
+
+    /// Copies a node's data directory while the node is frozen.
+    pub(super) fn snapshot(&mut self, node: usize) -> io::Result<()> {
+        let snapshot = self.snapshot_dir();
+        files::remove_all(&snapshot)?;
+        self.pause(node);
+        let copied = copy_all(&self.nodes[node].data_dir(), &snapshot);
+        self.resume(node);
+        copied.and_then(|()| files::remove_quarantined(&snapshot))
+    }
+
+    /// Replaces the data directory of a node that is not running.
+    pub(super) fn set_disk(&self, node: usize, disk: Disk) -> io::Result<()> {
+        let dir = self.nodes[node].data_dir();
+        files::remove_all(&dir)?;
+        if disk == Disk::Snapshot { copy_all(&self.snapshot_dir(), &dir) } else { Ok(()) }
+    }
+
+    fn snapshot_dir(&self) -> PathBuf {
+        self.dir.join("snapshot")
     }
 
     /// Samples the nodes' counters, and returns a lower bound on the lease reads of the whole run.
@@ -143,6 +192,14 @@ impl Cluster {
         self.running[node] = true;
         let pid = self.nodes[node].pid();
         (0..self.nodes.len()).for_each(|other| self.set_network(other, Mode::CutOf(pid)));
+    }
+
+    /// Starts the first node once as `rw-node`. Only `peers` keeps it from bootstrapping a second cluster.
+    pub(super) fn spawn_first_with_peers(&mut self) {
+        let peers: Vec<_> = self.proxies[1..].iter().map(|proxy| proxy.address()).collect();
+        self.nodes[0].run("rw-node").unset("rw").set("peers", peers.join(","));
+        self.spawn(0);
+        self.nodes[0].unset("peers").join(self.proxies[1].address());
     }
 
     /// Stops it where it is, if it has not ended by itself.
@@ -211,44 +268,6 @@ impl Cluster {
         std::mem::take(&mut self.ended)
     }
 
-    /// The node that reigns, if all others follow it, or what is not so; and whether there is nobody whom they may follow.
-    pub(super) async fn settled(&self) -> (Result<usize, String>, bool) {
-        let statuses = join_all(self.nodes.iter().map(status)).await;
-        let mut known = Vec::new();
-        for (node, status) in self.nodes.iter().zip(statuses) {
-            match status {
-                Ok(status) => known.push(status),
-                Err(error) => return (Err(format!("{} gives no status: {error}", node.name())), false),
-            }
-        }
-        let rws: Vec<_> = (0..known.len()).filter(|node| known[*node].role == Role::Rw).collect();
-        let pledged = known.iter().map(|status| status.pledged).max().unwrap_or_default();
-        let rw = match rws[..] {
-            [rw] if known[rw].epoch >= pledged => rw,
-            [] => return (Err("nobody reigns".into()), true),
-            [rw] => return (Err(format!("{} reigns, and others are pledged", known[rw].name)), true),
-            _ => return (Err("more than one node reigns".into()), false),
-        };
-        let follows = |status: &NodeStatus| {
-            let attached = status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
-            // Who promotes one of them must know of how many.
-            let knows_all = status.members.nodes.len() == known.len();
-            status.role == Role::Rw || status.epoch == known[rw].epoch && attached && knows_all
-        };
-        match known.iter().find(|status| !follows(status)) {
-            None => {
-                // What is on fewer nodes than writes waited for would not survive the next fault.
-                let visible = known[rw].positions.visible.unwrap_or_default();
-                let shown = try_join_all(self.nodes.iter().map(|node| shows(node, visible))).await;
-                (shown.map(|_| rw), false)
-            }
-            Some(status) => {
-                let why = status.upstream.as_ref().map(|upstream| upstream.why.clone()).unwrap_or_default();
-                (Err(format!("{} does not follow {}: {why}", status.name, known[rw].name)), false)
-            }
-        }
-    }
-
     /// What a new cluster holds that is made of the archive, once all is there that the RW shows; nobody writes any more.
     pub(super) async fn restored(&self, rw: usize) -> Result<Snapshot, String> {
         let began = Instant::now();
@@ -288,18 +307,6 @@ impl Cluster {
     }
 }
 
-async fn status(node: &Node) -> Result<NodeStatus, ClientError> {
-    node.open(ANSWER_MAX).await?.status(ANSWER_MAX).await
-}
-
-/// Waits until it shows the log up to there.
-async fn shows(node: &Node, lsn: Lsn) -> Result<(), String> {
-    let behind = |error| format!("{} is behind: {error}", node.name());
-    let connection = node.open(ANSWER_MAX).await.map_err(behind)?;
-    let shards = connection.shards("", "", 1, Consistency::AtLeast(lsn), ANSWER_MAX).await;
-    shards.map(drop).map_err(behind)
-}
-
 /// All that it holds. On a busy machine an RW may not hear from its ROs in time for a moment, and refuses then.
 pub(super) async fn contents(node: &Node) -> Result<Snapshot, String> {
     let gives = |error| format!("{} does not give all that it holds: {error}", node.name());
@@ -327,7 +334,7 @@ mod tests {
     #[tokio::test]
     async fn who_ended_by_himself_is_named_though_he_is_killed_afterwards() {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster::new(dir.path(), CommitMode::Local, &Arc::default()).await;
+        let mut cluster = Cluster::new(dir.path(), CommitMode::Local, false, &Arc::default()).await;
         cluster.nodes[2].run("/bin/false");
         cluster.spawn(2);
         while cluster.pid(2).is_some() {

@@ -1,9 +1,10 @@
 //! What befalls the cluster. Each fault begins with all well, and what it leaves is put right after it.
 
-use std::fs;
+use std::{fmt, fs};
 
 use clap::ValueEnum;
-use headwater_client::{Promoted, Promotion};
+use headwater_client::Promotion;
+use headwater_harness::accidents::{Accident, Testbed};
 use headwater_harness::proxy::Mode;
 use headwater_protocol::CommitMode;
 use serde::Serialize;
@@ -51,6 +52,30 @@ pub(super) enum Fault {
     FullDisk,
     /// Nodes are killed, stopped and cut off as it comes, for some seconds
     Storm,
+    /// The RW restarts from an older snapshot of its disk
+    RolledBackRw,
+    /// An RO restarts from an older snapshot of its disk
+    RolledBackRo,
+    /// A fifth node starts from a copy of the RW's disk
+    ClonedRw,
+    /// A fifth node starts from a copy of an RO's disk
+    ClonedRo,
+    /// The RW restarts with an empty disk
+    WipedRw,
+    /// An RO restarts with an empty disk
+    WipedRo,
+    /// The first node restarts with an empty disk, as rw-node with --peers
+    WipedFirstNode,
+    /// Two promotion commands overlap
+    ConcurrentPromotions,
+    /// A switchover command dies after the RW has stepped down
+    InterruptedSwitchover,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_possible_value().map_or(Ok(()), |value| f.write_str(value.get_name()))
+    }
 }
 
 impl Chaos {
@@ -83,10 +108,10 @@ impl Chaos {
         let others = self.cluster.others(rw, &mut self.rng);
         let ro = others[0];
         match fault {
-            Fault::KillRw => self.kill(&[rw]).await,
-            Fault::KillRo => self.kill(&[ro]).await,
-            Fault::KillRwAndRo => self.kill(&[rw, ro]).await,
-            Fault::KillAll => self.kill(&[others, vec![rw]].concat()).await,
+            Fault::KillRw => self.restart(&[rw]).await,
+            Fault::KillRo => self.restart(&[ro]).await,
+            Fault::KillRwAndRo => self.restart(&[rw, ro]).await,
+            Fault::KillAll => self.restart(&[others, vec![rw]].concat()).await,
             Fault::PauseRw => self.stop_for_a_while(rw).await,
             Fault::PauseRo => self.stop_for_a_while(ro).await,
             Fault::CutRw => self.cut(rw, None).await,
@@ -104,12 +129,25 @@ impl Chaos {
             Fault::DamagedFile => self.with_files_of(ro, files::damage_one).await?,
             Fault::FullDisk => self.fill_disk().await?,
             Fault::Storm => self.storm(rw).await,
+            Fault::RolledBackRw => self.accident(fault, Accident::RolledBackRw, rw).await?,
+            Fault::RolledBackRo => self.accident(fault, Accident::RolledBackRo, rw).await?,
+            Fault::ClonedRw => self.accident(fault, Accident::ClonedRw, rw).await?,
+            Fault::ClonedRo => self.accident(fault, Accident::ClonedRo, rw).await?,
+            Fault::WipedRw => self.accident(fault, Accident::WipedRw, rw).await?,
+            Fault::WipedRo => self.accident(fault, Accident::WipedRo, rw).await?,
+            Fault::WipedFirstNode => self.accident(fault, Accident::WipedFirstNode, rw).await?,
+            Fault::ConcurrentPromotions => self.accident(fault, Accident::ConcurrentPromotions, rw).await?,
+            Fault::InterruptedSwitchover => self.accident(fault, Accident::InterruptedSwitchover, rw).await?,
         }
         Ok(())
     }
 
-    fn name(&self, node: usize) -> String {
-        self.cluster.nodes[node].name().to_owned()
+    async fn accident(&mut self, fault: Fault, accident: Accident, rw: usize) -> Result<(), String> {
+        self.say(fault.to_string());
+        let load = self.load.take().ok_or("the load has stopped")?;
+        let recovered = accident.inject(self, &load, rw).await;
+        self.load = Some(load);
+        recovered.map_err(|why| format!("{fault}: {why}"))
     }
 
     fn names(&self, nodes: &[usize]) -> String {
@@ -117,7 +155,7 @@ impl Chaos {
     }
 
     /// Kills them in an order of its own, and starts them again in another.
-    async fn kill(&mut self, nodes: &[usize]) {
+    async fn restart(&mut self, nodes: &[usize]) {
         let mut nodes = nodes.to_vec();
         self.rng.shuffle(&mut nodes);
         self.say(format!("kill {}", self.names(&nodes)));
@@ -173,9 +211,7 @@ impl Chaos {
     async fn switch_over(&mut self, ro: usize) {
         let to = self.rng.bool().then(|| self.name(ro));
         let promotion = Promotion { to, in_order: true, ..Promotion::default() };
-        if self.promote(&promotion).await.is_some() {
-            self.report.switchovers += 1;
-        }
+        self.promote(&promotion).await;
     }
 
     /// The RW is lost, and as many ROs with it, or before it, as the commit mode survives.
@@ -285,25 +321,15 @@ impl Chaos {
     }
 
     /// Has a node reign; says what came of it.
-    pub(super) async fn promote(&mut self, promotion: &Promotion) -> Option<Promoted> {
+    pub(super) async fn promote(&mut self, promotion: &Promotion) {
         let what = match promotion {
             Promotion { in_order: true, .. } => "hand over",
             Promotion { force: true, .. } => "promote by force",
             _ => "promote",
         };
         self.say(what.to_owned() + &promotion.to.as_ref().map_or(String::new(), |to| format!(" to {to}")));
-        match self.cluster.client().promote(promotion).await {
-            Ok(promoted) => {
-                self.say(format!("   {} reigns epoch {}", promoted.name, promoted.epoch));
-                self.report.promotions += u64::from(!promotion.in_order);
-                Some(promoted)
-            }
-            Err(error) => {
-                self.say(format!("   refused: {error}"));
-                self.report.promotions_refused += 1;
-                None
-            }
-        }
+        let result = self.cluster.client().promote(promotion).await;
+        self.record(promotion, &result);
     }
 
     /// Kills a node, does something to its files, and starts it again.

@@ -117,24 +117,24 @@ pub(super) fn fill(disk: &Path) -> std::io::Result<PathBuf> {
     Ok(ballast)
 }
 
-/// Copies what lies in a folder, and in the folders in it.
-pub(super) fn copy_all(from: &Path, to: &Path) -> std::io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (from, kind) = (entry.path(), entry.file_type()?);
-        let to = to.join(from.file_name().unwrap_or_default());
-        if kind.is_dir() {
-            copy_all(&from, &to)?;
-        } else if kind.is_file() {
-            fs::copy(&from, &to)?;
-        }
-    }
-    Ok(())
+/// Removes a directory, if it exists.
+pub(super) fn remove_all(dir: &Path) -> std::io::Result<()> {
+    if dir.exists() { fs::remove_dir_all(dir) } else { Ok(()) }
+}
+
+/// Removes the quarantined logs from a copy of a data directory, so that they are counted only once.
+pub(super) fn remove_quarantined(dir: &Path) -> std::io::Result<()> {
+    quarantined(dir, "damaged-").chain(quarantined(dir, "diverged-")).try_for_each(fs::remove_dir_all)
+}
+
+fn quarantined(dir: &Path, prefix: &str) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries
+        .filter(move |entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        .map(|entry| entry.path())
 }
 
 /// How often a node has set its files aside, and why.
-#[derive(Default)]
 pub(super) struct SetAside {
     pub(super) damaged: u64,
     pub(super) diverged: u64,
@@ -142,11 +142,6 @@ pub(super) struct SetAside {
 
 /// Counts the folders.
 pub(super) fn set_aside(dir: &Path) -> SetAside {
-    let mut aside = SetAside::default();
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        aside.damaged += u64::from(name.starts_with("damaged-"));
-        aside.diverged += u64::from(name.starts_with("diverged-"));
-    }
-    aside
+    let count = |prefix| quarantined(dir, prefix).count() as u64;
+    SetAside { damaged: count("damaged-"), diverged: count("diverged-") }
 }

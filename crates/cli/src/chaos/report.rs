@@ -167,6 +167,8 @@ impl Report {
         let Operations { committed, mismatched, unknown, refused, strong_reads, weak_reads } =
             self.operations;
         let faults: u64 = self.faults.values().sum();
+        let kinds: Vec<_> = self.faults.iter().map(|(fault, count)| format!("{count} {fault}")).collect();
+        let kinds = kinds.join(", ");
         let by_lease = if self.read_lease {
             format!(" (at least {} under a read lease)", self.lease_reads)
         } else {
@@ -174,6 +176,7 @@ impl Report {
         };
         let mut text = format!(
             "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
+             faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; none accepted for {} ms at most\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n{table}",
             units::of(faults, "fault", "faults"),

@@ -140,6 +140,12 @@ impl Node {
         self
     }
 
+    /// Removes a flag, for the next start.
+    pub fn unset(&mut self, flag: &str) -> &mut Node {
+        self.flags.remove(flag);
+        self
+    }
+
     /// With the settings that users get who set none: for measurements.
     pub fn as_shipped(mut self) -> Node {
         for flag in ["ring-bytes", "entry-bytes-max", "segment-bytes", "lease"] {
@@ -355,7 +361,7 @@ impl Node {
     }
 
     /// A connection to it. Tries on while it cannot be reached: a node that changes its role, or begins anew, closes its
-    /// port meanwhile.
+    /// connections meanwhile.
     pub async fn connect(&self) -> Connection {
         let what = format!("{} can be reached", self.name);
         eventually(&what, || async { self.open(PATIENCE).await.ok() }).await

@@ -219,7 +219,7 @@ fn poll(mut look: Look, call: &Call) -> isize {
 
 /// Waits until a file is ready, if its calls wait. Gives none if it need not or has not to go on.
 fn until_ready(look: Look, fd: c_int, events: i16, option: c_int) -> Result<Look, isize> {
-    if raw::is_ready(fd, events) || !raw::waits(fd) {
+    if !raw::waits(fd) || raw::is_ready(fd, events) {
         return Ok(look);
     }
     let timeout = raw::socket_timeout(fd, option);
@@ -236,7 +236,7 @@ fn is_stream(fd: c_int) -> bool {
 
 fn receive(mut look: Look, call: &Call) -> isize {
     let fd = call.fd();
-    if is_stream(fd) {
+    if look.is_network_socket(fd) || is_stream(fd) {
         look = match until_ready(look, fd, libc::POLLIN, libc::SO_RCVTIMEO) {
             Ok(look) => look,
             Err(timeout) => return timeout,
@@ -250,7 +250,7 @@ fn receive(mut look: Look, call: &Call) -> isize {
 
 fn send(mut look: Look, call: &Call) -> isize {
     let fd = call.fd();
-    if is_stream(fd) {
+    if look.is_network_socket(fd) || is_stream(fd) {
         if look.is_network_socket(fd) {
             look = match until_ready(look, fd, libc::POLLOUT, libc::SO_SNDTIMEO) {
                 Ok(look) => look,

@@ -87,6 +87,20 @@ impl Disks {
         self.root.join(host.to_string())
     }
 
+    /// Swaps a host's disk for the directory `with`, or for an empty one. Its contents are durable.
+    pub(crate) fn replace(&mut self, host: usize, with: Option<&Path>) -> std::io::Result<()> {
+        let disk = self.folder(host);
+        self.names.retain(|renamed| !renamed.folder.starts_with(&disk));
+        // Deleting the files would pass their inodes, and with them their unflushed writes, to new files.
+        fs::rename(&disk, self.next_kept())?;
+        with.map_or_else(|| fs::create_dir(&disk), |with| fs::rename(with, &disk))
+    }
+
+    fn next_kept(&mut self) -> PathBuf {
+        self.kept += 1;
+        self.root.join(format!("kept-{}", self.kept))
+    }
+
     fn is_ours(&self, path: &Path) -> bool {
         !self.root.as_os_str().is_empty() && path.starts_with(&self.root)
     }
@@ -108,8 +122,7 @@ impl Disks {
 
     /// Keeps a file that is about to lose its name.
     fn keep(&mut self, path: &CStr) -> Option<PathBuf> {
-        self.kept += 1;
-        let kept = self.root.join(format!("kept-{}", self.kept));
+        let kept = self.next_kept();
         (raw::link(path, &kept) == 0).then_some(kept)
     }
 
@@ -161,7 +174,8 @@ impl Disks {
     /// Bytes of a file are about to be written, or its size to change.
     pub(crate) fn overwrites(&mut self, fd: c_int, at: u64, bytes: usize) {
         // Files of memory have inodes of their own.
-        let Some(stat) = raw::stat(fd).filter(|_| self.is_on_disk(fd)) else { return };
+        let is_ours = |stat: &libc::stat| stat.st_mode & libc::S_IFMT == libc::S_IFREG && self.is_on_disk(fd);
+        let Some(stat) = raw::stat(fd).filter(is_ours) else { return };
         let size = stat.st_size as u64;
         let mut before = vec![0; bytes.min(size.saturating_sub(at) as usize)];
         let read = raw::read_at(fd, &mut before, at);

@@ -31,6 +31,8 @@ pub(crate) struct Network {
     arrivals: BinaryHeap<Reverse<(u64, u64, Arrival)>>,
     order: u64,
     port: u16,
+    /// Scratch space for reading from a wire.
+    buffer: Vec<u8>,
     cut: BTreeSet<(usize, usize)>,
     /// What a packet takes, ns: at least, and how much more at most in most cases.
     latency: (u64, u64),
@@ -71,10 +73,21 @@ struct Connection {
     sides: [Side; 2],
 }
 
+impl Connection {
+    /// Releases the file descriptors once both directions have ended.
+    fn close_if_finished(&mut self) {
+        if self.sides.iter().all(|side| side.wire >= 0 && side.has_ended && side.in_flight.is_empty()) {
+            for side in &mut self.sides {
+                raw::close(std::mem::replace(&mut side.wire, -1));
+            }
+        }
+    }
+}
+
 struct Side {
     address: SocketAddrV4,
     host: usize,
-    /// Our end of the program's socket.
+    /// Our end of the program's socket; -1 once the connection is finished.
     wire: c_int,
     /// What the program sent and the other side does not have yet, with the time at which it does.
     in_flight: VecDeque<(u64, Parcel)>,
@@ -118,6 +131,7 @@ impl Network {
             arrivals: BinaryHeap::new(),
             order: 0,
             port: PORTS_FROM,
+            buffer: vec![0; 64 << 10],
             cut: BTreeSet::new(),
             latency,
             loses_packets: true,
@@ -131,6 +145,11 @@ impl Network {
     fn schedule(&mut self, time: u64, arrival: Arrival) {
         self.order += 1;
         self.arrivals.push(Reverse((time, self.order, arrival)));
+    }
+
+    fn next_port(&mut self) -> u16 {
+        self.port = self.port.checked_add(1).unwrap_or(PORTS_FROM);
+        self.port
     }
 
     fn is_cut(&self, a: usize, b: usize) -> bool {
@@ -237,8 +256,7 @@ impl World {
     pub(crate) fn bind(&mut self, fd: c_int, mut address: SocketAddrV4) -> isize {
         let Some(socket) = self.network.socket(fd) else { return -libc::ENOTSOCK as isize };
         if address.port() == 0 {
-            self.network.port += 1;
-            address.set_port(self.network.port);
+            address.set_port(self.network.next_port());
         }
         if self
             .open_sockets()
@@ -260,8 +278,7 @@ impl World {
     /// Begins to connect. What comes of it is known by [`World::connected`].
     pub(crate) fn connect(&mut self, fd: c_int, to: SocketAddrV4) -> isize {
         let Some(socket) = self.network.socket(fd) else { return -libc::ENOTSOCK as isize };
-        self.network.port += 1;
-        let port = self.network.port;
+        let port = self.network.next_port();
         let until = clock::now() + CONNECT_MAX;
         let at = clock::now() + self.latency();
         self.network.schedule(at, Arrival::Attempt(fd, socket));
@@ -378,13 +395,13 @@ impl World {
     }
 
     fn collect(&mut self, connection: usize, from: usize) {
-        let mut buffer = vec![0; 64 << 10];
         loop {
             let side = &self.network.connections[connection].sides[from];
             if side.has_ended || side.bytes >= IN_FLIGHT_MAX {
                 return;
             }
-            let received = raw::receive(side.wire, &mut buffer);
+            let buffer = &mut self.network.buffer;
+            let received = raw::receive(side.wire, buffer);
             if received == -libc::EAGAIN as isize {
                 return;
             }
@@ -503,6 +520,7 @@ impl World {
             side.in_flight.pop_front();
         }
         self.collect(connection, from);
+        self.network.connections[connection].close_if_finished();
     }
 
     /// Ends a connection on one side if nothing has got through for too long.

@@ -33,6 +33,8 @@ pub(crate) struct World {
     pub(crate) calls: u64,
     trace: Option<BufWriter<File>>,
     threads: Vec<Thread>,
+    /// The threads that have not ended, in ascending order. Most threads of a run belong to killed processes.
+    live: Vec<usize>,
     running: usize,
     /// A thread that has ended for us, and perhaps not yet for the kernel.
     leaving: Option<i32>,
@@ -149,6 +151,7 @@ pub(crate) fn begin(seed: u64, trace: Option<File>) {
         calls: 0,
         trace: trace.map(BufWriter::new),
         threads: Vec::new(),
+        live: vec![0],
         running: 0,
         leaving: None,
         chance,
@@ -190,7 +193,7 @@ impl World {
     pub(crate) fn wake(&mut self, word: Word, bits: u32, count: usize) -> usize {
         let sleeps = |thread: &Thread| matches!(&thread.waits_for, Waits::Word(on, by) if *on == word && by & bits != 0);
         let mut sleepers: Vec<usize> =
-            (0..self.threads.len()).filter(|&i| sleeps(&self.threads[i])).collect();
+            self.live.iter().copied().filter(|&i| sleeps(&self.threads[i])).collect();
         self.chance.shuffle(&mut sleepers);
         sleepers.truncate(count);
         for &thread in &sleepers {
@@ -214,12 +217,8 @@ impl World {
         for thread in self.threads.iter_mut().filter(|thread| thread.process == process) {
             (thread.waits_for, thread.until) = (Waits::Ever, None);
         }
+        self.live.retain(|&i| self.threads[i].process != process);
         self.close_files(process);
-    }
-
-    fn can_run(&self, thread: &Thread) -> bool {
-        matches!(thread.waits_for, Waits::Nothing)
-            && self.processes[thread.process].state == ProcessState::Running
     }
 
     /// Lets the world go on until somebody can run, and says who does.
@@ -230,17 +229,22 @@ impl World {
                 self.look_at_files();
             }
             let now = clock::now();
-            for thread in &mut self.threads {
-                if thread.until.is_some_and(|until| until <= now) {
+            let mut able = Vec::new();
+            for &i in &self.live {
+                let thread = &mut self.threads[i];
+                if matches!(thread.until, Some(until) if until <= now) {
                     thread.go_on(false);
                 }
+                if matches!(thread.waits_for, Waits::Nothing)
+                    && self.processes[thread.process].state == ProcessState::Running
+                {
+                    able.push(i);
+                }
             }
-            let able: Vec<usize> =
-                (0..self.threads.len()).filter(|&i| self.can_run(&self.threads[i])).collect();
             if !able.is_empty() {
                 return able[self.chance.usize(..able.len())];
             }
-            let until = self.threads.iter().filter_map(|thread| thread.until).min();
+            let until = self.live.iter().filter_map(|&i| self.threads[i].until).min();
             match until.into_iter().chain(self.network.next_arrival()).min() {
                 Some(time) => clock::advance_to(time),
                 None => self.stuck(),
@@ -250,12 +254,13 @@ impl World {
 
     /// Wakes who waits for a file that is ready.
     fn look_at_files(&mut self) {
-        let mut files = Vec::new();
-        let mut waiting = Vec::new();
-        for (i, thread) in self.threads.iter().enumerate() {
-            if let Waits::Files(wanted) = &thread.waits_for {
-                files.extend(wanted.iter().map(|file| self.network.as_polled(*file)));
-                waiting.extend(wanted.iter().map(|_| i));
+        let mut files = Vec::with_capacity(self.live.len());
+        let mut waiting = Vec::with_capacity(self.live.len());
+        for &i in &self.live {
+            let Waits::Files(wanted) = &self.threads[i].waits_for else { continue };
+            for file in wanted {
+                files.push(self.network.as_polled(*file));
+                waiting.push(i);
             }
         }
         if raw::poll(&mut files) > 0 {
@@ -335,8 +340,10 @@ fn await_turn(turn: &'static AtomicU32) -> Look {
 pub(crate) fn admit() -> usize {
     let mut look = world();
     let process = look.founded.take().unwrap_or_else(|| look.process());
+    let thread = look.threads.len();
     look.threads.push(Thread::of(process));
-    look.threads.len() - 1
+    look.live.push(thread);
+    thread
 }
 
 /// Waits until a thread that was admitted is there, so that it does nothing unseen while others run.
@@ -367,6 +374,7 @@ pub(crate) fn leave() {
     let mut look = world();
     let me = look.running;
     look.threads[me].waits_for = Waits::Ever;
+    look.live.retain(|&i| i != me);
     let tid = look.threads[me].tid;
     look.leaving = Some(tid);
     for thread in &mut look.threads {

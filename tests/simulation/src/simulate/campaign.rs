@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::Args;
 use super::scenario::Outcome;
+use super::{Args, Plan};
 use crate::kernel::EXIT_STUCK;
 
 /// What many seeds came to.
@@ -48,8 +48,8 @@ pub(crate) fn run(args: &Args) -> ExitCode {
                     if is_over(seed) {
                         return;
                     }
-                    let lived = live(seed, args.turns);
-                    report.lock().expect("nothing panics while it counts").add(seed, args.turns, lived);
+                    let lived = live(seed, args.plan);
+                    report.lock().expect("nothing panics while it counts").add(seed, args.plan, lived);
                 }
             });
         }
@@ -61,10 +61,10 @@ pub(crate) fn run(args: &Args) -> ExitCode {
 }
 
 /// One seed. An error is what it said instead of an outcome.
-fn live(seed: u64, turns: u32) -> Result<Outcome, String> {
+fn live(seed: u64, plan: Plan) -> Result<Outcome, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
-    command.arg(format!("--seed={seed}")).arg(format!("--turns={turns}"));
+    command.args(plan.args(seed));
     let output = command.output().map_err(|error| error.to_string())?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let why = match output.status.code() {
@@ -76,7 +76,7 @@ fn live(seed: u64, turns: u32) -> Result<Outcome, String> {
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, turns: u32, lived: Result<Outcome, String>) {
+    fn add(&mut self, seed: u64, plan: Plan, lived: Result<Outcome, String>) {
         self.seeds += 1;
         let wrong = match lived {
             Ok(outcome) => {
@@ -100,7 +100,8 @@ impl Report {
         if !wrong.is_empty() {
             self.failed.push(seed);
             println!(
-                "seed {seed} failed; again, with the nodes' logs: simulate --seed {seed} --turns {turns} --log FILE"
+                "seed {seed} failed; again, with the nodes' logs: simulate {} --log FILE",
+                plan.args(seed).join(" ")
             );
             wrong.iter().for_each(|what| println!("  {what}"));
         }

@@ -1,5 +1,6 @@
 //! What befalls a simulated cluster, from its seed.
 
+mod accidents;
 mod read_leases;
 
 use std::collections::BTreeMap;
@@ -8,23 +9,28 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use headwater_client::{Client, ClientError, Connection, Options, Promotion, ReadFrom};
+use headwater_client::{Connection, Promotion};
+use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::cluster::{LeaseReadTally, Node};
+use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::{Snapshot, snapshot};
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{CommitMode, Consistency, Lsn};
+use headwater_protocol::{CommitMode, Consistency};
 use headwater_server::{Program, run_with};
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, JoinSet};
 use tracing::info;
 
 use self::read_leases::ReadLeases;
+use super::Plan;
 use crate::kernel::{self, Faults, ProcessState};
 
 /// Nodes of a cluster; each has a host of its own, and the clients have one, too.
 const NODES: usize = 3;
+/// The permanent nodes and one clone.
+pub(crate) const NODES_MAX: usize = NODES + 1;
 /// The clients' host.
 const CLIENTS: usize = 0;
 /// How much befalls a cluster at most before all is put right again.
@@ -33,8 +39,6 @@ const FAULTS_MAX: usize = 3;
 const SHARDS: usize = 3;
 /// How long a cluster with nothing wrong may take until it is well, or a node until it gives all that it holds.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a node may take to say how it is.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How long an RO's right to read strongly lasts.
 const LEASE: Duration = Duration::from_millis(100);
 
@@ -73,9 +77,9 @@ struct Cluster {
     /// Why each of these has ended, if it says so.
     errors: Vec<Arc<OnceLock<String>>>,
     /// What is wrong with their disks.
-    disks: [Faults; NODES],
+    disks: [Faults; NODES_MAX],
     /// Nodes that such a disk may end.
-    may_end: [bool; NODES],
+    may_end: [bool; NODES_MAX],
     /// No host loses its power before all is well again: commits may rest on what it has in memory only, and be lost with the RW.
     keeps_power: bool,
     promotions: JoinSet<bool>,
@@ -83,16 +87,16 @@ struct Cluster {
 }
 
 /// Lives through a seed.
-pub(crate) async fn run(seed: u64, turns: u32) -> Outcome {
+pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     let history: Arc<History> = Arc::default();
     let mut cluster = Cluster::new(seed, &history);
     let load = Load::new(history.clone(), SHARDS);
-    let lived = cluster.live(load, turns).await;
+    let lived = cluster.live(load, plan).await;
     let (counts, violations) = history.check();
     let wrong = &mut cluster.outcome.wrong;
     wrong.extend(violations.first().map(|first| history.case(first).to_string()));
     wrong.extend(lived.err());
-    wrong.extend((0..NODES).flat_map(damaged));
+    wrong.extend((0..NODES_MAX).flat_map(damaged));
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
     cluster.outcome
 }
@@ -136,19 +140,19 @@ impl Cluster {
             transports,
             read_leases,
             lease_reads: LeaseReadTally::default(),
-            processes: vec![0; NODES],
-            errors: vec![Arc::default(); NODES],
-            disks: [Faults::default(); NODES],
-            may_end: [false; NODES],
+            processes: vec![0; NODES_MAX],
+            errors: vec![Arc::default(); NODES_MAX],
+            disks: [Faults::default(); NODES_MAX],
+            may_end: [false; NODES_MAX],
             keeps_power: false,
             promotions: JoinSet::new(),
             outcome,
         }
     }
 
-    async fn live(&mut self, mut load: Load, turns: u32) -> Result<(), String> {
+    async fn live(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
         for node in 0..NODES {
-            self.start(node);
+            self.spawn(node);
         }
         self.heal().await?;
         self.check_write_pause().await?;
@@ -163,16 +167,7 @@ impl Cluster {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
-        let mut lived = Ok(());
-        for _ in 0..turns {
-            self.rest(0..200).await;
-            self.sample_lease_reads().await;
-            lived = self.disturb().await;
-            if lived.is_err() {
-                break;
-            }
-            load.writes(10).await;
-        }
+        let lived = self.inject_faults(&load, plan).await;
         let history = load.stop().await;
         lived?;
         self.sample_lease_reads().await;
@@ -181,18 +176,35 @@ impl Cluster {
         self.verify(&history).await
     }
 
+    /// Alternates between turns of faults and accidents.
+    async fn inject_faults(&mut self, load: &Load, plan: Plan) -> Result<(), String> {
+        for turn in 0..plan.turns.max(plan.accidents) {
+            self.rest(0..200).await;
+            self.sample_lease_reads().await;
+            if turn < plan.turns {
+                self.disturb().await?;
+                load.writes(10).await;
+            }
+            if turn < plan.accidents {
+                self.inject_accident(load, turn == 0).await?;
+                load.writes(10).await;
+            }
+        }
+        Ok(())
+    }
+
     async fn rest(&mut self, ms: std::ops::Range<u64>) {
         let ms = self.chance.u64(ms);
         tokio::time::sleep(Duration::from_millis(ms)).await;
     }
 
-    fn start(&mut self, node: usize) {
+    fn spawn(&mut self, node: usize) {
         // Whoever began the cluster is started as it was then, whatever its role is by now.
         let program = if node == 0 { Program::Rw } else { Program::Ro };
         let disk = kernel::disk(host(node));
         let mut args: Vec<OsString> = vec!["node".into()];
         let mut set = |flag: &str, value: String| args.extend([format!("--{flag}").into(), value.into()]);
-        set("name", format!("n{node}"));
+        set("name", self.name(node));
         set("listen", address(node));
         set("pg-listen", "off".into());
         set("http-listen", "off".into());
@@ -200,8 +212,12 @@ impl Cluster {
         if program == Program::Ro {
             // Any other will do: who asks an RO is told of the RW.
             set("rw", address((node + 1) % NODES));
+        } else {
+            set("peers", (1..NODES).map(address).collect::<Vec<_>>().join(","));
         }
-        set("transport", self.transports[node].into());
+        // A clone has the settings of node 0.
+        let like = node % NODES;
+        set("transport", self.transports[like].into());
         set("ring-bytes", "64KiB".into());
         set("entry-bytes-max", "8KiB".into());
         set("segment-bytes", "64KiB".into());
@@ -209,10 +225,10 @@ impl Cluster {
         set("log-keep-bytes", "256KiB".into());
         set("lease", format!("{}ms", LEASE.as_millis()));
         set("commit", self.commit.to_string());
-        if self.read_leases.requested[node] {
+        if self.read_leases.requested[like] {
             set("read-lease", "on".into());
         }
-        if let Some(duration) = self.read_leases.durations[node] {
+        if let Some(duration) = self.read_leases.durations[like] {
             set("read-lease-duration", duration.into());
         }
         self.may_end[node] = self.disks[node].is_full || self.disks[node].fails_to_flush;
@@ -228,29 +244,25 @@ impl Cluster {
 
     /// Starts those again that have ended. An error if one of them had no reason to.
     fn start_ended(&mut self) -> Result<(), String> {
-        for node in 0..NODES {
+        for node in 0..self.nodes.len() {
             match kernel::state(self.processes[node]) {
                 ProcessState::Running | ProcessState::Paused => {}
                 ProcessState::Ended(Some(code)) if !self.may_end[node] => {
                     let why = self.errors[node].get().map_or("it does not say why", |why| why);
                     return Err(format!("node {node} has ended by itself, with code {code}: {why}"));
                 }
-                ProcessState::Ended(_) => self.start(node),
+                ProcessState::Ended(_) => self.spawn(node),
             }
         }
         Ok(())
     }
 
-    fn kill(&self, node: usize) {
-        kernel::kill(self.processes[node]);
-    }
-
-    fn lose_power(&self, node: usize) {
+    fn lose_power(&mut self, node: usize) {
         self.kill(node);
         kernel::lose_power(host(node));
     }
 
-    fn set_disk(&mut self, node: usize, faults: Faults) {
+    fn set_disk_faults(&mut self, node: usize, faults: Faults) {
         self.disks[node] = faults;
         kernel::set_disk_faults(host(node), faults);
     }
@@ -272,7 +284,7 @@ impl Cluster {
                 node = self.chance.usize(..NODES);
             }
         }
-        self.heal().await
+        self.heal().await.map(drop)
     }
 
     /// Does something to it, mostly to one node. Nothing of it is put right again here.
@@ -308,7 +320,7 @@ impl Cluster {
             "power-loss-after-crash" => {
                 // What the crash left to the system, and the node has read back, may not have reached the disk yet.
                 self.kill(node);
-                self.start(node);
+                self.spawn(node);
                 self.rest(0..400).await;
                 self.lose_power(node);
             }
@@ -316,7 +328,7 @@ impl Cluster {
                 (0..NODES).for_each(|node| self.kill(node));
                 (0..NODES).for_each(|node| self.lose_power(node));
             }
-            "pause" => kernel::set_paused(self.processes[node], true),
+            "pause" => self.freeze(node),
             "cut" => kernel::set_cut(host(node), host(other), true),
             "isolation" => {
                 let first = if self.chance.bool() { CLIENTS } else { host(0) };
@@ -329,7 +341,7 @@ impl Cluster {
                 // Without room it serves on, but does not begin.
                 let begins = !self.promotions.is_empty() || self.status(node).await.is_none();
                 self.may_end[node] |= fails_to_flush || is_full && begins;
-                self.set_disk(node, Faults { is_full, fails_to_flush, slowness });
+                self.set_disk_faults(node, Faults { is_full, fails_to_flush, slowness });
             }
             "clock" => kernel::set_clock_off_by(host(node), self.chance.i64(-1 << 42..1 << 42)),
             _ => self.succeed().await,
@@ -354,7 +366,7 @@ impl Cluster {
                 if self.chance.bool() {
                     self.kill(node);
                 } else {
-                    kernel::set_paused(self.processes[node], true);
+                    self.freeze(node);
                 }
                 self.rest(0..30).await;
             }
@@ -390,19 +402,8 @@ impl Cluster {
         self.outcome.promotions += u32::from(promoted.expect("a promotion does not panic"));
     }
 
-    fn client(&self) -> Client {
-        Client::of(Options {
-            nodes: self.nodes.iter().map(|node| node.address().to_owned()).collect(),
-            deadline: Duration::from_secs(5),
-            read_from: ReadFrom::Replicas,
-            forward_to_rw: true,
-            ..Options::default()
-        })
-    }
-
     async fn status(&self, node: usize) -> Option<NodeStatus> {
-        let connection = Connection::open(self.nodes[node].address(), ANSWER_MAX).await.ok()?;
-        connection.status(ANSWER_MAX).await.ok()
+        health::status(&self.nodes[node]).await.ok()
     }
 
     async fn rw(&self) -> Option<usize> {
@@ -414,10 +415,14 @@ impl Cluster {
         None
     }
 
-    /// Puts everything right, and waits until the cluster is well.
-    async fn heal(&mut self) -> Result<(), String> {
+    /// Puts everything right, and waits until the cluster is well. Returns the RW.
+    async fn heal(&mut self) -> Result<usize, String> {
+        self.heal_with(Recovery::PATIENT).await
+    }
+
+    async fn heal_with(&mut self, recovery: Recovery) -> Result<usize, String> {
         for node in 0..NODES {
-            self.set_disk(node, Faults::default());
+            self.set_disk_faults(node, Faults::default());
             set_cut_off(node, CLIENTS, false);
             kernel::set_paused(self.processes[node], false);
         }
@@ -426,62 +431,27 @@ impl Cluster {
         loop {
             // Also one that only now comes to hear of its disk.
             self.start_ended()?;
-            let (is_well, why, without_rw) = self.is_well().await;
-            if is_well {
-                info!("all is well");
-                self.may_end = [false; NODES];
-                while let Some(promoted) = self.promotions.try_join_next() {
-                    self.count_promotion(promoted);
+            match health::check(&self.nodes).await {
+                Ok(rw) => {
+                    info!("all is well");
+                    self.may_end = [false; NODES_MAX];
+                    while let Some(promoted) = self.promotions.try_join_next() {
+                        self.count_promotion(promoted);
+                    }
+                    return Ok(rw);
                 }
-                return Ok(());
-            }
-            if began.elapsed() > PATIENCE {
-                return Err(format!("not well within {PATIENCE:?}: {why}"));
-            }
-            // As a person would who finds the cluster so.
-            if without_rw && asked.elapsed() > Duration::from_secs(3) {
-                info!(%why, "nobody reigns");
-                self.promote(false);
-                self.end_promotions().await;
-                asked = Instant::now();
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    /// Whether one node reigns and all others follow it; what is not so; and whether nobody reigns whom they may follow.
-    async fn is_well(&self) -> (bool, String, bool) {
-        let mut known = Vec::new();
-        for node in 0..NODES {
-            match self.status(node).await {
-                Some(status) => known.push(status),
-                None => return (false, format!("node {node} gives no status"), false),
+                Err(why) if began.elapsed() > PATIENCE => {
+                    return Err(format!("not well within {PATIENCE:?}: {why}"));
+                }
+                Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {
+                    info!(%why, "the operator promotes a node");
+                    self.promote(false);
+                    self.end_promotions().await;
+                    asked = Instant::now();
+                }
+                Err(_) => tokio::time::sleep(health::poll_interval(began.elapsed())).await,
             }
         }
-        let pledged = known.iter().map(|status| status.pledged).max().unwrap_or_default();
-        let mut rws = known.iter().filter(|status| status.role == Role::Rw);
-        let Some(rw) = rws.next() else { return (false, "nobody reigns".into(), true) };
-        if rws.next().is_some() {
-            return (false, "more than one node reigns".into(), false);
-        }
-        if rw.epoch < pledged {
-            return (false, format!("{} reigns, and others are pledged", rw.name), true);
-        }
-        let visible = rw.positions.visible.unwrap_or_default();
-        for status in known.iter().filter(|status| status.role == Role::Ro) {
-            let is_attached = status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
-            let knows_all = status.members.nodes.iter().filter(|member| member.counts).count() == NODES;
-            if status.epoch != rw.epoch || !is_attached || !knows_all {
-                return (false, format!("{} does not follow {}", status.name, rw.name), false);
-            }
-        }
-        // What is on fewer nodes than writes waited for would not survive the next fault.
-        for node in &self.nodes {
-            if let Err(error) = shows(node, visible).await {
-                return (false, format!("{} is behind: {error}", node.address()), false);
-            }
-        }
-        (true, String::new(), false)
     }
 
     /// Whether everything is there, on all nodes; nobody writes any more.
@@ -511,12 +481,6 @@ fn damaged(node: usize) -> Vec<String> {
     let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
     let damaged = names.filter(|name| name.to_string_lossy().contains("damaged"));
     damaged.map(|name| format!("node {node} took its files for damaged: {}", name.display())).collect()
-}
-
-/// Waits until a node shows the log up to there.
-async fn shows(node: &Node, lsn: Lsn) -> Result<(), ClientError> {
-    let connection = Connection::open(node.address(), ANSWER_MAX).await?;
-    connection.shards("", "", 1, Consistency::AtLeast(lsn), ANSWER_MAX).await.map(drop)
 }
 
 /// Cuts a node's links to all hosts from `first` on, or mends them.

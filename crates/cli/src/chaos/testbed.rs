@@ -1,0 +1,91 @@
+//! Lets the shared operator accidents run on real processes.
+
+use std::io;
+use std::time::Duration;
+
+use fastrand::Rng;
+use headwater_client::{Client, Promoted, Promotion, PromotionError};
+use headwater_harness::accidents::{Disk, Recovery, Testbed};
+use headwater_harness::cluster::Node;
+use headwater_protocol::CommitMode;
+
+use super::{Chaos, cluster};
+
+impl Testbed for Chaos {
+    const LEASE: Duration = cluster::LEASE;
+
+    fn commit(&self) -> CommitMode {
+        self.commit
+    }
+
+    fn nodes(&self) -> &[Node] {
+        &self.cluster.nodes
+    }
+
+    fn name(&self, node: usize) -> String {
+        self.cluster.nodes[node].name().to_owned()
+    }
+
+    fn client(&self) -> Client {
+        self.cluster.client()
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn log(&mut self, step: String) {
+        self.say(format!("   {step}"));
+    }
+
+    fn record(&mut self, promotion: &Promotion, result: &Result<Promoted, PromotionError>) {
+        match result {
+            Ok(promoted) => {
+                self.log(format!("{} is the RW of epoch {}", promoted.name, promoted.epoch));
+                self.report.switchovers += u64::from(promotion.in_order);
+                self.report.promotions += u64::from(!promotion.in_order);
+            }
+            Err(error) => {
+                self.log(format!("refused: {error}"));
+                self.report.promotions_refused += 1;
+            }
+        }
+    }
+
+    fn start(&mut self, node: usize) {
+        if node == 0 && !self.cluster.nodes[node].data_dir().exists() {
+            self.cluster.spawn_first_with_peers();
+        } else {
+            self.cluster.spawn(node);
+        }
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.cluster.kill(node);
+    }
+
+    fn freeze(&mut self, node: usize) {
+        self.cluster.pause(node);
+    }
+
+    fn snapshot(&mut self, node: usize) -> io::Result<()> {
+        self.cluster.snapshot(node)
+    }
+
+    fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()> {
+        self.count_rebuilds(node);
+        self.cluster.set_disk(node, disk)
+    }
+
+    async fn add_spare(&mut self) -> usize {
+        self.cluster.add(if self.rng.bool() { "shm" } else { "tcp" }).await
+    }
+
+    fn remove_spare(&mut self) {
+        self.cluster.remove_last();
+    }
+
+    async fn recover(&mut self, recovery: Recovery) -> Result<usize, String> {
+        self.heal(recovery).await
+    }
+}

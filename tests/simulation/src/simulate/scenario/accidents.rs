@@ -1,0 +1,106 @@
+//! Lets the shared operator accidents run on a simulated cluster.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use fastrand::Rng;
+use headwater_client::{Client, Options, Promoted, Promotion, PromotionError, ReadFrom};
+use headwater_harness::accidents::{Accident, Disk, Recovery, Testbed};
+use headwater_harness::cluster::Node;
+use headwater_harness::files::copy_all;
+use headwater_harness::load::Load;
+use headwater_protocol::CommitMode;
+use tracing::info;
+
+use super::{Cluster, NODES, address, damaged, host};
+use crate::kernel;
+
+/// Holds a snapshot until it becomes a host's disk.
+const SNAPSHOT: &str = "snapshot";
+
+impl Cluster {
+    /// Injects an accident. Consecutive seeds start with consecutive kinds, so a short campaign covers them all.
+    pub(super) async fn inject_accident(&mut self, load: &Load, is_first: bool) -> Result<(), String> {
+        self.end_promotions().await;
+        let rw = self.heal().await?;
+        let kind = if is_first { self.outcome.seed as usize } else { self.chance.usize(..) };
+        let (accident, name) = Accident::ALL[kind % Accident::ALL.len()];
+        info!(name, rw, "injecting an accident");
+        *self.outcome.faults.entry(name.into()).or_default() += 1;
+        accident.inject(self, load, rw).await.map_err(|why| format!("{name}: {why}"))
+    }
+}
+
+impl Testbed for Cluster {
+    const LEASE: Duration = super::LEASE;
+
+    fn commit(&self) -> CommitMode {
+        self.commit
+    }
+
+    fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    fn name(&self, node: usize) -> String {
+        format!("n{node}")
+    }
+
+    fn client(&self) -> Client {
+        Client::of(Options {
+            nodes: self.nodes.iter().map(|node| node.address().to_owned()).collect(),
+            deadline: Duration::from_secs(5),
+            read_from: ReadFrom::Replicas,
+            forward_to_rw: true,
+            ..Options::default()
+        })
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.chance
+    }
+
+    fn log(&mut self, step: String) {
+        info!(step, "accident step");
+    }
+
+    fn record(&mut self, promotion: &Promotion, result: &Result<Promoted, PromotionError>) {
+        info!(?promotion, ?result, "a promotion");
+        self.outcome.promotions += u32::from(result.is_ok());
+    }
+
+    fn start(&mut self, node: usize) {
+        self.spawn(node);
+    }
+
+    fn kill(&mut self, node: usize) {
+        kernel::kill(self.processes[node]);
+    }
+
+    fn freeze(&mut self, node: usize) {
+        kernel::set_paused(self.processes[node], true);
+    }
+
+    fn snapshot(&mut self, node: usize) -> io::Result<()> {
+        kernel::outside(|| copy_all(&kernel::disk(host(node)), Path::new(SNAPSHOT)))
+    }
+
+    fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()> {
+        self.outcome.wrong.extend(damaged(node));
+        kernel::replace_disk(host(node), (disk == Disk::Snapshot).then_some(Path::new(SNAPSHOT)))
+    }
+
+    async fn add_spare(&mut self) -> usize {
+        self.nodes.push(Node::elsewhere(&address(NODES)));
+        NODES
+    }
+
+    fn remove_spare(&mut self) {
+        self.nodes.truncate(NODES);
+    }
+
+    async fn recover(&mut self, recovery: Recovery) -> Result<usize, String> {
+        self.heal_with(recovery).await
+    }
+}
