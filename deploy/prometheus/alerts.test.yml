@@ -98,3 +98,23 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="HeadwaterReadLeaseUnstable", alertstate="firing"})
         eval_time: 15m
         exp_samples: [{ labels: '{instance="slow"}', value: 1 }, { labels: '{instance="crashing"}', value: 1 }]
+
+  - name: log lines are being dropped; earlier drops do not alert
+    interval: 1m
+    input_series:
+      - { series: 'headwater_log_lines_dropped_total{instance="blocked"}', values: 0+5x20 }
+      - { series: 'headwater_log_lines_dropped_total{instance="recovered"}', values: 0 9x19 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="HeadwaterLogLinesDropped", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{ labels: '{instance="blocked"}', value: 1 }]
+
+  - name: a rollback pages at once
+    interval: 15s
+    input_series:
+      - { series: 'headwater_rollback_detected{instance="ahead"}', values: 0 1 }
+      - { series: 'headwater_rollback_detected{instance="healthy"}', values: 0 0 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="HeadwaterRollbackDetected", alertstate="firing", severity="page"})
+        eval_time: 15s
+        exp_samples: [{ labels: '{instance="ahead"}', value: 1 }]

@@ -12,6 +12,14 @@ groups:
           description: The RW is gone. If it does not come back, have another node reign with `headwater promote`.
           runbook: docs/operations.md#promotion
 
+      - alert: HeadwaterRollbackDetected
+        expr: headwater_rollback_detected == 1
+        labels: { severity: page }
+        annotations:
+          summary: '{{ $labels.instance }} has committed records that its RW has lost'
+          description: The RW's disk was rolled back. Keep this RO's data directory, and promote the most up-to-date RO with `headwater promote`.
+          runbook: docs/failover.md
+
       - alert: HeadwaterDiskFull
         expr: headwater_disk_full == 1
         labels: { severity: page }
@@ -116,6 +124,14 @@ groups:
           summary: '{{ $labels.instance }} turns clients away: too many connections'
           description: Raise connections_max, or the limit of open files.
           runbook: docs/operations.md#both-nodes
+
+      - alert: HeadwaterLogLinesDropped
+        expr: increase(headwater_log_lines_dropped_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: '{{ $labels.instance }} drops log lines'
+          description: Its standard error is blocked or fails. Check the log collector, or the disk of the log file.
+          runbook: docs/monitoring.md#log-output
 
       - alert: HeadwaterUnsafe
         expr: headwater_fsync_off == 1

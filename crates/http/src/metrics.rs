@@ -1,4 +1,4 @@
-//! The node's status as Prometheus reads it. There is no second bookkeeping: what is not in the status is not here.
+//! The node's status as Prometheus reads it. Only the count of dropped log lines, which belongs to the process, is not in the status.
 
 mod read_leases;
 
@@ -15,9 +15,14 @@ const COMMIT_STAGES: [&str; 5] = ["append", "flush", "ship", "stamp", "answer"];
 const READ_STAGES: [&str; 3] = ["fetch", "wait", "serve"];
 const REQUESTS: [&str; 2] = ["read", "write"];
 
-/// Everything that the node says of itself; of one without a role only that it has none.
+/// Everything that the node says of itself; without a role, only the metrics of the process.
 pub(crate) fn text(status: Option<&NodeReport>) -> String {
     let mut text = Text::default();
+    text.counter(
+        "headwater_log_lines_dropped_total",
+        "Log lines dropped because standard error did not accept them.",
+        headwater_node::log_lines_dropped(),
+    );
     text.gauge(
         "headwater_serving",
         "1 while the node answers, 0 while it reads its log or changes its role.",
@@ -30,6 +35,13 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         text.replicas(status);
         if let Some(upstream) = &status.upstream {
             text.upstream(upstream);
+        }
+        if let Some(failover) = &status.failover {
+            text.gauge(
+                "headwater_rollback_detected",
+                "1 while this RO keeps committed records that its RW has lost.",
+                failover.rollback_detected,
+            );
         }
         if let Some(lease) = &status.read_lease {
             text.read_lease(lease);
@@ -360,6 +372,7 @@ pub(crate) mod tests {
                 "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
                 "timings": { "read": timing, "fetch": timing },
                 "read_lease": { "state": "held", "remaining_ms": 80 },
+                "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
                 "upstream": {
                     "address": "a:1", "connected": true, "transport": "tcp", "why": "", "lease_ms": 400,
                     "lag_bytes": 1024, "lag_ms": 30,
@@ -434,6 +447,14 @@ pub(crate) mod tests {
                 r#"state{state="held"} 1"#
             ]
         );
+    }
+
+    #[test]
+    fn a_detected_rollback_is_exported() {
+        let mut report = report(Role::Ro);
+        assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 1\n"));
+        report.failover.as_mut().unwrap().rollback_detected = false;
+        assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 0\n"));
     }
 
     #[test]
