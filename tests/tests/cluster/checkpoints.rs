@@ -55,6 +55,13 @@ async fn kept_is_what_is_needed(node: &Node) {
     eventually("no checkpoint and no segment is kept that nobody needs", look).await;
 }
 
+fn corrupt_newest_checkpoint(node: &Node) -> PathBuf {
+    let newest = files(&node.data_dir(), "checkpoint").pop().unwrap();
+    let file = File::options().write(true).open(&newest).unwrap();
+    file.write_all_at(&[0xa5; 8], newest.metadata().unwrap().len() / 2).unwrap();
+    newest
+}
+
 async fn assert_equal(cluster: &Cluster) {
     let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
     for ro in &cluster.ros {
@@ -218,11 +225,25 @@ async fn a_damaged_checkpoint_is_passed_over() {
     load.writes(10).await;
     load.stop().await.assert_linearizable();
     cluster.rw.kill();
-    let newest = files(&cluster.rw.data_dir(), "checkpoint").pop().unwrap();
-    let file = File::options().write(true).open(&newest).unwrap();
-    file.write_all_at(&[0xa5; 8], newest.metadata().unwrap().len() / 2).unwrap();
+    corrupt_newest_checkpoint(&cluster.rw);
     cluster.rw.start().await;
     cluster.rw.logged("a checkpoint is damaged, and is set aside").await;
     cluster.all_attached().await;
+    assert_equal(&cluster).await;
+}
+
+/// Otherwise a new RO would fetch and reject the same checkpoint for as long as the RW runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_rw_quarantines_a_corrupt_checkpoint_and_offers_the_previous_one() {
+    let (mut cluster, load) = start(&[]).await;
+    recycled(&cluster.rw, 0).await;
+    load.stop().await.assert_linearizable();
+    // A further checkpoint would hide the corrupt one.
+    cluster.rw.kill();
+    cluster.rw.set("checkpoint-bytes", "1GiB").start().await;
+    let newest = corrupt_newest_checkpoint(&cluster.rw);
+    cluster.add_ro("tcp").await;
+    cluster.ros[0].logged("rebuilt from a checkpoint").await;
+    assert_eq!(files(&cluster.rw.data_dir(), "damaged"), [newest.with_extension("damaged")]);
     assert_equal(&cluster).await;
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use headwater_client::{Cas, ClientError};
+use headwater_client::{Cas, ClientError, Promotion};
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Connection;
@@ -83,6 +83,32 @@ async fn a_full_disk_refuses_writes_serves_reads_and_heals() {
         let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
         assert!(ours == theirs, "{} differs", ro.address());
     }
+    drop(cluster);
+}
+
+/// A switchover is the way off a full disk, so the log always has room for its close record.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_with_a_full_disk_switches_over_without_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, _)) = small_disk(dir.path()) else { return };
+    let data_dir = disk.path().join("data").display().to_string();
+    let cluster = Cluster::start(&[("data-dir", &data_dir)], &["tcp"]).await;
+    let rw = cluster.rw.connect().await;
+    let mut head = fill(&rw, None).await;
+    // Ever smaller entries use up the rest of the log's space.
+    for bytes in (0..10_000).step_by(8).rev() {
+        match rw.compare_and_set(&shard(), Some(head), vec![5; bytes].into(), PATIENCE).await {
+            Ok(Cas::Committed(seqno, _)) => head = seqno,
+            Err(ClientError::Refused(Error::DiskFull)) => {}
+            other => panic!("{other:?}"),
+        }
+    }
+
+    let switchover = Promotion { to: Some("ro0".into()), in_order: true, ..Promotion::default() };
+    assert!(cluster.client().await.promote(&switchover).await.unwrap().whole);
+    let written = append(&cluster.ros[0].connect().await, Some(head)).await;
+    assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
+    cluster.rw.logged("the log is closed").await;
     drop(cluster);
 }
 

@@ -340,3 +340,20 @@ async fn an_ro_that_begins_with_a_restarted_rw_shows_all_of_its_log_or_waits() {
         assert_eq!(strong_head(&ro.connect().await, PATIENCE).await.unwrap(), head, "on {transport}");
     }
 }
+
+/// A frozen RW closes no socket, and shared memory has no timeout: only the RO can end the link and look for another RW.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_detaches_from_a_silent_rw_and_attaches_again() {
+    let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
+    let head = append(&cluster.rw.connect().await, None, 100).await;
+    cluster.rw.pause();
+    for ro in &cluster.ros {
+        ro.until("it detaches", |status| status.upstream.as_ref().is_some_and(|rw| !rw.connected)).await;
+    }
+    cluster.rw.resume();
+    cluster.all_attached().await;
+    let next = append(&cluster.rw.connect().await, Some(head), 100).await;
+    for ro in &cluster.ros {
+        assert_eq!(strong_head(&ro.connect().await, PATIENCE).await.unwrap(), Some(next));
+    }
+}

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Asks for a page with that header more; gives status and body.
-async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
+pub(crate) async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(node).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -20,7 +20,7 @@ async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
-async fn http_address(node: &Node) -> String {
+pub(crate) async fn http_address(node: &Node) -> String {
     node.status().await.doors.http.unwrap()
 }
 

@@ -5,3 +5,4 @@
 mod checkpoint;
 mod concurrent;
 mod contract;
+mod freeing;

@@ -192,3 +192,25 @@ fn truncate_while_it_is_written(passes_the_head: bool) -> bool {
     expect_equal(&replay(&info, &changes).0, &log);
     true
 }
+
+/// Otherwise a client that names its shards by the time would keep a checkpoint from ever ending.
+#[test]
+fn shards_created_past_the_last_name_are_left_to_replay() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = Bytes::from(vec![7; 32 << 10]);
+    // Several pages of names, so that the writer lists the shards again after it has begun.
+    let (before, after) = (600, 610);
+    let changes: Vec<_> = (0..after).map(|n| append(&format!("{n:04}"), 0, data.clone())).collect();
+    let (log, stop) = (state(&changes[..before]), AtomicBool::new(false));
+    let info = thread::scope(|scope| {
+        let writer =
+            scope.spawn(|| checkpoint::write(dir.path(), &about(before), &log, || lsn(after), &stop));
+        wait_until("a block is written", || creating(dir.path()) > BLOCK_BYTES || writer.is_finished());
+        for (number, change) in changes.iter().enumerate().skip(before) {
+            log.apply(change.clone(), lsn(number)).unwrap();
+        }
+        writer.join().unwrap().unwrap().unwrap()
+    });
+    assert_eq!(info.shards, before as u64);
+    expect_equal(&replay(&info, &changes).0, &log);
+}

@@ -1,0 +1,4 @@
+//! Accidents on the host of a running node.
+
+mod data_dir;
+mod pipes;
