@@ -221,6 +221,7 @@ impl Chaos {
     async fn start_load(&mut self, pace: Duration) {
         let Some(load) = &mut self.load else { return };
         load.pace(pace);
+        load.slow_reads_during_outages(10);
         let nodes: Vec<_> = self.cluster.nodes.iter().collect();
         for bytes in WRITERS {
             load.writer_of(&nodes, bytes).await;

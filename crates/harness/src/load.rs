@@ -1,5 +1,7 @@
 //! Clients that write and read without pause, whatever happens to the nodes, and record what they are told.
 
+mod read_pace;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +12,7 @@ use headwater_protocol::{Consistency, Error, ErrorKind, Seqno, ShardName};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::task::JoinSet;
 
+use self::read_pace::ReadPace;
 use crate::cluster::{Node, connect, eventually};
 use crate::history::{Client, History};
 
@@ -30,6 +33,7 @@ pub struct Load {
     shards: Vec<ShardName>,
     progress: Arc<Progress>,
     pace: Duration,
+    outage_slowdown: u32,
     /// Writers share this lock while they have a request in flight.
     writing: Arc<RwLock<()>>,
 }
@@ -65,6 +69,7 @@ impl Load {
             shards: shards.collect(),
             progress: Arc::default(),
             pace: Duration::ZERO,
+            outage_slowdown: 1,
             writing: Arc::default(),
         }
     }
@@ -72,6 +77,11 @@ impl Load {
     /// Has the clients to come rest for so long after each turn: for a load that lasts, and a history that memory holds.
     pub fn pace(&mut self, pace: Duration) {
         self.pace = pace;
+    }
+
+    /// Makes later readers pause `factor` times as long once no write has committed for a second.
+    pub fn slow_reads_during_outages(&mut self, factor: u32) {
+        self.outage_slowdown = factor;
     }
 
     /// What is recorded.
@@ -152,7 +162,7 @@ impl Load {
         let shards = self.shards.clone();
         let client = node.client(DEADLINE).await;
         let (progress, stop) = (self.progress.clone(), self.stop.subscribe());
-        let pace = self.pace;
+        let mut pace = ReadPace::new(self.pace, self.outage_slowdown, self.progress.clone());
         self.clients.spawn(async move {
             for shard in shards.iter().cycle() {
                 if *stop.borrow() {
@@ -165,7 +175,7 @@ impl Load {
                     Ok(_) => {}
                     Err(error) => ask_again(&error).await,
                 }
-                rest(pace).await;
+                pace.pause().await;
             }
         });
     }
@@ -180,6 +190,7 @@ impl Load {
     pub(crate) fn probe(&self, node: &Node) -> JoinSet<()> {
         let (address, shards) = (node.address().to_owned(), self.shards.clone());
         let recorder = self.history.recorder(node.name());
+        let mut pace = ReadPace::new(PROBE_INTERVAL, self.outage_slowdown, self.progress.clone());
         let mut probe = JoinSet::new();
         probe.spawn(async move {
             for shard in shards.iter().cycle() {
@@ -188,7 +199,7 @@ impl Load {
                     // The node may refuse. The history checks every response.
                     let _ = recorder.head(shard, Consistency::Strong, read).await;
                 }
-                rest(PROBE_INTERVAL).await;
+                pace.pause().await;
             }
         });
         probe

@@ -258,9 +258,10 @@ impl World {
         if address.port() == 0 {
             address.set_port(self.network.next_port());
         }
+        // As with SO_REUSEADDR, which nodes set: only a listener makes an address exclusive.
         if self
             .open_sockets()
-            .any(|(_, other)| other.local == address && !matches!(other.state, SocketState::Connected(..)))
+            .any(|(_, other)| other.local == address && other.state == SocketState::Listening)
         {
             return -libc::EADDRINUSE as isize;
         }

@@ -163,6 +163,7 @@ impl Cluster {
             load.writer_of(&nodes, bytes).await;
         }
         load.pace(Duration::from_millis(20));
+        load.slow_reads_during_outages(10);
         for node in &self.nodes {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
