@@ -370,7 +370,7 @@ fn merge<C: Serialize + DeserializeOwned>(
     flags: &[(&'static str, String)],
 ) -> Result<C, ConfigError> {
     let failed = |error: figment::Error| {
-        ConfigError(error.into_iter().map(|e| e.to_string()).collect::<Vec<_>>().join("; "))
+        ConfigError(error.into_iter().map(|e| without_excerpt(&e.to_string())).collect::<Vec<_>>().join("; "))
     };
     let mut given = Figment::new();
     if let Some(file) = file {
@@ -400,9 +400,22 @@ fn merge<C: Serialize + DeserializeOwned>(
     })
 }
 
+/// Removes the source line that a TOML syntax error quotes: it may hold a password. Its number remains.
+fn without_excerpt(error: &str) -> String {
+    let is_excerpt =
+        |line: &str| line.trim_start_matches(|c: char| c == ' ' || c.is_ascii_digit()).starts_with('|');
+    error.lines().filter(|line| !is_excerpt(line)).collect::<Vec<_>>().join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_syntax_error_does_not_quote_a_password() {
+        let error = merged(Some("\netcd = http://user:sesame@localhost\n"), &[]).unwrap_err().to_string();
+        assert!(error.contains("line 2") && !error.contains("sesame"), "{error}");
+    }
 
     fn merged(file: Option<&str>, flags: &[(&'static str, &str)]) -> Result<Common, ConfigError> {
         let dir = tempfile::tempdir().unwrap();
