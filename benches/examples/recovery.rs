@@ -193,7 +193,7 @@ async fn main() {
     nodes.append(&mut ros);
     for node in &mut nodes {
         node.kill();
-        node.set("etcd", etcd.endpoint());
+        node.set("etcd", etcd.endpoint()).set("etcd-ttl", "3s");
     }
     for node in &mut nodes {
         node.spawn();

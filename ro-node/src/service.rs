@@ -180,7 +180,7 @@ impl Ro {
             ring_bytes: state.identity.lock().as_ref().map_or(0, |identity| identity.ring_bytes),
             disk_full: false,
             fsync_off: flushing_is_off(),
-            pledged: state.control.at_least(),
+            pledged: state.control.reported_promise(),
             keeps_log: state.dir.is_some(),
             members: state.seeds.lock().members().clone(),
             commit: about.commit,

@@ -10,15 +10,16 @@ use uuid::Uuid;
 
 use super::steps::Steps;
 use super::{ControlPlane, Promoted, PromotionError};
+use crate::nodes::STATUS_TIMEOUT;
 
 /// How long another attempt may hold promises before this command outbids it. Safety does not depend on it.
 const PROMISED_GRACE: Duration = Duration::from_secs(3);
 /// The same while its candidate may be changing roles.
 const CANDIDATE_GRACE: Duration = Duration::from_secs(10);
-/// A refusal is repeated for this long, and once more: a node may have been slow, or about to attach.
+/// A refusal is repeated for this long, and once more: a node may have been between two roles.
 const REFUSED_RETRY: Duration = Duration::from_secs(1);
-/// The same when only waiting helps: for a candidate to attach, or for a competing command to finish.
-const WAITING_RETRY: Duration = Duration::from_secs(5);
+/// The same when only waiting helps: for a slow node, a candidate to attach, or a competing command.
+const WAITING_RETRY: Duration = Duration::from_secs(8);
 /// The same once the RW may have stepped down.
 const DISRUPTED_RETRY: Duration = Duration::from_secs(20);
 /// The shortest pause between two surveys.
@@ -69,13 +70,16 @@ pub async fn run_promotion(
 ) -> Result<(Promoted, String), PromotionError> {
     let began = Instant::now();
     let mut command = Command { plane, request, without_rw_since: began, disrupted: None, found: None };
+    let mut period = Duration::ZERO;
     loop {
         let (age, id) = (began.elapsed(), Uuid::new_v4());
         let failure = match command.attempt(id).await {
             Ok(promoted) => return Ok(promoted),
             Err(failure) => failure,
         };
-        if age >= command.retry_period(&failure) {
+        let timed_out = began.elapsed() - age >= STATUS_TIMEOUT;
+        period = command.retry_period(&failure, timed_out).map_or(Duration::ZERO, |next| next.max(period));
+        if age >= period {
             return Err(command.explain(failure));
         }
         debug!(?failure, "promotion attempt aborted; retrying");
@@ -92,9 +96,13 @@ impl<P: ControlPlane> Command<'_, P> {
 
     /// Surveys the cluster until no other attempt seems to be running (F5).
     async fn quiet_survey(&mut self) -> Result<Survey, Refusal> {
-        let began = Instant::now();
+        let (mut began, mut promised) = (Instant::now(), Epoch::NONE);
         loop {
             let survey = Survey::new(self.plane.survey().await);
+            if survey.promised() > promised {
+                // Each attempt gets the whole grace period.
+                (began, promised) = (Instant::now(), survey.promised());
+            }
             self.found = self.found.or(Some(survey.epoch()).filter(|epoch| *epoch != Epoch::NONE));
             let grace = match survey.contention(self.found.unwrap_or_default()) {
                 Contention::Won(winner) => return Err(Refusal::Lost(winner.name.clone())),
@@ -102,26 +110,25 @@ impl<P: ControlPlane> Command<'_, P> {
                 Contention::CandidateUnknown => CANDIDATE_GRACE,
                 _ => Duration::ZERO,
             };
-            if began.elapsed() >= grace || !matches!(self.request.mode, Mode::Failover | Mode::Switchover) {
+            if began.elapsed() >= grace || matches!(self.request.mode, Mode::Forced | Mode::Election) {
                 return Ok(survey);
             }
             sleep(PAUSE).await;
         }
     }
 
-    fn retry_period(&self, failure: &Failure) -> Duration {
+    /// For how long from its start the command retries after `failure`; `None` if it ends now.
+    fn retry_period(&self, failure: &Failure, timed_out: bool) -> Option<Duration> {
         match failure {
             // A node that promotes itself has its own schedule.
-            _ if matches!(self.request.mode, Mode::Election | Mode::Recovery) => Duration::ZERO,
+            _ if matches!(self.request.mode, Mode::Election | Mode::Recovery) => None,
             Failure::Final(_)
-            | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => {
-                Duration::ZERO
-            }
-            _ if self.disrupted.is_some() => DISRUPTED_RETRY,
-            Failure::Refused(Refusal::Contested(_) | Refusal::Detached { by_promise: false, .. }) => {
-                WAITING_RETRY
-            }
-            _ => REFUSED_RETRY,
+            | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => None,
+            _ if self.disrupted.is_some() => Some(DISRUPTED_RETRY),
+            Failure::Refused(
+                Refusal::Contested(_) | Refusal::NoRw | Refusal::Detached { by_promise: false, .. },
+            ) => Some(WAITING_RETRY),
+            _ => Some(if timed_out { WAITING_RETRY } else { REFUSED_RETRY }),
         }
     }
 

@@ -168,9 +168,12 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         let (rw, epoch) = (&choice.candidate.node, self.attempt.pledge().epoch);
         info!(rw = rw.name, %epoch, from = %choice.candidate.last.lsn, "promoted");
         let unfinished = |what| PromotionError::Unfinished(format!("{} was promoted but {what}", rw.name));
-        // A candidate of version 0.1.0 looks like any RO.
-        let is_settled =
-            |node: &NodeView| node.role == NodeRole::Rw || (node.role == NodeRole::Ro && node.log.is_some());
+        // The promotion may still be on its way, and a candidate of version 0.1.0 looks like any RO.
+        let sent = Instant::now();
+        let is_settled = |node: &NodeView| {
+            let may_yet = node.log.is_none() || (node.promised == epoch && sent.elapsed() < HANDOVER_TIMEOUT);
+            node.role == NodeRole::Rw || (node.role == NodeRole::Ro && !may_yet)
+        };
         match self.poll(&rw.address, SERVE_TIMEOUT, is_settled).await {
             Some(node) if node.role == NodeRole::Rw && node.epoch.next_term() == epoch.next_term() => {}
             // The promises stay: the promotion may still arrive.

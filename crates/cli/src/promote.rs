@@ -50,11 +50,11 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
     })?;
     Ok(out.outcome(Exit::Done, &promoted, || {
         let before = if promoted.whole {
-            "the RW before stood down, and nothing is lost"
+            "the previous RW stepped down, and nothing is lost"
         } else if promoted.fenced {
-            "no write is lost that waited for as many ROs as the RW before asked for by default"
+            "no write in the default commit mode is lost"
         } else {
-            "what the RW before had not shipped is lost"
+            "writes that this node had not received are lost"
         };
         format!(
             "{} at {} is the RW of epoch {}, from LSN {} on; {before}; no write was accepted for {} ms",

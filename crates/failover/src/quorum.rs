@@ -68,6 +68,12 @@ impl Quorum {
         self.members.nodes.iter().filter(|member| !nodes.clone().any(|node| node.is_member(member))).collect()
     }
 
+    /// F10. While a member does not count yet: how many more must have the list before it replaces the earlier ones.
+    pub(crate) fn missing_confirmations(&self, has_list: impl Fn(&Member) -> bool) -> usize {
+        let k = self.replicas().filter(|_| self.members.nodes.iter().any(|member| !member.counts));
+        k.map_or(0, |k| crate::membership::missing_confirmations(&self.members, k, has_list).0)
+    }
+
     /// Whether `nodes` are a quorum.
     pub fn is_met_by<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> bool {
         self.members.nodes.len() - self.missing(nodes).len() >= self.size()

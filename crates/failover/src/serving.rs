@@ -15,6 +15,8 @@ pub enum Reconcile {
     Superseded(Epoch),
     /// Step down and take a new id: the member has committed records that this RW has lost.
     RolledBack,
+    /// Step down and take a new id: the member is the RW of the same epoch, so no promise keeps this node from resuming.
+    LostTie,
     /// Make the member, a stale RW, step down.
     Fence,
     /// Make the member, an RO of an earlier epoch, follow this RW.
@@ -36,9 +38,8 @@ pub fn reconcile(own: &NodeView, member: &NodeView, refused_history: bool) -> Re
     }
     let wins_tie = member.role == NodeRole::Rw && (member.followers, member.id) > (own.followers, own.id);
     match member.role {
-        _ if member.epoch > own.epoch || (member.epoch == own.epoch && wins_tie) => {
-            Reconcile::Superseded(member.epoch)
-        }
+        _ if member.epoch > own.epoch => Reconcile::Superseded(member.epoch),
+        _ if member.epoch == own.epoch && wins_tie => Reconcile::LostTie,
         NodeRole::Rw if member.epoch < own.epoch => Reconcile::Fence,
         NodeRole::Ro if member.epoch < own.epoch => Reconcile::Redirect,
         _ => Reconcile::Ignore,

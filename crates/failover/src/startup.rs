@@ -55,7 +55,8 @@ impl Objection {
 pub fn objection<'a>(own: &NodeView, responses: &'a [NodeView]) -> Option<(Objection, &'a NodeView)> {
     let of = |peer: &NodeView| {
         // The original of a copied directory may be out of reach while its ROs are not.
-        let follows_another = peer.attached && peer.upstream.as_ref().is_some_and(|rw| !own.is_at(rw));
+        let follows_another =
+            peer.attached && !peer.lease_expired && peer.upstream.as_ref().is_some_and(|rw| !own.is_at(rw));
         let serves_this_epoch = (peer.role == NodeRole::Rw || follows_another) && peer.epoch == own.epoch;
         if peer.id == own.id {
             Some(Objection::DuplicateId)

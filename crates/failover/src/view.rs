@@ -54,6 +54,8 @@ pub struct NodeView {
     pub upstream: Option<String>,
     /// On an RO: whether it is attached.
     pub attached: bool,
+    /// On an RO: its epoch lease has expired. A link outlasts it when the RW's host fails.
+    pub lease_expired: bool,
     /// On the RW: the attached ROs that count toward the commit quorum.
     pub followers: usize,
     /// Its log; `None` from version 0.1.0.
@@ -87,6 +89,7 @@ impl NodeView {
             received: report.positions.received.unwrap_or_default(),
             upstream: upstream.map(|rw| rw.address.clone()).filter(|address| !address.is_empty()),
             attached: upstream.is_some_and(|rw| rw.connected),
+            lease_expired: upstream.is_some_and(|rw| rw.lease_ms == 0),
             followers: report.replicas.iter().filter(|ro| counts(&ro.address)).count(),
             log: report.failover.clone(),
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_coordination::{Coordinator, Error, NotAcquired};
-use headwater_failover::election;
+use headwater_failover::{NodeRole, election};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
 use headwater_rw_node::Mandate;
@@ -94,6 +94,14 @@ impl Coordination {
     /// Releases the leader key, so that another node can take it at once.
     pub(crate) async fn resign(&self) {
         self.key.release().await;
+    }
+
+    /// Releases the leader key once one of `members` is a promotion's candidate.
+    pub(crate) async fn resign_for_candidate(self: Arc<Self>, members: Vec<String>) {
+        while self.peers.ask(&members).await.iter().all(|member| member.role != NodeRole::Candidate) {
+            tokio::time::sleep(RETRY / 10).await;
+        }
+        self.resign().await;
     }
 
     /// Runs during the RO role: follows the leader key's holder, and campaigns when the key is vacant.

@@ -60,9 +60,9 @@ enum RunError {
     #[error("etcd: {0}")]
     Etcd(#[from] headwater_coordination::Error),
     #[error(
-        "etcd says that another node reigns this cluster already, or did: join it with ro-node, or found one of another name"
+        "cannot bootstrap: this cluster already exists in etcd. Join it with `ro-node` or `--peers`, or choose another name with `--cluster`"
     )]
-    Reigned,
+    AlreadyBootstrapped,
     #[error("{0}")]
     Short(String),
     #[error(transparent)]
@@ -187,6 +187,9 @@ impl Node {
                 None => break,
             }
         }
+        if let Some(coordination) = &self.coordination {
+            self.host.runtime.block_on(coordination.resign());
+        }
         info!("stopped");
         Ok(())
     }
@@ -215,17 +218,28 @@ impl Node {
                     mandate,
                     self.archive.clone(),
                 )?;
-                if let Some(coordination) = &self.coordination {
-                    self.host.runtime.block_on(coordination.resign());
-                }
                 match reigned {
                     headwater_rw_node::Ended::Stopped => Ok(None),
-                    // Its log may go on past what the next RW has: it is looked at as after a crash.
-                    headwater_rw_node::Ended::StoodDown => self.first_role().map(Some),
+                    headwater_rw_node::Ended::StoodDown => self.after_step_down().map(Some),
                 }
             }
             Role::Ro(beginning) => self.follow(beginning, server),
         }
+    }
+
+    /// Recovers the log as after a crash, because it may extend past the next RW's.
+    ///
+    /// An election during that time would miss what this node has not shipped (F7). So the node keeps the etcd
+    /// leader key until a candidate needs it, or until it responds as an RO.
+    fn after_step_down(&self) -> Result<Role, RunError> {
+        let (Some(coordination), Some(dir)) = (&self.coordination, &self.dir) else {
+            return self.first_role();
+        };
+        let members = dir.members()?.nodes.into_iter().map(|member| member.address).collect();
+        let handover = self.host.runtime.spawn(coordination.clone().resign_for_candidate(members));
+        let role = self.first_role();
+        handover.abort();
+        role
     }
 
     /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
@@ -233,7 +247,10 @@ impl Node {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
             Some(coordination) => host.runtime.spawn(coordination.clone().stand_by(role.clone())),
-            None => host.runtime.spawn(rollback::recover_switchover(Peers::of(host), role.clone())),
+            None => {
+                let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
+                host.runtime.spawn(rollback::recover_switchover(Peers::of(host), pledge.epoch, role.clone()))
+            }
         };
         let ended = headwater_ro_node::follow(
             host,
@@ -293,7 +310,7 @@ impl Node {
             }
             let identity = LogIdentity::found(&self.config.common.cluster, self.config.rw.segment_bytes());
             if !self.may_reign(&identity, Epoch::NONE) && !self.host.stop.is_stopped() {
-                return Err(RunError::Reigned);
+                return Err(RunError::AlreadyBootstrapped);
             }
             let (log, end) = (Arc::default(), LastRecord::default());
             return Ok(Role::Rw(

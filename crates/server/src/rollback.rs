@@ -13,9 +13,8 @@ use crate::peers::Peers;
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Runs beside the RO role, until that ends or this node is no longer the last RW that it knows.
-pub(crate) async fn recover_switchover(peers: Peers, role: Stop) {
+pub(crate) async fn recover_switchover(peers: Peers, mut promised: Epoch, role: Stop) {
     let recover = async {
-        let mut promised = None;
         loop {
             tokio::time::sleep(GRACE).await;
             let Some(own) = peers.own().await else { continue };
@@ -23,7 +22,7 @@ pub(crate) async fn recover_switchover(peers: Peers, role: Stop) {
                 return;
             }
             // A newer promise belongs to a command that may still be running.
-            let is_stale = promised.replace(own.promised).is_none_or(|before| before == own.promised);
+            let is_stale = std::mem::replace(&mut promised, own.promised) == own.promised;
             if is_stale
                 && awaits_successor(&own)
                 && let Err(error) = peers.promote_self(Mode::Recovery, Epoch::NONE, Vec::new()).await

@@ -8,7 +8,8 @@ use headwater_node::Host;
 use headwater_protocol::EpochStart;
 use headwater_protocol::status::FailoverStatus;
 use headwater_wal::{DataDir, Recovered, flushing_is_off};
-use tokio::time::sleep;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use crate::RunError;
@@ -16,6 +17,8 @@ use crate::peers::Peers;
 
 /// The pause between two rounds of status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long bootstrapping waits for `rw`. Not forever: the address may lead to this node, through a proxy.
+const RW_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// F1. Whether a node with an empty data directory creates the cluster. False if the process stops first.
 pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> bool {
@@ -25,10 +28,14 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
     let optional = config.rw().map(str::to_owned).filter(others);
     let (peers, addresses) = (Peers::of(host), [&required, optional.as_slice()].concat());
     let decide = async {
-        let mut reported = None;
+        let (began, mut reported) = (Instant::now(), None);
         loop {
             let responses = peers.ask(&addresses).await;
-            match bootstrap(&host.common.cluster, &required, &responses) {
+            let awaited = match &optional {
+                Some(rw) if began.elapsed() < RW_TIMEOUT && may_be_up(rw).await => &addresses,
+                _ => &required,
+            };
+            match bootstrap(&host.common.cluster, awaited, &responses) {
                 Bootstrap::Create => {
                     if let Some(rw) = optional.filter(|rw| responses.iter().all(|peer| !peer.is_at(rw))) {
                         warn!(
@@ -52,6 +59,10 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
         }
     };
     until_stopped(host, decide).unwrap_or(false)
+}
+
+async fn may_be_up(address: &str) -> bool {
+    !matches!(timeout(Duration::from_secs(1), TcpStream::connect(address)).await, Ok(Err(_)))
 }
 
 /// F2. Whether this node resumes as the RW. Gives it a new id if its disk was rolled back or copied (F3).

@@ -16,13 +16,13 @@ use crate::state::State;
 const LOG_TARGET: &str = "headwater_ro_node::orders";
 
 /// How long a node that is to reign may take to have all that it received on its disk.
-const COPIED_MAX: Duration = Duration::from_secs(1);
+const COPIED_MAX: Duration = Duration::from_millis(2500);
 
 impl State {
     /// Carries out an order. An error: it is not carried out, and nothing has changed.
     pub(crate) async fn execute(self: Arc<State>, order: Order) -> Result<Obeyed, Error> {
         match order {
-            Order::StandDown(_) => Err(refused("this node is an RO: it does not reign")),
+            Order::StandDown(_) => Err(refused("this node is an RO, and cannot step down")),
             Order::Pledge(pledge) => self.pledge(pledge).await,
             Order::Release(pledge) => self.release(pledge).await,
             Order::Forget { .. } => Err(refused("this node is an RO: ask the RW")),
@@ -32,7 +32,7 @@ impl State {
                 on_disk(move || state.learn_members(members)).await?;
                 let mut copying = self.copying.subscribe();
                 if timeout(COPIED_MAX, copying.wait_for(|copying| !copying)).await.is_err() {
-                    return Err(refused("there is no room on its disk for all of the log that it has"));
+                    return Err(refused("this node has not flushed its log yet: its disk is full or slow"));
                 }
                 self.check_room().await?;
                 let _changing = self.control.changing.lock().await;
@@ -53,6 +53,9 @@ impl State {
         let changing = self.control.changing.lock().await;
         // Every change to the promises holds `changing`, so this copy stays current.
         let mut promises = self.control.inner.lock().promises.clone();
+        if promises.is_candidate() {
+            self.control.refused_as_candidate(pledge.epoch);
+        }
         promises.promise(pledge, knows).map_err(refused)?;
         // On disk first: a restart must not follow what the promise forbids.
         self.keep(pledge).await?;
@@ -158,7 +161,7 @@ impl State {
 async fn on_disk(write: impl FnOnce() -> Result<(), FileError> + Send + 'static) -> Result<(), Error> {
     let written = tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string());
     let written = written.and_then(|written| written.map_err(|error| error.to_string()));
-    written.map_err(|error| refused(format!("it cannot be kept: {error}")))
+    written.map_err(|error| refused(format!("cannot write to the data directory: {error}")))
 }
 
 fn refused(why: impl ToString) -> Error {

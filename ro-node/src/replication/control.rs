@@ -28,13 +28,16 @@ pub(super) struct Inner {
     pub(super) promises: Promises,
     /// On a candidate: the previous RW assigned no later LSN.
     pub(super) handed_out: Lsn,
+    /// On a candidate: the latest epoch that it has refused to promise.
+    refused: Epoch,
     /// The RW to turn to.
     pub(super) rw: Option<String>,
 }
 
 impl Control {
     pub(crate) fn new(pledge: Pledge, stand: Stand) -> Control {
-        let inner = Inner { promises: Promises::new(pledge), handed_out: Lsn::ZERO, rw: None };
+        let inner =
+            Inner { promises: Promises::new(pledge), handed_out: Lsn::ZERO, refused: Epoch::NONE, rw: None };
         let following = watch::Sender::new((None, stand));
         Control { inner: parking_lot::Mutex::new(inner), following, changing: Default::default() }
     }
@@ -42,6 +45,18 @@ impl Control {
     /// The earliest epoch that may be followed.
     pub(crate) fn at_least(&self) -> Epoch {
         self.inner.lock().promises.current().epoch
+    }
+
+    /// The `pledged` of this node's status. A client of version 0.1.0 yields to a candidate only if this has reached
+    /// the epoch that the candidate refused it.
+    pub(crate) fn reported_promise(&self) -> Epoch {
+        let inner = self.inner.lock();
+        inner.promises.current().epoch.max(inner.refused)
+    }
+
+    pub(super) fn refused_as_candidate(&self, epoch: Epoch) {
+        let mut inner = self.inner.lock();
+        inner.refused = inner.refused.max(epoch);
     }
 
     /// The follower begins to follow that epoch, by its log or by a checkpoint of it; false if a pledge forbids it, or this node is to reign from where

@@ -121,7 +121,11 @@ async fn visit(rw: &Rw, member: &Member) -> Result<(), ClientError> {
         }
         Reconcile::RolledBack => {
             error!(target: LOG_TARGET, member = peer.name, "data directory was rolled back; stepping down. Run `headwater promote`");
-            rw.rolled_back().await;
+            rw.retire_id().await;
+        }
+        Reconcile::LostTie => {
+            warn!(target: LOG_TARGET, member = peer.name, "another RW has this epoch; stepping down");
+            rw.retire_id().await;
         }
         Reconcile::Fence => {
             info!(target: LOG_TARGET, member = peer.name, epoch = %peer.epoch, "fencing a stale RW");

@@ -448,7 +448,9 @@ impl Attacher {
         }
         Ok(match self.wal.record_at(applied.start) {
             // It says nothing about the history, and must not make either side give up its log.
-            Err(ReadError::Io(error)) if error.is_shortage() => return Err(io::Error::other(error)),
+            Err(ReadError::Io(error)) if applied.start >= self.wal.oldest() => {
+                return Err(io::Error::other(error));
+            }
             Ok(record)
                 if record.end == applied.lsn
                     && record.epoch == applied.epoch

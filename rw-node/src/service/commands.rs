@@ -1,5 +1,5 @@
 //! The RW's control commands, and the three ways in which it steps down: for a promotion attempt, because it is
-//! superseded, and because its disk was rolled back.
+//! superseded, and because its history has forked.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,7 +24,9 @@ impl Rw {
         let order = match serde_json::from_slice(json) {
             Ok(order) => order,
             Err(error) => {
-                return Answer::Now(Response::Error(Error::InvalidArgument(format!("no order: {error}"))));
+                return Answer::Now(Response::Error(Error::InvalidArgument(format!(
+                    "invalid control command: {error}"
+                ))));
             }
         };
         // On its own task: a step-down must complete even if its client disconnects.
@@ -99,7 +101,7 @@ impl Rw {
     }
 
     /// Ends the role under a new id, with which the node neither resumes it nor counts toward a quorum (F3).
-    pub(crate) async fn rolled_back(&self) {
+    pub(crate) async fn retire_id(&self) {
         self.commit.writer.refuse();
         self.commit.give_up();
         if let Err(error) = self.persist(|dir| dir.renew_node_id().map(drop)).await {

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::ClientError;
+use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port};
@@ -188,7 +189,7 @@ async fn nobody_founds_a_cluster_over_another_one() {
     let empty = cluster.dir.path().join("empty").display().to_string();
     cluster.rw.set("data-dir", empty).spawn();
     assert!(!cluster.rw.exited().await.success());
-    assert!(cluster.rw.log().contains("another node reigns this cluster already, or did"));
+    assert!(cluster.rw.log().contains("this cluster already exists in etcd"));
     for ro in &mut cluster.ros {
         ro.start().await;
     }
@@ -333,4 +334,21 @@ async fn a_clone_of_the_rw_follows_it_and_is_elected_under_a_new_id() {
     clone.until("it is elected", |status| status.role == Role::Rw).await;
     let key = etcd.connect().await.get("/headwater/headwater/rw", None).await.unwrap();
     assert!(key.kvs()[0].value_str().unwrap().contains(&id.to_string()));
+}
+
+/// With `local`, only the previous RW is known to have every acknowledged write.
+#[tokio::test(flavor = "multi_thread")]
+async fn f7_no_election_starts_while_the_previous_rw_recovers_its_log() {
+    let etcd = Etcd::start().await;
+    let cluster = cluster(&etcd, "60s", "local").await;
+    // Recovery reads this file, and blocks.
+    assert!(Command::new("mkfifo").arg(cluster.rw.data_dir().join("log.origin")).status().unwrap().success());
+    let attempt = Pledge { epoch: Epoch::NONE.next_term(), ..Pledge::default() };
+    cluster.rw.connect().await.order(&Order::StandDown(attempt), PATIENCE).await.unwrap();
+    cluster.rw.logged("the log is closed").await;
+    // Ten rank delays.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for ro in &cluster.ros {
+        assert_eq!(ro.status().await.pledged, Epoch::NONE);
+    }
 }

@@ -247,6 +247,14 @@ impl Attempt {
         };
         let mut missing = quorum.missing(promised.filter(|node| self.survey.trusts(node)));
         let promised = members - missing.len();
+        // Members that have not heard of a joining one must not be left as a quorum of the earlier list.
+        let knows_list = |member: &Member| {
+            !missing.contains(&member) || self.survey.was_rw_of(quorum.members.epoch, member)
+        };
+        let needed = match quorum.missing_confirmations(knows_list) {
+            0 => needed,
+            more => needed.max(promised + more),
+        };
         if promised >= needed {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! The cluster as a promotion finds it.
 
 use headwater_protocol::Epoch;
+use headwater_protocol::replication::Member;
 
 use super::Refusal;
 use crate::quorum::Quorum;
@@ -56,7 +57,8 @@ impl Survey {
         }
     }
 
-    pub(super) fn promised(&self) -> Epoch {
+    /// The latest epoch that a node has promised.
+    pub fn promised(&self) -> Epoch {
         self.nodes.iter().map(|node| node.promised).max().unwrap_or_default()
     }
 
@@ -81,6 +83,16 @@ impl Survey {
         let is_ro = |address: &str| self.nodes.iter().any(|n| n.role != NodeRole::Rw && n.is_at(address));
         let latest = self.nodes.iter().filter(|node| node.epoch == self.epoch());
         latest.filter_map(|ro| ro.upstream.as_deref()).find(|address| !is_ro(address))
+    }
+
+    /// Whether a node names `member` as the RW of `epoch`.
+    pub(super) fn was_rw_of(&self, epoch: Epoch, member: &Member) -> bool {
+        self.nodes.iter().any(|node| {
+            match node.log.iter().flat_map(|log| &log.epochs).find(|end| end.epoch == epoch) {
+                Some(end) => end.rw == member.node,
+                None => node.epoch == epoch && node.upstream.as_ref() == Some(&member.address),
+            }
+        })
     }
 
     /// The ROs that keep a log.

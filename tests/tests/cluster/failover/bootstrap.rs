@@ -15,7 +15,11 @@ async fn f1_the_first_node_joins_after_losing_its_disk() {
     let epoch = hand_over(&cluster.client().await, "ro0").await.epoch;
     cluster.rw.kill();
     fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
-    cluster.rw.set("rw", cluster.ros[1].address()).start().await;
+    // A slow node is not an absent one.
+    cluster.ros[1].pause();
+    cluster.rw.set("rw", cluster.ros[1].address()).spawn();
+    cluster.rw.logged("waiting for a peer").await;
+    cluster.ros[1].resume();
     assert_eq!(cluster.rw.status().await.role, Role::Ro);
     cluster.settled(epoch).await;
     assert_entries(&cluster, 5).await;

@@ -55,6 +55,10 @@ async fn f5_a_second_promotion_fails_during_the_longest_lease() {
     for force in [false, true] {
         assert_not_promoted(&client, &Promotion { force, ..Promotion::default() }, lost_the_race).await;
     }
+    // What a client of version 0.1.0 checks.
+    let later = Pledge { epoch: cluster.ros[0].status().await.pledged.next_term(), ..Pledge::default() };
+    cluster.ros[0].connect().await.order(&Order::Pledge(later), PATIENCE).await.unwrap_err();
+    assert_eq!(cluster.ros[0].status().await.pledged, later.epoch);
     // A candidate that shuts down has not waited long enough to start its epoch.
     cluster.ros[0].terminate();
     assert!(cluster.ros[0].exited().await.success());

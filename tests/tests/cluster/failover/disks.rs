@@ -138,6 +138,7 @@ async fn f3_a_copy_of_a_running_node_joins_with_a_new_id() {
         // A cloned machine keeps the name too.
         copy.set("name", &original.name).start().await;
         copy.until("it has another id", |status| status.node != original.node).await;
+        copy.logged("duplicate node id").await;
         let names_the_id =
             |line: &str| line.contains("duplicate node id") && line.contains(&original.node.to_string());
         assert!(copy.log().lines().any(names_the_id), "{}", copy.log());
