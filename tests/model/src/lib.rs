@@ -5,7 +5,7 @@
 //! | model | what goes on | rules |
 //! | --- | --- | --- |
 //! | [`reads`] | one reign: writes on their way to an RO, strong reads that share timestamps | W1, W3, W4, S3, R1 to R4 |
-//! | [`epochs`] | restarts, promotions, nodes that are lost or join | W4, W8, S3, E1, E2, E4 |
+//! | [`failover`], and its subset [`epochs`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4; F1 to F10 of `docs/failover.md` |
 //! | [`leases`] | clocks and pledges: who may answer strongly | E3 |
 //! | [`read_leases`] | strong reads without a fetch | L1 to L12 of `docs/read-leases.md` |
 //!
@@ -13,6 +13,7 @@
 //! a model finds nothing wrong says something only if it finds what is.
 
 pub mod epochs;
+pub mod failover;
 pub mod leases;
 pub mod log;
 pub mod read_leases;

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use headwater_model::{check, epochs::Epochs, leases::Leases, read_leases::ReadLeases, reads::Reads};
+use headwater_model::{
+    check, epochs::Epochs, failover::Failover, leases::Leases, read_leases::ReadLeases, reads::Reads,
+};
 use stateright::Model;
 
 #[derive(Parser)]
@@ -23,7 +25,9 @@ struct Cli {
 enum Which {
     /// One reign: writes on their way to an RO, and strong reads.
     Reads(Reads),
-    /// Restarts, promotions, nodes that are lost or join.
+    /// Restarts, promotions, joining nodes and disk accidents.
+    Failover(Failover),
+    /// A subset of `failover`: promotions in one step, and nodes that join or are lost.
     Epochs(Epochs),
     /// Clocks and pledges: who may answer strongly.
     Leases(Leases),
@@ -35,6 +39,7 @@ fn main() -> ExitCode {
     let Cli { model, explore } = Cli::parse();
     match model {
         Which::Reads(model) => run(model, explore),
+        Which::Failover(model) => run(model, explore),
         Which::Epochs(model) => run(model, explore),
         Which::ReadLeases(model) => run(model, explore),
         Which::Leases(model) => run(model, explore),

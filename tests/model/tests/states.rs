@@ -6,6 +6,7 @@ use std::hash::Hash;
 use clap::{Parser, ValueEnum};
 use headwater_model::check;
 use headwater_model::epochs::{self, Epochs};
+use headwater_model::failover::{self, Failover};
 use headwater_model::leases::{self, Leases};
 use headwater_model::read_leases::{self, ReadLeases};
 use headwater_model::reads::{self, Reads};
@@ -183,6 +184,111 @@ fn every_broken_rule_of_read_leases_is_caught() {
         ExpiryNeedsLink => (BOUNDED_PAUSE, LOST_HOLDER),
         NoJoinPhase => ("a distant RO gets a lease", DISTANT_RO),
         PendingWithoutFetch => ("no read waits for a commit", PAUSED_READER),
+        _ => panic!("{mutant:?} has no scenario"),
+    });
+}
+
+/// Checks a scenario, in which each of `events` must occur.
+fn holds_and_reaches(scenario: &str, events: &str) {
+    holds::<Failover>(&format!("{scenario} --reaches {events}"));
+}
+
+#[test]
+fn one_log_survives_restarts_and_promotions() {
+    holds_and_reaches("--nodes 2 --replicas 0 --records 3 --crashes 2", "resumed");
+    holds_and_reaches("--nodes 2 --records 3 --crashes 1 --promotions failover", "successor-committed");
+    holds_and_reaches("--crashes 1 --promotions failover", "failed-over,switched-over,started-superseded");
+    holds_and_reaches("--promotions failover,failover", "superseded,fenced,redirected");
+    holds_and_reaches("--batched --promotions forced,failover", "failed-over");
+    holds_and_reaches("--batched --replicas 2 --promotions failover,failover", "tie-broken");
+    holds_and_reaches(
+        "--batched --nodes 4 --replicas 2 --promotions failover,failover",
+        "successor-committed",
+    );
+}
+
+#[test]
+fn one_log_survives_a_joining_node() {
+    holds_and_reaches("--joins --records 2 --promotions failover", "joiner-counted,failed-over");
+    holds_and_reaches("--joins --batched --crashes 1 --promotions failover,failover", "joiner-counted");
+    holds_and_reaches("--joins --batched --nodes 4 --promotions failover,failover", "joiner-counted");
+    holds_and_reaches("--joins --batched --interleaved --timeouts 2 --promotions failover", "failed-over");
+}
+
+#[test]
+fn concurrent_promotions_lose_no_write() {
+    for (scenario, events) in [
+        (
+            "--promotions failover,failover --timeouts 1 --abandons",
+            "outbid,released,outcome-unknown,abandoned",
+        ),
+        ("--promotions election:1,election:2 --crashes 1 --ro-crashes", "outbid,resumed"),
+        ("--promotions failover:1,failover:2 --replicas 0", "switched-over"),
+        ("--promotions failover:1,failover:2 --replicas 0 --records 0 --crashes 1", "outbid,failed-over"),
+        ("--promotions election:1,election:2 --nodes 4 --replicas 2", "outbid,successor-committed"),
+        ("--promotions election:1 --nodes 4 --replicas 2 --timeouts 2", "term-contested"),
+    ] {
+        holds_and_reaches(&format!("--batched --interleaved {scenario}"), events);
+    }
+}
+
+#[test]
+fn an_interrupted_switchover_loses_no_write() {
+    for (scenario, events) in [
+        ("switchover:1,recovery:0 --timeouts 2 --abandons", "recovered,candidate-found"),
+        ("switchover:1,recovery:0 --timeouts 1 --abandons --replicas 0", "recovered"),
+        ("switchover:1 --timeouts 1 --crashes 1 --ro-crashes", "resumed"),
+        ("switchover:1 --timeouts 1 --nodes 4 --replicas 2", "successor-committed"),
+    ] {
+        let events = format!("switched-over,switchover-rolled-back,{events}");
+        holds_and_reaches(&format!("--batched --interleaved --promotions {scenario}"), &events);
+    }
+}
+
+#[test]
+fn local_loses_only_the_unshipped_writes_of_a_dead_rw() {
+    let local = "--batched --replicas 0 --records 2 --crashes 1 --promotions";
+    holds_and_reaches(&format!("{local} failover --interleaved --timeouts 1"), "log-discarded,may-be-alive");
+    holds_and_reaches(&format!("{local} switchover,switchover"), "successor-committed");
+}
+
+#[test]
+fn disk_accidents_lose_no_write_within_the_limits() {
+    for (scenario, events) in [
+        ("rollback --promotions failover", "started-rolled-back,rollback-noticed,log-kept,fork-refused"),
+        ("rollback --batched --records 2 --crashes 1 --promotions failover", "started-rolled-back"),
+        ("rollback --batched --promotions failover,failover", "started-rolled-back"),
+        ("rollback --batched --interleaved --promotions failover", "started-rolled-back"),
+        ("wipe --batched --interleaved --timeouts 1 --promotions failover", "started-empty"),
+        ("clone --batched --promotions failover", "started-as-copy,duplicate-refused,joiner-counted"),
+        ("wipe --batched --promotions failover,failover", "started-empty,joiner-counted"),
+        ("wipe --batched --nodes 4 --replicas 2 --promotions failover", "started-empty,joiner-counted"),
+    ] {
+        holds_and_reaches(&format!("--accident {scenario}"), events);
+    }
+}
+
+#[test]
+fn every_broken_rule_of_failover_is_caught() {
+    use failover::Mutant::*;
+    are_caught::<Failover, failover::Mutant>(|mutant| match mutant {
+        AppliedPastPublished | OldBytesBelieved => (ONE_LOG, "--crashes 1"),
+        ShownUnflushed => (NOTHING_LOST, "--crashes 1"),
+        NoLeaseWait => (NOT_STALE, "--promotions failover"),
+        RecoveredAtOnce | NotTheFurthest | OnePledge => (NOTHING_LOST, "--crashes 1 --promotions failover"),
+        DropsAllReceived => (NOTHING_LOST, "--nodes 2 --records 2 --crashes 1 --promotions failover"),
+        StartNotAwaited => (NOTHING_LOST, "--crashes 1 --promotions election:2,election:0"),
+        PeersNotAwaited => ("the cluster is bootstrapped once", "--accident wipe"),
+        ObjectionIgnored => (NOTHING_LOST, "--accident rollback"),
+        SilentRwNotProbed => {
+            ("one RW commits in each epoch", "--records 0 --replicas 0 --promotions failover,failover")
+        }
+        PromiseNotPersisted => (NOTHING_LOST, "--batched --crashes 1 --ro-crashes --promotions failover"),
+        ReleasedAfterTimeout => {
+            (NOTHING_LOST, "--batched --interleaved --timeouts 1 --promotions election:1")
+        }
+        AlwaysDiscards => ("only a promotion makes an RO drop committed records", "--accident rollback"),
+        JoinerCountsAtOnce => (NOTHING_LOST, "--joins --promotions failover"),
         _ => panic!("{mutant:?} has no scenario"),
     });
 }

@@ -1,0 +1,188 @@
+//! Restarts, promotions, joining nodes and disk accidents.
+//!
+//! The model supplies logs, disks, message delivery and the order of calls. Every failover decision is made by
+//! [`headwater_failover`], the code that the nodes and the client run.
+//!
+//! The abstract log holds every acknowledged write. Every node shows a prefix of it, and a node that may serve a
+//! strong read shows all of it. Any node may take no further steps, which models a pause or a permanent loss.
+//!
+//! Left out:
+//!
+//! - Timestamps and reads that take time; see [`reads`](crate::reads).
+//! - Clocks. [`leases`](crate::leases) shows that earlier leases have expired when a new RW starts to serve.
+//! - ROs that lose received records in a crash, and the removal of members.
+//! - Surveys that take time: all responses to one survey describe the same moment.
+
+mod accidents;
+mod config;
+mod membership;
+mod node;
+mod promotion;
+pub(crate) mod properties;
+mod replication;
+mod roles;
+mod run;
+mod state;
+mod view;
+
+use stateright::{Model, Property};
+
+pub use config::{Accident, Command, Failover, Mutant};
+pub use node::Record;
+use node::Role;
+pub use promotion::Delivery;
+pub use properties::Event;
+pub use state::{Set, State};
+
+/// One step. Nodes are given by their host's index, and commands by their index in [`Failover::promotions`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Action {
+    /// The RW appends a write.
+    Append(usize),
+    /// The RW flushes its log.
+    Flush(usize),
+    /// The RW commits and acknowledges the next record.
+    Commit(usize),
+    /// An RO receives a record and reports it.
+    Ship(usize),
+    /// An RO applies a record.
+    Apply(usize),
+    /// An RO tries to attach to an RW.
+    Attach(usize, usize),
+    /// An RO persists its RW's member list.
+    SendList(usize),
+    /// An RW checks a detached member.
+    Reconcile(usize, usize),
+    /// An RW that has stepped down stops shipping and becomes an RO.
+    Demote(usize),
+    /// A candidate becomes the RW.
+    Serve(usize),
+    /// A process dies. ROs can still read an RW's shared memory.
+    Crash(usize),
+    /// A process starts, and these peers respond.
+    Start(usize, Set),
+    /// A node stops, and its disk reverts to this number of records.
+    RollBack(usize, usize),
+    /// A node stops and loses its disk.
+    Wipe(usize),
+    /// A node's disk is copied to a new host.
+    Clone(usize),
+    /// A command starts, and these nodes respond to its survey.
+    Promote(usize, Set),
+    /// A command sends its next request to a node.
+    Request(usize, usize, Delivery),
+    /// A command dies.
+    Abandon(usize),
+}
+
+impl Model for Failover {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let mut state = State::new(self);
+        self.serve(&mut state, 0, headwater_protocol::Epoch::new(1));
+        let ros = 1..self.nodes - usize::from(self.joins);
+        for ro in ros.clone() {
+            self.attach(&mut state, ro, 0);
+            self.ship(&mut state, ro);
+        }
+        // The first round makes every member count, and the second distributes that list.
+        for ro in ros.clone().chain(ros) {
+            self.send_list(&mut state, ro);
+        }
+        self.commit_and_apply_all(&mut state);
+        self.finish_step(&mut state);
+        state.events = 0;
+        vec![state]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        for (host, node) in state.nodes.iter().enumerate() {
+            let peers = state.running().without(host);
+            match node.role {
+                Role::Rw | Role::SteppingDown => {
+                    if !self.batched {
+                        actions.extend([Action::Flush(host), Action::Commit(host)]);
+                    }
+                    if node.role == Role::SteppingDown {
+                        actions.push(Action::Demote(host));
+                    } else {
+                        actions.extend((state.records > 0).then_some(Action::Append(host)));
+                        let detached = peers.iter().filter(|peer| state.nodes[*peer].rw() != Some(host));
+                        actions.extend(detached.map(|peer| Action::Reconcile(host, peer)));
+                    }
+                }
+                Role::Ro if node.promises.is_candidate() => actions.push(Action::Serve(host)),
+                Role::Ro => {
+                    if node.attached {
+                        actions.extend([Action::Ship(host), Action::Apply(host), Action::SendList(host)]);
+                    }
+                    let is_new_rw = |rw: &usize| state.nodes[*rw].role == Role::Rw && node.rw() != Some(*rw);
+                    actions.extend(peers.iter().filter(is_new_rw).map(|rw| Action::Attach(host, rw)));
+                }
+                // With `local`, nothing fences an RW that restarts during a partition.
+                Role::Down if self.replicas == 0 => actions.push(Action::Start(host, peers)),
+                Role::Down => actions.extend(peers.subsets().map(|reached| Action::Start(host, reached))),
+            }
+            if state.crashes > 0 && node.role != Role::Down && (self.ro_crashes || node.is_rw()) {
+                actions.push(Action::Crash(host));
+            }
+            match state.accident {
+                Some(Accident::Rollback) => {
+                    actions.extend((1..node.durable()).map(|records| Action::RollBack(host, records)));
+                }
+                Some(Accident::Wipe) => actions.push(Action::Wipe(host)),
+                Some(Accident::Clone) => actions.push(Action::Clone(host)),
+                None => {}
+            }
+        }
+        self.promotion_actions(state, actions);
+    }
+
+    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+        let mut after = State { events: 0, ..before.clone() };
+        let state = &mut after;
+        match action {
+            Action::Append(rw) => self.append(state, rw),
+            Action::Flush(rw) => state.flush(rw)?,
+            Action::Commit(rw) => self.commit(state, rw)?,
+            Action::Ship(ro) => self.ship(state, ro)?,
+            Action::Apply(ro) => self.apply(state, ro)?,
+            Action::Attach(ro, rw) => self.attach(state, ro, rw)?,
+            Action::SendList(ro) => self.send_list(state, ro)?,
+            Action::Reconcile(rw, member) => self.reconcile(state, rw, member)?,
+            Action::Demote(rw) => state.become_ro(rw),
+            Action::Serve(candidate) => self.take_over(state, candidate),
+            Action::Crash(host) => {
+                state.crashes -= 1;
+                state.crash(host);
+            }
+            Action::Start(host, reached) => self.start(state, host, reached)?,
+            Action::RollBack(host, records) => state.roll_back(host, records),
+            Action::Wipe(host) => state.wipe(host),
+            Action::Clone(host) => state.clone_disk(host),
+            Action::Promote(command, reached) => self.promote(state, command, reached)?,
+            Action::Request(command, host, delivery) => self.request(state, command, host, delivery)?,
+            Action::Abandon(command) => state.abandon(command),
+        }
+        self.finish_step(state);
+        Some(after)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        properties::of(self)
+    }
+}
+
+impl Failover {
+    fn finish_step(&self, state: &mut State) {
+        if self.batched {
+            self.commit_and_apply_all(state);
+        }
+        self.renew_leases(state);
+        state.forget_finished_attempts();
+        state.events &= self.reaches.iter().fold(0, |events, event| events | event.bit());
+    }
+}

@@ -1,0 +1,140 @@
+//! The scenario to check.
+
+use std::str::FromStr;
+
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, ValueEnum};
+use headwater_failover::promotion::Mode;
+
+use super::Event;
+
+/// A scenario.
+#[derive(Clone, Debug, Default, Args)]
+#[non_exhaustive]
+pub struct Failover {
+    /// The number of members. Node 0 is the first RW.
+    #[arg(long, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(2..=5))]
+    pub nodes: usize,
+    /// The last node joins later.
+    #[arg(long)]
+    pub joins: bool,
+    /// The number of ROs that a commit waits for (`received k`); 0 is `local`.
+    #[arg(long, default_value_t = 1)]
+    pub replicas: u8,
+    /// The number of writes.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(..=8))]
+    pub records: u8,
+    /// Ship a whole log in one step, and flush, commit and apply at once. This leaves far fewer states.
+    #[arg(long)]
+    pub batched: bool,
+    /// The number of crashes.
+    #[arg(long, default_value_t = 0)]
+    pub crashes: u8,
+    /// ROs and candidates crash as well as RWs.
+    #[arg(long)]
+    pub ro_crashes: bool,
+    /// An accident that happens once, to any node's disk.
+    #[arg(long)]
+    pub accident: Option<Accident>,
+    /// Commands that run once each, in any order: failover, forced, switchover, election or recovery.
+    #[arg(long, value_delimiter = ',', value_name = "MODE[:TARGET]")]
+    pub promotions: Vec<Command>,
+    /// Make each request of a command a step. Otherwise a command is one step, and reaches any set of nodes.
+    #[arg(long)]
+    pub interleaved: bool,
+    /// The number of lost requests and responses.
+    #[arg(long, default_value_t = 0, requires = "interleaved")]
+    pub timeouts: u8,
+    /// A command may die after any request.
+    #[arg(long, requires = "interleaved")]
+    pub abandons: bool,
+    /// Events that must each occur in some execution.
+    #[arg(long, value_delimiter = ',')]
+    pub reaches: Vec<Event>,
+    /// A rule to break.
+    #[arg(long)]
+    pub mutant: Option<Mutant>,
+}
+
+impl Failover {
+    pub(super) fn is(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+}
+
+/// What happens to a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, ValueEnum)]
+#[non_exhaustive]
+pub enum Accident {
+    /// It reverts to an older snapshot.
+    Rollback,
+    /// A copy starts under another name and address.
+    Clone,
+    /// It is emptied, and the node starts as `rw-node` with all others as its peers.
+    Wipe,
+}
+
+/// A request for a promotion.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Command {
+    pub(crate) mode: Mode,
+    pub(crate) target: Option<usize>,
+}
+
+impl FromStr for Command {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Command, String> {
+        let (mode, target) = text.split_once(':').map_or((text, None), |(mode, to)| (mode, Some(to)));
+        let target =
+            target.map(str::parse).transpose().map_err(|error| format!("invalid target: {error}"))?;
+        let mode = match (mode, target) {
+            ("failover", _) => Mode::Failover,
+            ("forced", _) => Mode::Forced,
+            ("switchover", _) => Mode::Switchover,
+            ("election", Some(_)) => Mode::Election,
+            ("recovery", Some(_)) => Mode::Recovery,
+            ("election" | "recovery", None) => return Err(format!("name the node that runs it: {mode}:0")),
+            _ => return Err(format!("unknown mode {mode}")),
+        };
+        Ok(Command { mode, target })
+    }
+}
+
+/// A broken rule. The model breaks a failover rule by passing false inputs or ignoring a decision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[non_exhaustive]
+pub enum Mutant {
+    /// W4: a record commits before it is flushed.
+    ShownUnflushed,
+    /// W8: a restarted RW commits its recovered log before enough ROs have it.
+    RecoveredAtOnce,
+    /// E4: the recovered log commits before enough ROs have the epoch's first record.
+    StartNotAwaited,
+    /// S3: an RO applies uncommitted records.
+    AppliedPastPublished,
+    /// S3: an RO applies records of the previous epoch that the new RW does not have.
+    OldBytesBelieved,
+    /// E2: an RO that has a record that the RW lost drops all unapplied records.
+    DropsAllReceived,
+    /// E3: a new RW does not wait for the previous epoch's leases.
+    NoLeaseWait,
+    /// E4: the candidate need not be the most up-to-date node.
+    NotTheFurthest,
+    /// F1: a node with an empty disk does not wait for silent peers.
+    PeersNotAwaited,
+    /// F2: the last RW resumes despite an objection.
+    ObjectionIgnored,
+    /// F4: one promise suffices.
+    OnePledge,
+    /// F4: with `local`, a silent RW is assumed to be down.
+    SilentRwNotProbed,
+    /// F5: a restart loses the promise.
+    PromiseNotPersisted,
+    /// F5: a command releases its promises although its candidate may have accepted.
+    ReleasedAfterTimeout,
+    /// F8: an RO discards every diverged log.
+    AlwaysDiscards,
+    /// F10: a new RO counts toward the commit quorum at once.
+    JoinerCountsAtOnce,
+}
