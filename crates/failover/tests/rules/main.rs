@@ -1,0 +1,14 @@
+//! The rules F1 to F10 of `docs/failover.md`, one decision at a time. `tests/model` checks them together.
+
+#![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
+
+mod candidate;
+mod fixtures;
+mod log_summary;
+mod membership;
+mod one_winner;
+mod quorum;
+mod serving;
+mod startup;
+mod switchover;
+mod target;

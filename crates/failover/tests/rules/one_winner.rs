@@ -1,0 +1,102 @@
+//! Promises and competing attempts.
+
+use std::collections::HashMap;
+
+use headwater_failover::NodeRole;
+use headwater_failover::promise::{Promises, Rejection};
+use headwater_failover::promotion::{Attempt, Contention, Mode, Refusal, Request, Survey};
+use headwater_failover::serving::may_step_down;
+use headwater_protocol::Epoch;
+use headwater_protocol::order::Pledge;
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use crate::fixtures::*;
+
+proptest! {
+    #[test]
+    fn f5_a_promise_holds_until_its_own_attempt_releases_it(
+        requests in vec((any::<bool>(), 1..4u64, 0..2usize), 0..20),
+    ) {
+        let mut node = Promises::new(Pledge::default());
+        let mut held = Vec::<Pledge>::new();
+        for (is_release, term, by) in requests {
+            let attempt = pledge(term, by);
+            if is_release {
+                node.release(attempt).unwrap();
+                held.retain(|other| *other != attempt);
+            } else if node.promise(attempt, FIRST).is_ok() {
+                prop_assert!(held.iter().all(|other| *other == attempt || other.epoch < attempt.epoch));
+                held.push(attempt);
+            }
+            prop_assert_eq!(node.current(), held.last().copied().unwrap_or_default());
+            prop_assert_eq!(node.may_follow(FIRST), held.is_empty());
+        }
+    }
+}
+
+#[test]
+fn f5_a_candidate_keeps_its_promise_and_makes_no_other() {
+    let mut node = Promises::new(Pledge::default());
+    node.promise(pledge(1, 0), FIRST).unwrap();
+    assert_eq!(node.promise(pledge(1, 0), FIRST), Ok(()), "a repeated request");
+    assert_eq!(node.accept_promotion(pledge(1, 1), FIRST), Err(Rejection::NotPromised));
+    node.accept_promotion(pledge(1, 0), FIRST).unwrap();
+    assert_eq!(node.promise(pledge(2, 1), FIRST), Err(Rejection::Candidate));
+    assert_eq!(node.release(pledge(1, 0)), Err(Rejection::Candidate));
+    assert!(!node.may_follow(pledge(2, 1).epoch));
+}
+
+#[test]
+fn f5_late_requests_are_rejected() {
+    let mut restarted = Promises::new(pledge(1, 0));
+    assert_eq!(restarted.release(pledge(1, 0)), Err(Rejection::PreviousUnknown));
+    assert_eq!(restarted.promise(pledge(1, 0), NEXT_TERM), Err(Rejection::Outbid(NEXT_TERM)));
+    assert_eq!(restarted.accept_promotion(pledge(1, 0), NEXT_TERM), Err(Rejection::Outbid(NEXT_TERM)));
+    restarted.release(pledge(2, 1)).unwrap();
+    assert_eq!(restarted.promise(pledge(2, 1), FIRST), Err(Rejection::Aborted));
+}
+
+#[test]
+fn f5_an_rw_steps_down_for_one_attempt() {
+    assert!(may_step_down(FIRST, None, pledge(1, 0)));
+    assert!(may_step_down(FIRST, Some(pledge(1, 0)), pledge(1, 0)));
+    assert!(!may_step_down(FIRST, Some(pledge(1, 0)), pledge(1, 1)));
+    assert!(!may_step_down(NEXT_TERM, None, pledge(1, 0)));
+}
+
+#[test]
+fn f5_a_command_sees_each_stage_of_another_attempt() {
+    let mut ros = cluster(3, 1).split_off(1);
+    let attempt = plan(Mode::Failover, None, &ros).unwrap();
+    assert_eq!(Survey::new(ros.clone()).contention(FIRST), Contention::Quiet);
+    ros[0].promised = NEXT_TERM;
+    assert!(attempt.is_outbid_at(&ros[0]) && !attempt.is_outbid_at(&ros[1]));
+    assert_eq!(Survey::new(ros.clone()).contention(FIRST), Contention::Promised);
+    assert_eq!(Survey::new(ros[..1].into()).contention(FIRST), Contention::CandidateUnknown);
+    ros[0].role = NodeRole::Candidate;
+    assert_eq!(plan(Mode::Forced, None, &ros), Err(Refusal::Lost("n1".into())));
+    (ros[0].role, ros[0].epoch) = (NodeRole::Rw, NEXT_TERM);
+    assert_eq!(Survey::new(ros.clone()).contention(FIRST), Contention::Won(&ros[0]));
+    assert_eq!(Survey::new(ros).contention(NEXT_TERM), Contention::Quiet);
+}
+
+#[test]
+fn f5_disjoint_quorums_never_win_the_same_term() {
+    // With k = n - 1, a commit needs every member, including the other winner.
+    for (n, k) in sizes().filter(|(n, k)| k + 1 < *n) {
+        let mut nodes = cluster(n, k);
+        nodes[0].role = NodeRole::Ro;
+        let (request, all) = (Request::new(Mode::Failover, None, Epoch::NONE), promises(&nodes));
+        let mut winners = HashMap::<Epoch, Vec<u32>>::new();
+        for random in 0..n {
+            let attempt = Attempt::plan(&request, Survey::new(nodes.clone()), id(random)).unwrap();
+            let quorums = (0..1 << n).filter(|bits| attempt.choose(&subset(&all, *bits)).is_ok());
+            winners.entry(attempt.pledge().epoch).or_default().extend(quorums);
+        }
+        for quorums in winners.values() {
+            assert!(!quorums.is_empty());
+            assert!(quorums.iter().all(|one| quorums.iter().all(|other| one & other != 0)), "{n}, {k}");
+        }
+    }
+}
