@@ -199,8 +199,7 @@ impl Chaos {
         {
             let Some(fault) = faults.pop() else {
                 round += 1;
-                faults = self.possible();
-                self.rng.shuffle(&mut faults);
+                faults = self.next_round();
                 continue;
             };
             *self.report.faults.entry(fault).or_default() += 1;

@@ -103,6 +103,16 @@ impl Chaos {
         Fault::value_variants().iter().copied().filter(is_wanted).filter(is_possible).collect()
     }
 
+    /// A stack with each possible fault. The operator accidents take longest, so they run last.
+    pub(super) fn next_round(&mut self) -> Vec<Fault> {
+        let is_accident = |fault: &Fault| Accident::ALL.iter().any(|(_, name)| *name == fault.to_string());
+        let (mut accidents, mut others): (Vec<_>, Vec<_>) =
+            self.possible().into_iter().partition(is_accident);
+        self.rng.shuffle(&mut others);
+        self.rng.shuffle(&mut accidents);
+        [accidents, others].concat()
+    }
+
     /// Does it. An error says what must not be.
     pub(super) async fn inflict(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
         let others = self.cluster.others(rw, &mut self.rng);

@@ -1,7 +1,7 @@
 //! Rolled-back and wiped disks.
 
 use headwater_client::Promotion;
-use headwater_protocol::Lsn;
+use headwater_protocol::{CommitMode, Lsn};
 use tokio::time::sleep;
 
 use super::{Disk, Recovery, Run, Testbed};
@@ -53,11 +53,7 @@ impl<T: Testbed> Run<'_, T> {
         // With `local`, a rolled-back RW that reaches no member serves.
         let may_isolate = self.replicas() > 0 || disk == Disk::Empty;
         match self.bed.rng().u32(..3) {
-            0 if may_isolate => {
-                self.others(node).into_iter().for_each(|other| self.freeze(other));
-                self.start(node);
-                sleep(T::LEASE * 2 + self.up_to(6)).await;
-            }
+            0 if may_isolate => self.start_alone(node, disk).await?,
             // The second of the k tolerated failures.
             1 if !lost_rw && self.replicas() >= 2 && disk == Disk::Snapshot => {
                 lost_rw = true;
@@ -69,6 +65,23 @@ impl<T: Testbed> Run<'_, T> {
             _ => self.start(node),
         }
         self.recover(if lost_rw { Recovery::PROMPT } else { Recovery::Unattended }).await
+    }
+
+    /// Starts a node while no other node can tell it what its disk lacks.
+    async fn start_alone(&mut self, node: usize, disk: Disk) -> Result<(), String> {
+        // Without the RW's disk, these modes may have a write only in the ROs' memory.
+        let needs_memory =
+            node == self.rw && matches!(self.bed.commit(), CommitMode::Received(_) | CommitMode::Applied(_));
+        for other in self.others(node) {
+            if needs_memory { self.freeze(other) } else { self.kill_or_freeze(other) }
+        }
+        self.start(node);
+        // An empty first node does not respond until a peer does.
+        if disk == Disk::Snapshot {
+            self.until(node, "start", |_| true).await?;
+        }
+        sleep(self.up_to(8)).await;
+        Ok(())
     }
 
     pub(super) fn set_disk(&mut self, node: usize, disk: Disk) -> Result<(), String> {

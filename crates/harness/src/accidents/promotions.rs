@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_client::Promotion;
+use headwater_client::{ClientError, Promotion};
 use headwater_protocol::status::Role;
 use tokio::time::sleep;
 
@@ -13,9 +13,18 @@ use crate::cluster::PATIENCE;
 use crate::health;
 
 /// How long an interrupted command waits between two steps. A step is at most one round trip.
-const STEP: Duration = Duration::from_millis(3);
-/// About as many steps as a command needs from the step-down until it has a candidate.
-const STEPS_MAX: u32 = 24;
+const STEP: Duration = Duration::from_millis(5);
+
+/// How far a switchover has come.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// The RW has stopped serving.
+    StepDown,
+    /// The target has promised the new epoch.
+    Promise,
+    /// The target has accepted the promotion.
+    Candidate,
+}
 
 impl<T: Testbed> Run<'_, T> {
     /// Runs a promotion command, and returns whether it succeeded.
@@ -43,7 +52,7 @@ impl<T: Testbed> Run<'_, T> {
         Ok(())
     }
 
-    /// The second command starts during the first one's promises, or while its candidate waits for the lease.
+    /// The second command starts at almost the same time as the first, or at any later stage of it.
     pub(super) async fn promote_concurrently(&mut self) -> Result<(), String> {
         let loses_rw = self.replicas() > 0 && self.one_in(2);
         if loses_rw {
@@ -55,7 +64,7 @@ impl<T: Testbed> Run<'_, T> {
             in_order: !loses_rw && self.one_in(2),
             ..Promotion::default()
         });
-        let delay = self.up_to(1) / [1, 10, 100][self.bed.rng().usize(..3)];
+        let delay = self.up_to(4) / [1, 4, 200][self.bed.rng().usize(..3)];
         self.bed.log(format!("promote twice, {delay:.1?} apart"));
         let run = async |promotion, delay| {
             sleep(delay).await;
@@ -74,19 +83,19 @@ impl<T: Testbed> Run<'_, T> {
 
     /// The cluster must get an RW unattended, or by the same command being run again.
     pub(super) async fn interrupt_switchover(&mut self) -> Result<(), String> {
-        let (began, mut steps) = (Instant::now(), self.bed.rng().u32(..=STEPS_MAX));
+        let stage = [Stage::StepDown, Stage::Promise, Stage::Candidate][self.bed.rng().usize(..3)];
+        let began = Instant::now();
         let target = loop {
             let target = self.ros()[0];
-            if self.abandon_switchover(target, steps).await {
+            if self.abandon_switchover(target, stage).await {
                 break target;
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!("no switchover made the RW step down in {PATIENCE:?}"));
+                return Err(format!("no switchover reached the stage {stage:?} in {PATIENCE:?}"));
             }
-            steps /= 2;
             self.recover(Recovery::Unattended).await?;
         };
-        self.bed.log(format!("drop the command {steps} steps after the step-down"));
+        self.bed.log(format!("drop the command at the stage {stage:?}"));
         match self.bed.rng().u32(..4) {
             0 => self.kill(target),
             1 => {}
@@ -99,28 +108,31 @@ impl<T: Testbed> Run<'_, T> {
         self.recover(Recovery::Unattended).await
     }
 
-    /// Single-steps a switchover and drops it `steps` steps after the step-down. Returns false if it ended
-    /// before that.
-    async fn abandon_switchover(&mut self, target: usize, steps: u32) -> bool {
+    /// Single-steps a switchover and drops it at `stage`. Returns false if it ended before that.
+    async fn abandon_switchover(&mut self, target: usize, stage: Stage) -> bool {
         self.log("start a switchover to", target);
         let (client, promotion) = (self.bed.client(), self.switchover(target));
         let mut command = pin!(client.promote(&promotion));
-        let mut taken = 0;
-        while taken <= steps {
+        while !self.has_reached(stage, target).await {
             if let Some(result) = command.as_mut().now_or_never() {
                 self.bed.record(&promotion, &result);
                 return false;
             }
             sleep(STEP).await;
-            if taken > 0 || !self.rw_serves().await {
-                taken += 1;
-            }
         }
         true
     }
 
-    async fn rw_serves(&self) -> bool {
-        let status = health::status(&self.bed.nodes()[self.rw]).await;
-        status.is_ok_and(|rw| rw.role == Role::Rw && rw.pledged <= rw.epoch)
+    async fn has_reached(&self, stage: Stage, target: usize) -> bool {
+        let observed = if matches!(stage, Stage::StepDown) { self.rw } else { target };
+        let node = match health::report(&self.bed.nodes()[observed]).await {
+            Ok(node) => node,
+            // A node closes its connections when it changes roles.
+            Err(error) => return !matches!(error, ClientError::Timeout { .. }),
+        };
+        match stage {
+            Stage::StepDown | Stage::Promise => node.pledged > node.epoch,
+            Stage::Candidate => node.role == Role::Rw || node.failover.is_some_and(|state| state.candidate),
+        }
     }
 }
