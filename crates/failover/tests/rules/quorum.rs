@@ -129,3 +129,20 @@ fn f3_a_rolled_back_rw_counts_toward_no_quorum() {
     set_log(&mut nodes[0], 50, 50);
     assert!(matches!(promote(Mode::Failover, None, &nodes[..2]), Err(Refusal::NoQuorum { promised: 1, .. })));
 }
+
+#[test]
+fn f3_the_list_of_a_node_with_a_new_id_does_not_apply() {
+    let mut nodes = cluster(3, 1);
+    (nodes[0].id, nodes[0].members) = (id(9), members(2));
+    nodes[0].members.epoch = NEXT_TERM;
+    assert_eq!(Quorum::of(nodes.iter()).members, members(3));
+}
+
+#[test]
+fn f5_terms_are_skipped_only_where_quorums_can_split() {
+    for (n, k) in [(2, 1), (3, 0), (3, 1), (3, 2), (5, 2)] {
+        let nodes = cluster(n, k);
+        assert!(!Quorum::of(nodes.iter()).can_split(), "{n}, {k}");
+        assert_eq!(plan(Mode::Forced, None, &nodes[n - 1..]).unwrap().pledge().epoch, NEXT_TERM, "{n}, {k}");
+    }
+}

@@ -70,3 +70,12 @@ proptest! {
         prop_assert_eq!(reconcile(winner, loser, false), Reconcile::Ignore);
     }
 }
+
+#[test]
+fn f9_an_rw_ignores_itself_but_not_its_copy() {
+    let rw = cluster(3, 1).remove(0);
+    let later = changed(&rw, |later| later.epoch = NEXT_TERM);
+    assert_eq!(reconcile(&rw, &later, false), Reconcile::Ignore);
+    let copy = changed(&later, |copy| copy.advertised = "elsewhere".into());
+    assert_eq!(reconcile(&rw, &copy, false), Reconcile::Superseded(NEXT_TERM));
+}

@@ -66,3 +66,13 @@ fn f7_only_an_rw_without_a_successor_recovers() {
     start_epoch(&mut nodes[1], NEXT_TERM, 2);
     assert_eq!(plan(Mode::Recovery, Some("n0"), &nodes[..2]), Err(Refusal::NoRw));
 }
+
+#[test]
+fn f4_a_quorum_replaces_an_rw_that_cannot_ship_its_uncommitted_tail() {
+    let mut nodes = cluster(3, 1);
+    set_log(&mut nodes[0], 100, 200);
+    let mut attempt = plan(Mode::Failover, None, &nodes).unwrap();
+    attempt.stepped_down(last(&nodes[0]));
+    let choice = attempt.choose(&promises(&nodes[1..])).unwrap();
+    assert!(choice.fenced && !choice.lossless && choice.handed_out > last(&nodes[0]).lsn, "{choice:?}");
+}
