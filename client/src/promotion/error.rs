@@ -81,7 +81,7 @@ pub enum PromotionError {
         candidates: Vec<String>,
     },
     /// The target is not a reachable RO.
-    #[error("no reachable RO has the name, address or id {0}")]
+    #[error("{0} is not a reachable RO; it may already be the RW. Check `headwater status`")]
     NoSuchNode(String),
     /// The promotion began and did not complete. The text says whether it was rolled back.
     #[error("{0}")]
