@@ -211,7 +211,7 @@ impl Client {
     }
 
     /// Like [`Client::watch`], from the next write on. For a shard that was never written, that is the first entry of its log,
-    /// whatever its seqno.
+    /// whatever its seqno. Entries that are truncated before this first delivery are skipped.
     pub async fn watch_next(&self, shard: &ShardName) -> Result<Watch, ClientError> {
         let head = self.head(shard, Consistency::Strong).await?.entry;
         Ok(Watch::on_cluster(self.clone(), Cursor::after(shard, head)))

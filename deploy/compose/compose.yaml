@@ -2,6 +2,7 @@
 #
 # There is no authentication, so ports are published on loopback only. For production, see docs/security.md.
 # The service `rw` bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
+# Any node can be, so clients on this host list all three: --nodes 127.0.0.1:7600,127.0.0.1:7601,127.0.0.1:7602
 name: headwater
 
 x-node: &node

@@ -74,7 +74,7 @@ pub enum RoError {
     Attach(#[from] AttachError),
     /// It knows no other node.
     #[error(
-        "configuration: rw: missing, and no other node is known; say whom to attach to, e.g. --rw 127.0.0.1:7600"
+        "configuration: rw: missing, and no other node is known; set --peers or --rw, e.g. --rw 127.0.0.1:7600"
     )]
     NobodyToFollow,
     /// Its data directory cannot be read.

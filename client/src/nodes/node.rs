@@ -16,11 +16,11 @@ use super::pin::ClusterPin;
 use crate::operation::Operation;
 use crate::{ClientError, Connection};
 
-/// How long a node that failed is asked last: twice as long each time that it fails again, as each costs somebody his patience.
+/// How long a failed node is tried last. It doubles with each further failure, because each one delays a request.
 const FAILED_FOR: Duration = Duration::from_secs(1);
 const FAILED_FOR_MAX: Duration = Duration::from_secs(32);
 
-/// How long a node may take to let us in: an operation has time then to find out who else there is.
+/// The connection timeout. It leaves an operation time to discover other nodes.
 const OPEN_MAX: Duration = Duration::from_secs(2);
 
 /// A node that was given less time than this has not failed by not using it.

@@ -47,7 +47,10 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
                 }
                 Bootstrap::WaitFor(peer) => {
                     if reported.replace(peer.to_owned()).as_deref() != Some(peer) {
-                        warn!(peer, "waiting for a peer to respond before bootstrapping");
+                        warn!(
+                            peer,
+                            "waiting for a peer to respond before bootstrapping; `peers` must list this node by its advertised address, and the others must run ro-node"
+                        );
                     }
                 }
                 _ => {
