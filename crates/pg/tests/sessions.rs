@@ -244,6 +244,9 @@ async fn who_takes_what_is_old_needs_no_other_node() {
     let client = connect(&start(Role::Ro, log_of("@pg/tables", 0, 1, &tables))).await;
     let read = "SELECT DISTINCT shard FROM t";
     assert_eq!(refused(&client, read).await, SqlState::T_R_SERIALIZATION_FAILURE);
+    // The built-in table needs no catalog lookup, so here the read itself is refused.
+    let built_in = "SELECT DISTINCT shard FROM consensus";
+    assert_eq!(refused(&client, built_in).await, SqlState::T_R_SERIALIZATION_FAILURE);
     values(&client, "SET headwater.consistency = eventual").await;
     assert_eq!(values(&client, read).await, [""; 0]);
     assert_eq!(values(&client, "SELECT name FROM headwater_tables").await, ["consensus", "t"]);

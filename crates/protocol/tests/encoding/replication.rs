@@ -2,7 +2,9 @@
 
 use std::io::{self, Cursor};
 
-use headwater_protocol::replication::{Attach, Refusal, Stand, ToRo, ToRw, Transport, receive, send};
+use headwater_protocol::replication::{
+    Attach, Refusal, Stand, ToRo, ToRw, Transport, Welcome, receive, send,
+};
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
 fn attach() -> ToRw {
@@ -62,4 +64,22 @@ fn a_message_too_long_to_be_received_is_not_sent() {
     let mut wire = Vec::new();
     assert_eq!(send(&mut wire, &message).unwrap_err().kind(), io::ErrorKind::InvalidData);
     assert!(wire.is_empty());
+}
+
+#[test]
+fn s2_a_welcome_with_an_impossible_history_is_rejected() {
+    let id = "00000000-0000-0000-0000-000000000001";
+    let epoch = serde_json::json!({
+        "epoch": 1, "start": 0, "previous_end": 0, "previous_chain": 0, "lease_ms": 500, "node": id,
+    });
+    let json = serde_json::json!({
+        "node": id, "name": "rw", "address": "rw:1", "cluster": "c", "cluster_id": id, "commit": "local",
+        "members": { "epoch": 1, "revision": 1, "nodes": [] }, "history": [epoch],
+        "segment_bytes": 65536, "ring_bytes": 65536, "shard_slots": 1, "page_slots": 1, "page_entries": 1,
+        "boot_id": "", "verbs": [], "no_verbs": "",
+    });
+    let mut welcome: Welcome = serde_json::from_str(&json.to_string()).unwrap();
+    assert_eq!(welcome.nonsense(), None);
+    welcome.history.0.push(welcome.history.0[0]);
+    assert!(welcome.nonsense().is_some_and(|why| why.contains("history")));
 }
