@@ -102,7 +102,9 @@ impl Members {
             counts: false,
         };
         let joins = |_: &Inner, nodes: &mut Vec<Member>| {
-            hello.keeps_log && enroll(nodes, member) && nodes.len() <= MEMBERS_MAX
+            // F3: the entry of an id names the copy that is attached.
+            let is_taken = self.replicas.rival(hello.node, &hello.name, &hello.address).is_some();
+            hello.keeps_log && !is_taken && enroll(nodes, member) && nodes.len() <= MEMBERS_MAX
         };
         let joined = self.change(joins);
         let list = self.list();

@@ -263,7 +263,9 @@ impl Attacher {
         ];
         let silence_max = self.welcome.lease() * SILENT_LEASES;
         let link = self.link(stream, attach.transport, keeps, exports, silence_max)?;
-        self.ship(hello, welcomed, attach, start, link, progress_region)?;
+        self.ship(hello.clone(), welcomed, attach, start, link, progress_region)?;
+        // A copy with the same id may have replaced this node's entry during the handshake. Now none can (F3).
+        self.members.join(&hello).map_err(io::Error::other)?;
         Ok(())
     }
 

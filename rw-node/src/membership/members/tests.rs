@@ -212,3 +212,14 @@ fn no_promotion_overlooks_a_write() {
         "{commits} commits, {promotions} promotions: too few to say anything"
     );
 }
+
+#[test]
+fn f3_a_copy_does_not_replace_the_entry_of_an_attached_ro() {
+    let life = Life::begin(1);
+    let ro = life.members.replicas.add_fake(false);
+    let copy = Hello { node: ro.node, ..hello(&life.dirs, 1) };
+    let original = Hello { name: ro.name.clone(), address: ro.address.clone(), ..copy.clone() };
+    let list = life.members.join(&original).unwrap();
+    assert_eq!(list.nodes.len(), 2);
+    assert_eq!(life.members.join(&copy).unwrap(), list);
+}
