@@ -152,9 +152,19 @@ async fn log_in(
     let mut scram = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
     let first = [name.as_bytes(), &[0], scram.message()].concat();
     say(stream, &first).await?;
-    scram.update(&hear(stream).await.map_err(refused)?).map_err(refused)?;
+    scram.update(&hear(stream).await.map_err(interrupted)?).map_err(refused)?;
     say(stream, scram.message()).await?;
-    scram.finish(&hear(stream).await.map_err(refused)?).map_err(refused)
+    match hear(stream).await {
+        Ok(signature) => scram.finish(&signature).map_err(refused),
+        // A node rejects credentials by closing the connection here, and nowhere else.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(refused(error)),
+        Err(error) => Err(interrupted(error)),
+    }
+}
+
+/// The node failed or stalled. That says nothing about the credentials, so the caller may retry.
+fn interrupted(error: io::Error) -> GreetingError {
+    io::Error::new(error.kind(), format!("connection lost during authentication: {error}")).into()
 }
 
 /// Sends one message of a login.
@@ -175,4 +185,48 @@ pub(crate) async fn hear(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Ve
     let mut message = vec![0; bytes];
     stream.read_exact(&mut message).await?;
     Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// Where a scripted node closes the connection.
+    enum Close {
+        BeforeChallenge,
+        /// The unread bytes make this a reset.
+        DuringProof,
+        AfterProof,
+    }
+
+    async fn failure(close: Close) -> GreetingError {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let node = async {
+            let mut stream = listener.accept().await.unwrap().0;
+            let first = String::from_utf8(hear(&mut stream).await.unwrap()).unwrap();
+            if matches!(close, Close::BeforeChallenge) {
+                return;
+            }
+            let nonce = first.split_once(",r=").unwrap().1;
+            say(&mut stream, format!("r={nonce}x,s=c2FsdA==,i=1").as_bytes()).await.unwrap();
+            stream.peek(&mut [0]).await.unwrap();
+            if matches!(close, Close::AfterProof) {
+                hear(&mut stream).await.unwrap();
+            }
+        };
+        tokio::join!(log_in(&mut client, "user", "secret"), node).0.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn a_node_that_fails_during_authentication_has_not_rejected_the_secret() {
+        for close in [Close::BeforeChallenge, Close::DuringProof] {
+            let error = failure(close).await;
+            assert!(matches!(error, GreetingError::Io(_)), "{error}");
+        }
+        let error = failure(Close::AfterProof).await;
+        assert!(matches!(error, GreetingError::NotAdmitted(_)), "{error}");
+    }
 }
