@@ -3,6 +3,7 @@
 mod bootstrap;
 mod commands;
 mod disks;
+mod handshakes;
 
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
