@@ -28,7 +28,7 @@ pub enum PromotionError {
     /// The promotion quorum is not met.
     #[error(
         "no promotion quorum: {pledged} of the {needed} required members promised ({}), so an acknowledged write \
-         could be lost. Missing: {}. Start one of them, or pass --force",
+         could be lost. Missing: {}. Start one of them with its data, or pass --force",
         describe(.commit), .missing.join(", ")
     )]
     TooFewPledges {

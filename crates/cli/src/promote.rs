@@ -1,5 +1,5 @@
 use clap::Args;
-use headwater_client::{Promotion, PromotionError, ReadFrom};
+use headwater_client::{Client, Promoted, Promotion, PromotionError, ReadFrom};
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
@@ -48,7 +48,7 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
         PromotionError::Client(error) => Failure::of("promotion")(error),
         error => Failure::Failed(error.to_string()),
     })?;
-    Ok(out.outcome(Exit::Done, &promoted, || {
+    let exit = out.outcome(Exit::Done, &promoted, || {
         let before = if promoted.whole {
             "the previous RW stepped down, and nothing is lost"
         } else if promoted.fenced {
@@ -57,8 +57,29 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
             "writes that this node had not received are lost"
         };
         format!(
-            "{} at {} is the RW of epoch {}, from LSN {} on; {before}; no write was accepted for {} ms",
+            "{} at {} is the RW of epoch {}, from LSN {} on; {before}; the takeover took {} ms",
             promoted.name, promoted.address, promoted.epoch, promoted.from, promoted.without_rw_ms
         )
-    }))
+    });
+    // An RW that stepped down returns as an RO, but may not respond yet.
+    if !promoted.whole
+        && let Some(warning) = too_few_replicas(&client, &promoted).await
+    {
+        out.note(warning);
+    }
+    Ok(exit)
+}
+
+/// A promotion quorum can be smaller than a commit quorum, and `--force` needs neither.
+async fn too_few_replicas(client: &Client, promoted: &Promoted) -> Option<String> {
+    let nodes: Vec<_> = client.status().await.into_iter().filter_map(|(_, status)| status.ok()).collect();
+    let rw = nodes.iter().find(|node| node.address == promoted.address)?;
+    let (commit, members) = (rw.commit?, rw.members.others(rw.node, &rw.address));
+    let responding = members.filter(|member| nodes.iter().any(|node| node.node == member.node)).count();
+    (responding < usize::from(commit.replicas())).then(|| {
+        format!(
+            "writes are still blocked: too few ROs respond ({responding}) for the commit mode `{commit}`. \
+             Start the missing members, or replace them (docs/runbooks.md)"
+        )
+    })
 }

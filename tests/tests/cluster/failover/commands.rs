@@ -1,17 +1,18 @@
 //! Concurrent, interrupted and ambiguous promotion commands (F4, F5, F7).
 
 use std::fs;
+use std::process::Command;
 
 use futures_util::future::join_all;
 use headwater_client::{Promotion, PromotionError};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeReport, Role};
-use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::cluster::{Cluster, PATIENCE, program};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::promotion::{assert_not_promoted, hand_over};
 
-use super::{append, assert_entries, shard, start};
+use super::{append, append_everywhere, assert_entries, shard, start};
 
 fn switchover(to: &str) -> Promotion {
     Promotion { to: Some(to.into()), in_order: true, ..Promotion::default() }
@@ -141,4 +142,17 @@ async fn an_ambiguous_target_is_an_error() {
     assert_eq!(cluster.rw.status().await.epoch, Epoch::new(1));
     let id = cluster.ros[1].status().await.node.to_string();
     assert_eq!(hand_over(&client, &id).await.result().address, cluster.ros[1].address());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promote_warns_if_the_new_rw_has_too_few_ros_to_commit() {
+    for (commit, ros, is_blocked) in [("flushed 1", 1, true), ("flushed 1", 2, false), ("local", 1, false)] {
+        let mut cluster = Cluster::start_of_equals(&[("commit", commit)], &vec!["shm"; ros]).await;
+        append_everywhere(&cluster).await;
+        cluster.rw.kill();
+        let args = ["promote", "--nodes", cluster.ros[0].address()];
+        let output = Command::new(program("headwater")).args(args).output().unwrap();
+        let warns = String::from_utf8_lossy(&output.stderr).contains("writes are still blocked");
+        assert_eq!((output.status.code(), warns), (Some(0), is_blocked), "{commit}, {ros} ROs: {output:?}");
+    }
 }
