@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has committed records that its RW has lost'
           description: The RW's disk was rolled back. Keep this RO's data directory, and promote the most up-to-date RO with `headwater promote`.
-          runbook: docs/failover.md
+          runbook: docs/runbooks.md#recover-from-a-rolled-back-disk
 
       - alert: HeadwaterDiskFull
         expr: headwater_disk_full == 1
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: Writes to {{ $labels.instance }} wait for ROs that are not there
           description: Start ROs until as many follow as a commit waits for. `headwater status` says why one does not count.
-          runbook: docs/operations.md#promotion
+          runbook: docs/operations.md#membership
 
       - alert: HeadwaterOverloaded
         expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is not attached to its RW'
           description: It answers no strong reads. `headwater status` says why it is not attached.
-          runbook: docs/operations.md#troubleshooting
+          runbook: docs/troubleshooting.md
 
       - alert: HeadwaterReplicaBehind
         expr: headwater_lag_seconds > 10 and on (instance) headwater_upstream_connected == 1
@@ -80,7 +80,7 @@ groups:
         annotations:
           summary: No commit may rest on {{ $labels.replica }} at {{ $labels.address }}
           description: It keeps no log, or a member that is away has not heard of it; `headwater status` says which.
-          runbook: docs/operations.md#promotion
+          runbook: docs/operations.md#membership
 
       - alert: HeadwaterReadLeaseMissing
         expr: sum by (instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1 and on (instance) headwater_upstream_connected == 1
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: The archive lacks {{ $value | humanize1024 }}B of the log of {{ $labels.instance }}
           description: The RW's log says why it cannot be written. Past log_keep_bytes the archive gets a gap.
-          runbook: docs/operations.md#archive
+          runbook: docs/backup.md
 
       - alert: HeadwaterConnectionsTurnedAway
         expr: sum by (instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
@@ -123,7 +123,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} turns clients away: too many connections'
           description: Raise connections_max, or the limit of open files.
-          runbook: docs/operations.md#both-nodes
+          runbook: docs/configuration.md#network
 
       - alert: HeadwaterLogLinesDropped
         expr: increase(headwater_log_lines_dropped_total[15m]) > 0
@@ -139,4 +139,4 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} does not flush what it writes'
           description: A crash of its host loses what was acknowledged. Start it without `fsync = "off"`.
-          runbook: docs/operations.md#both-nodes
+          runbook: docs/configuration.md#storage

@@ -121,7 +121,7 @@ pub struct Doors {
     pub http: Option<String>,
 }
 
-/// Positions in the log. Which node has which: DESIGN's *append/flushed/visible* (RW), *received/applied* (RO).
+/// Positions in the log. `docs/life-of-a-write.md` says which role has which.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Positions {
     /// RW: copied into the ring.

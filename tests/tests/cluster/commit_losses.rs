@@ -1,4 +1,4 @@
-//! What each commit mode can lose in which failure: the table in `docs/failures.md`, a test for each column and in it a case for each row.
+//! What each commit mode can lose in which failure: the table in `docs/failures.md`, a test for each row and in it a case for each column.
 //!
 //! Each case forces the worst that its mode allows: the last write is acknowledged as soon as it is where the mode asks for it, and it is
 //! nowhere else. "Lost" in a case means that it is gone afterwards, and nothing older is.

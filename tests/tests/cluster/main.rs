@@ -23,6 +23,7 @@ mod histories;
 mod http;
 mod launcher;
 mod linearizable;
+mod manual;
 mod overload;
 mod page;
 mod programs;

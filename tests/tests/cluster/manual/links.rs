@@ -1,0 +1,74 @@
+//! Links within the repository. External URLs are not checked.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+use super::{read, root};
+
+fn pages(directory: &str) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+}
+
+fn links(markdown: &str) -> Vec<String> {
+    let targets = Parser::new_ext(markdown, Options::ENABLE_TABLES).filter_map(|event| match event {
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => Some(dest_url.to_string()),
+        _ => None,
+    });
+    targets.filter(|target| !target.contains("://")).collect()
+}
+
+/// The anchors that GitHub gives to the headings, and explicit ones.
+fn anchors(markdown: &str) -> Vec<String> {
+    let (mut anchors, mut heading) = (Vec::new(), String::new());
+    for event in Parser::new(markdown) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => heading.clear(),
+            Event::Text(text) | Event::Code(text) => heading.push_str(&text),
+            Event::InlineHtml(tag) if tag.starts_with("<a id=") => {
+                anchors.extend(tag.split('"').nth(1).map(str::to_owned));
+            }
+            Event::End(TagEnd::Heading(_)) => {
+                heading.retain(|c| c.is_alphanumeric() || " -_".contains(c));
+                anchors.push(heading.to_lowercase().replace(' ', "-"));
+            }
+            _ => {}
+        }
+    }
+    anchors
+}
+
+fn resolves(page: &Path, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    target.exists() && (anchor.is_empty() || anchors(&read(target)).iter().any(|known| known == anchor))
+}
+
+#[test]
+fn every_link_resolves() {
+    let mut broken = Vec::new();
+    for page in pages(".").chain(pages("docs")) {
+        let links = links(&read(&page)).into_iter().filter(|link| !resolves(&page, link));
+        broken.extend(links.map(|link| format!("{}: {link}", page.display())));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn the_readme_links_every_page() {
+    let linked = Vec::from_iter(links(&read("README.md")).iter().map(|link| root().join(link)));
+    let missing = Vec::from_iter(pages("docs").filter(|page| !linked.contains(page)));
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn every_alert_has_a_runbook() {
+    let alerts = read("deploy/prometheus/alerts.yml");
+    let mut runbooks =
+        Vec::from_iter(alerts.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")));
+    assert_eq!(runbooks.len(), alerts.matches("- alert:").count());
+    runbooks.retain(|link| !resolves(&root().join("README.md"), link));
+    assert!(runbooks.is_empty(), "{runbooks:#?}");
+}
