@@ -1,4 +1,4 @@
-//! Memory that other processes read and write while we do, and the crate's only unsafe code.
+//! Memory that other processes read and write while we do.
 //!
 //! - It is reached as atomics only, never as `&[u8]` or `&mut`: for the compiler another process's access is another
 //!   thread's, and between atomics there are no data races.
