@@ -193,7 +193,7 @@ async fn main() {
     nodes.append(&mut ros);
     for node in &mut nodes {
         node.kill();
-        node.set("etcd", etcd.endpoint()).set("etcd-ttl", "3s");
+        node.set("etcd", etcd.endpoint());
     }
     for node in &mut nodes {
         node.spawn();
@@ -224,5 +224,5 @@ async fn main() {
     println!("cat of the checkpoint                    {}", shown(cats));
     println!("RW killed and started to first write     {}", shown(rw_starts));
     println!("RO killed and started to strong read     {}", shown(ro_starts));
-    println!("RW lost to first write, by etcd (3 s)    {}", shown(promotions));
+    println!("RW lost to first write, by etcd          {}", shown(promotions));
 }
