@@ -32,5 +32,5 @@ pub use error::ClientError;
 pub use headwater_protocol::{CommitMode, Consistency, Entry, ErrorKind, Lsn, Seqno, ShardName};
 pub use headwater_security::Identity;
 pub use operation::{Cas, Head, Scan, Shards, Truncated};
-pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, run_promotion};
+pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
 pub use watch::Watch;

@@ -56,10 +56,22 @@ pub struct Promoted {
     pub whole: bool,
     /// The number of ROs that promised.
     pub pledged: usize,
-    /// A quorum promised, so no write in the default commit mode is lost.
+    /// A quorum promised, so no write in the default commit mode is lost, unless it was only in the memory of an RO
+    /// that has restarted. [`PromotionReport::may_have_lost_writes`] accounts for that too.
     pub fenced: bool,
     /// Milliseconds from the step-down, or from the start of the command, until the new RW served.
     pub without_rw_ms: u64,
+}
+
+/// The complete result of a promotion.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PromotionReport {
+    /// The new RW.
+    #[serde(flatten)]
+    pub promoted: Promoted,
+    /// If false, the new RW has every write that was acknowledged in the default commit mode.
+    pub may_have_lost_writes: bool,
 }
 
 impl Client {
@@ -68,13 +80,21 @@ impl Client {
     /// If the target cannot take over after the RW has stepped down, the previous RW is promoted again and the
     /// result is [`PromotionError::Unfinished`]. It also takes its role back if this future is dropped.
     pub async fn promote(&self, promotion: &Promotion) -> Result<Promoted, PromotionError> {
-        let (promoted, address) = match run_promotion(self, &promotion.request()).await {
+        Ok(self.promote_with_report(promotion).await?.promoted)
+    }
+
+    /// Like [`Client::promote`], with the complete result.
+    pub async fn promote_with_report(
+        &self,
+        promotion: &Promotion,
+    ) -> Result<PromotionReport, PromotionError> {
+        let (report, address) = match run_promotion(self, &promotion.request()).await {
             Err(PromotionError::Client(ClientError::NoRw { .. })) => return Err(self.no_rw().into()),
             result => result?,
         };
         // This client may not reach the node at its advertised address.
         self.nodes().follow_hint(&address);
-        Ok(promoted)
+        Ok(report)
     }
 }
 

@@ -193,12 +193,15 @@ impl State {
 
     /// Summarizes the log for failover decisions.
     pub(crate) fn failover_status(&self) -> FailoverStatus {
+        // Read first, so that a node that has caught up reports the positions that it reached (F11).
+        let catching_up = self.positions.fresh_as_of_us.load(Ordering::Acquire) == 0;
         let (committed, end) = match self.control.resting_stand() {
             Some(stand) => (stand.applied.lsn, stand.received.lsn),
             None => (self.positions.applied.get(), Lsn::new(self.positions.received.load(Ordering::Relaxed))),
         };
         let summarize = |identity: &LogIdentity| FailoverStatus::of_log(&identity.history, committed, end);
         let mut status = self.identity.lock().as_ref().map(summarize).unwrap_or_default();
+        status.catching_up = catching_up;
         status.candidate = self.control.is_promoted();
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
         status

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use headwater_failover::promotion::{Attempt, Contention, Mode, Refusal, Request, Survey};
+use headwater_failover::promotion::{Attempt, Contention, Mode, RESTART_GRACE, Refusal, Request, Survey};
 use headwater_protocol::Epoch;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 use uuid::Uuid;
 
 use super::steps::Steps;
-use super::{ControlPlane, Promoted, PromotionError};
+use super::{ControlPlane, PromotionError, PromotionReport};
 use crate::nodes::STATUS_TIMEOUT;
 
 /// How long another attempt may hold promises before this command outbids it. Safety does not depend on it.
@@ -67,7 +67,7 @@ pub(super) struct Command<'a, P> {
 pub async fn run_promotion(
     plane: &impl ControlPlane,
     request: &Request,
-) -> Result<(Promoted, String), PromotionError> {
+) -> Result<(PromotionReport, String), PromotionError> {
     let began = Instant::now();
     let mut command = Command { plane, request, without_rw_since: began, disrupted: None, found: None };
     let mut period = Duration::ZERO;
@@ -89,7 +89,7 @@ pub async fn run_promotion(
 }
 
 impl<P: ControlPlane> Command<'_, P> {
-    async fn attempt(&mut self, id: Uuid) -> Result<(Promoted, String), Failure> {
+    async fn attempt(&mut self, id: Uuid) -> Result<(PromotionReport, String), Failure> {
         let attempt = Attempt::plan(self.request, self.quiet_survey().await?, id)?;
         Steps::new(self, attempt).run().await
     }
@@ -125,6 +125,7 @@ impl<P: ControlPlane> Command<'_, P> {
             Failure::Final(_)
             | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => None,
             _ if self.disrupted.is_some() => Some(DISRUPTED_RETRY),
+            Failure::Refused(Refusal::Restarted(_)) => Some(RESTART_GRACE + WAITING_RETRY),
             Failure::Refused(
                 Refusal::Contested(_) | Refusal::NoRw | Refusal::Detached { by_promise: false, .. },
             ) => Some(WAITING_RETRY),

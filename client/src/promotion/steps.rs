@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::command::{Command, Failure};
-use super::{ControlPlane, Promoted, PromotionError};
+use super::{ControlPlane, Promoted, PromotionError, PromotionReport};
 use crate::ClientError;
 
 /// How long a node may take to respond to a command that it only has to persist.
@@ -40,7 +40,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         Steps { command, attempt, voters, promises: Vec::new() }
     }
 
-    pub(super) async fn run(mut self) -> Result<(Promoted, String), Failure> {
+    pub(super) async fn run(mut self) -> Result<(PromotionReport, String), Failure> {
         // Before anything changes. The check that safety depends on follows the promises.
         check_down(self.attempt.must_be_down(self.voters.iter())).await?;
         self.step_down().await?;
@@ -60,7 +60,9 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
                 "the switchover was rolled back, and {} is the RW again with all of its writes. Cause: {cause}",
                 rw.name
             )))),
-            None => Ok((promoted, rw.address)),
+            None => {
+                Ok((PromotionReport { promoted, may_have_lost_writes: choice.may_lose_writes }, rw.address))
+            }
         }
     }
 
@@ -167,6 +169,9 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     async fn complete(&self, choice: &Choice) -> Result<Promoted, Failure> {
         let (rw, epoch) = (&choice.candidate.node, self.attempt.pledge().epoch);
         info!(rw = rw.name, %epoch, from = %choice.candidate.last.lsn, "promoted");
+        if choice.may_lose_writes {
+            warn!(rw = rw.name, %epoch, "the promoted node may lack acknowledged writes");
+        }
         let unfinished = |what| PromotionError::Unfinished(format!("{} was promoted but {what}", rw.name));
         // The promotion may still be on its way, and a candidate of version 0.1.0 looks like any RO.
         let sent = Instant::now();

@@ -44,17 +44,18 @@ pub(crate) async fn switchover(
 
 async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Replicas).await?;
-    let promoted = client.promote(&promotion).await.map_err(|error| match error {
+    let report = client.promote_with_report(&promotion).await.map_err(|error| match error {
         PromotionError::Client(error) => Failure::of("promotion")(error),
         error => Failure::Failed(error.to_string()),
     })?;
-    let exit = out.outcome(Exit::Done, &promoted, || {
+    let promoted = &report.promoted;
+    let exit = out.outcome(Exit::Done, &report, || {
         let before = if promoted.whole {
             "the previous RW stepped down, and nothing is lost"
-        } else if promoted.fenced {
+        } else if !report.may_have_lost_writes {
             "no write in the default commit mode is lost"
         } else {
-            "writes that this node had not received are lost"
+            "any acknowledged writes that this node lacks are lost"
         };
         format!(
             "{} at {} is the RW of epoch {}, from LSN {} on; {before}; the takeover took {} ms",
@@ -63,7 +64,7 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
     });
     // An RW that stepped down returns as an RO, but may not respond yet.
     if !promoted.whole
-        && let Some(warning) = too_few_replicas(&client, &promoted).await
+        && let Some(warning) = too_few_replicas(&client, promoted).await
     {
         out.note(warning);
     }

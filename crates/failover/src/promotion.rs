@@ -1,4 +1,4 @@
-//! One promotion attempt (F4 to F7). Its driver takes these steps:
+//! One promotion attempt (F4 to F7, F11). Its driver takes these steps:
 //!
 //! 1. Collect a [`Survey`] and call [`Attempt::plan`].
 //! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
@@ -14,6 +14,8 @@ mod candidate;
 mod refusal;
 mod survey;
 
+use std::time::Duration;
+
 use headwater_protocol::replication::Members;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
@@ -21,6 +23,9 @@ use crate::NodeView;
 pub use attempt::Attempt;
 pub use refusal::Refusal;
 pub use survey::{Contention, Survey};
+
+/// F11. How long after an RO's restart a promotion that depends on it waits for the previous RW.
+pub const RESTART_GRACE: Duration = Duration::from_secs(10);
 
 /// Who asks for the promotion, and what fences the previous RW.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -90,8 +95,10 @@ pub struct Choice {
     pub members: Members,
     /// The previous RW stepped down, and the candidate has its whole log.
     pub lossless: bool,
-    /// A quorum promised, so no write in the default commit mode is lost.
+    /// A quorum promised, so the candidate has every write in the default commit mode that the ROs still have.
     pub fenced: bool,
+    /// False if the promotion is lossless, or fenced by ROs that cannot have lost records in a restart (F11).
+    pub may_lose_writes: bool,
 }
 
 /// F7. Whether this RO was the RW and has promised an epoch that it has not seen start.

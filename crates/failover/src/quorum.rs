@@ -58,6 +58,12 @@ impl Quorum {
         self.replicas().is_some_and(|k| k > 0)
     }
 
+    /// F11. Whether `node` may have lost records that it acknowledged: they were only in its memory, and it restarted.
+    pub(crate) fn may_have_lost_records(&self, node: &NodeView) -> bool {
+        matches!(self.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_)))
+            && node.log.as_ref().is_some_and(|log| log.catching_up)
+    }
+
     /// Whether two disjoint quorums could each promote an RW that can commit without the other.
     pub fn can_split(&self) -> bool {
         self.size() >= 2 && 2 * self.size() <= self.members.nodes.len()

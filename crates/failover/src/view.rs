@@ -1,5 +1,7 @@
 //! What a decision knows about one node.
 
+use std::time::Duration;
+
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::status::{FailoverStatus, LogPosition, NodeReport, Role};
 use headwater_protocol::{CommitMode, Epoch, Lsn};
@@ -36,6 +38,8 @@ pub struct NodeView {
     pub cluster_id: Option<Uuid>,
     /// Its role.
     pub role: NodeRole,
+    /// The age of its process.
+    pub uptime: Duration,
     /// The latest epoch that it has served or followed.
     pub epoch: Epoch,
     /// It neither serves nor follows an earlier epoch.
@@ -80,6 +84,7 @@ impl NodeView {
             cluster: report.cluster.clone(),
             cluster_id: report.cluster_id,
             role,
+            uptime: Duration::from_secs(report.uptime_s),
             epoch: report.epoch,
             promised: report.pledged,
             keeps_log: report.keeps_log,

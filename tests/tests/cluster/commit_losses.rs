@@ -70,6 +70,9 @@ impl Scene {
             // Who promotes one of them must know of both.
             ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
         }
+        for ro in &cluster.ros {
+            ro.until_report("it has caught up", |ro| !ro.failover.as_ref().unwrap().catching_up).await;
+        }
         let lsn = write(&cluster.rw, "older", PATIENCE).await.unwrap();
         let is_everywhere = |status: &NodeStatus| {
             status.replicas.len() == 2 && status.replicas.iter().all(|ro| ro.persisted >= lsn)
@@ -107,6 +110,16 @@ async fn left_after_a_promotion(cluster: &Cluster) -> Vec<String> {
     left(cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap()).await
 }
 
+/// Runs `headwater promote`, which must report a possible loss exactly if `expected` has one.
+async fn assert_promotion_leaves(cluster: &Cluster, expected: &[&str], mode: &str) {
+    let mut command = Command::new(program("headwater"));
+    let output = command.args(["promote", "--json", "--nodes", cluster.ros[0].address()]).output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["may_have_lost_writes"], expected == LOST, "{mode}: {report}");
+    let rw = cluster.ros.iter().find(|ro| report["name"] == ro.name()).unwrap();
+    assert_eq!(left(rw).await, expected, "{mode}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rw_crashes_and_starts_again() {
     let case = async |mode| {
@@ -128,7 +141,7 @@ async fn the_rw_crashes_and_starts_again() {
 async fn the_rw_is_lost_for_good_and_an_ro_is_promoted() {
     let case = async |mode, expected: &[&str]| {
         let cluster = Scene::with_a_last_write(mode).await.lose_rw(expected);
-        assert_eq!(left_after_a_promotion(&cluster).await, expected, "{mode}");
+        assert_promotion_leaves(&cluster, expected, mode).await;
     };
     case(LOCAL, LOST).await;
     case(RECEIVED, KEPT).await;
@@ -158,6 +171,24 @@ async fn all_crash_together_and_start_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn f11_all_crash_and_a_promotion_starts_before_the_rw_is_back() {
+    let Scene { mut cluster, network, disk } = Scene::with_a_last_write(RECEIVED).await;
+    cluster.rw.kill();
+    cluster.ros.iter_mut().for_each(Node::kill);
+    network.set(Mode::Open);
+    disk.set_disk_hangs(false);
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    let election = Promotion { rw_is_fenced: true, ..Promotion::default() };
+    let waits = |error: &PromotionError| error.to_string().contains("has just restarted");
+    assert_not_promoted(&cluster.client().await, &election, waits).await;
+    // It opens its port only after 1.25 leases.
+    cluster.rw.spawn();
+    assert_eq!(left_after_a_promotion(&cluster).await, KEPT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_rws_disk_is_lost_and_the_ros_crash() {
     let case = async |mode, expected: &[&str]| {
         let mut scene = Scene::with_a_last_write(mode).await;
@@ -166,7 +197,7 @@ async fn the_rws_disk_is_lost_and_the_ros_crash() {
         for ro in &mut cluster.ros {
             ro.start().await;
         }
-        assert_eq!(left_after_a_promotion(&cluster).await, expected, "{mode}");
+        assert_promotion_leaves(&cluster, expected, mode).await;
     };
     case(LOCAL, LOST).await;
     case(RECEIVED, LOST).await;

@@ -5,7 +5,7 @@ use headwater_protocol::replication::Member;
 use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
 
-use super::{Choice, Contention, Mode, Promise, Refusal, Request, Survey, candidate};
+use super::{Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate};
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -139,6 +139,9 @@ impl Attempt {
                 return Err(Refusal::Incomplete(candidate.node.name.clone()));
             }
             self.check_quorum(&quorum, promised.clone(), lossless)?;
+            if !lossless {
+                self.check_restarts(&quorum, promised.clone())?;
+            }
             if let Some(owner) = &self.term_owner
                 && !promised.clone().any(|node| node.is_member(owner))
             {
@@ -151,8 +154,11 @@ impl Attempt {
             _ => candidate.last.lsn.advance(UNSEEN_MAX),
         };
         let trusted = promised.filter(|node| self.survey.trusts(node));
-        let fenced = has_all_commits && quorum.fences() && quorum.is_met_by(trusted);
-        Ok(Choice { candidate: candidate.clone(), handed_out, members: quorum.members, lossless, fenced })
+        let fenced = has_all_commits && quorum.fences() && quorum.is_met_by(trusted.clone());
+        let is_intact =
+            fenced && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
+        let (candidate, may_lose_writes) = (candidate.clone(), !lossless && !is_intact);
+        Ok(Choice { candidate, handed_out, members: quorum.members, lossless, fenced, may_lose_writes })
     }
 
     /// F7. The RW that has stepped down, if this attempt must not leave the cluster without one.
@@ -225,7 +231,31 @@ impl Attempt {
             }
             _ => {}
         }
-        self.check_quorum(&self.surveyed_quorum(), self.voters().chain(self.cooperating_rw()), true)
+        let quorum = self.surveyed_quorum();
+        self.check_quorum(&quorum, self.voters().chain(self.cooperating_rw()), true)?;
+        let reaches_whole_log = match self.previous {
+            Previous::Absent(_) => false,
+            Previous::Serving(_) => self.candidates().any(|ro| ro.attached),
+            Previous::SteppedDown(..) | Previous::Former(_) => true,
+        };
+        if reaches_whole_log { Ok(()) } else { self.check_restarts(&quorum, self.voters()) }
+    }
+
+    /// F11. Nodes that crash together tend to return together, and the RW has flushed every acknowledged write.
+    /// The wait is bounded because the RW may never return.
+    fn check_restarts<'a>(
+        &self,
+        quorum: &Quorum,
+        promised: impl Iterator<Item = &'a NodeView> + Clone,
+    ) -> Result<(), Refusal> {
+        let is_recent = |node: &&NodeView| quorum.may_have_lost_records(node) && node.uptime < RESTART_GRACE;
+        let trusted = promised.filter(|node| self.survey.trusts(node));
+        match trusted.clone().find(is_recent) {
+            Some(ro) if !quorum.is_met_by(trusted.filter(|node| !is_recent(node))) => {
+                Err(Refusal::Restarted(ro.name.clone()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// F4.

@@ -49,6 +49,12 @@ pub enum Refusal {
         /// The names and addresses of the others.
         missing: Vec<String>,
     },
+    /// The quorum depends on this RO, which has just restarted (F11).
+    #[error(
+        "{0} has just restarted, and may have lost writes that only the previous RW still has. \
+         Start that RW, or promote again once {0} has run for {grace:?}", grace = super::RESTART_GRACE
+    )]
+    Restarted(String),
     /// The target is not the most up-to-date node.
     #[error("{} is behind {}", .target.0, .best.0)]
     Behind {

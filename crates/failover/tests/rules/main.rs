@@ -1,4 +1,4 @@
-//! The rules F1 to F10 of `docs/failover.md`, one decision at a time. `tests/model` checks them together.
+//! The rules F1 to F11 of `docs/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
@@ -8,6 +8,7 @@ mod log_summary;
 mod membership;
 mod one_winner;
 mod quorum;
+mod restarted;
 mod serving;
 mod startup;
 mod switchover;

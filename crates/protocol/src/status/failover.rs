@@ -10,12 +10,15 @@ const EPOCHS_MAX: usize = 16;
 
 /// A summary of a node's log, and its part in a failover.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct FailoverStatus {
     /// This RO has been promoted, and waits for the previous epoch's leases to expire.
     pub candidate: bool,
     /// This RO stays detached because it has committed records that the RW has lost.
     pub rollback_detected: bool,
+    /// This RO has not reached an RW's commit LSN since it started, so it may lack records that it had received.
+    pub catching_up: bool,
     /// Where the log's latest epochs end, oldest first.
     pub epochs: Vec<LogPosition>,
     /// The end of the last record that the node knows to be committed.

@@ -1,0 +1,67 @@
+//! Promises of ROs that may have lost acknowledged records in a restart (F11).
+
+use std::time::Duration;
+
+use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
+use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::CommitMode;
+
+use crate::fixtures::{cluster, log, plan, promises, promote, set_log};
+
+/// `n` members, the last of which has just restarted.
+fn after_restart(n: usize, commit: CommitMode) -> Vec<NodeView> {
+    let mut nodes = cluster(n, commit.replicas().into());
+    nodes.iter_mut().for_each(|node| node.commit = Some(commit));
+    log(&mut nodes[n - 1]).catching_up = true;
+    nodes
+}
+
+#[test]
+fn f11_a_quorum_with_a_restarted_ro_waits_and_then_guarantees_nothing() {
+    for commit in [CommitMode::Received(1), CommitMode::Applied(1)] {
+        for mode in [Mode::Failover, Mode::Election] {
+            let mut ros = after_restart(3, commit).split_off(1);
+            ros[1].uptime = RESTART_GRACE - Duration::from_secs(1);
+            // Before any promise, which would keep the RW from resuming.
+            assert_eq!(plan(mode, None, &ros), Err(Refusal::Restarted("n2".into())));
+            assert!(promote(Mode::Forced, None, &ros).unwrap().may_lose_writes);
+            ros[1].uptime = RESTART_GRACE;
+            assert!(promote(mode, None, &ros).unwrap().may_lose_writes);
+        }
+    }
+}
+
+#[test]
+fn f11_flushed_commits_survive_a_restart() {
+    assert!(
+        !promote(Mode::Failover, None, &after_restart(3, CommitMode::Flushed(1))[1..])
+            .unwrap()
+            .may_lose_writes
+    );
+}
+
+#[test]
+fn f11_a_quorum_without_the_restarted_ro_does_not_wait() {
+    let nodes = after_restart(4, CommitMode::Received(2));
+    let attempt = plan(Mode::Failover, None, &nodes[1..]).unwrap();
+    assert!(!attempt.choose(&promises(&nodes[1..])).unwrap().may_lose_writes);
+    assert_eq!(attempt.choose(&promises(&nodes[2..])), Err(Refusal::Restarted("n3".into())));
+}
+
+#[test]
+fn f11_the_previous_rw_supplies_what_the_ros_lost() {
+    let mut nodes = after_restart(3, CommitMode::Received(1));
+    nodes.iter_mut().for_each(|node| log(node).catching_up = true);
+    nodes[0].role = NodeRole::Ro;
+    set_log(&mut nodes[0], 100, 200);
+    let choice = promote(Mode::Election, None, &nodes).unwrap();
+    assert_eq!((&*choice.candidate.node.name, choice.lossless, choice.may_lose_writes), ("n0", true, false));
+}
+
+#[test]
+fn f11_a_returning_rw_steps_down_only_once_it_can_ship_its_log() {
+    let mut nodes = after_restart(2, CommitMode::Received(1));
+    assert!(plan(Mode::Failover, None, &nodes).is_ok());
+    nodes[1].attached = false;
+    assert_eq!(plan(Mode::Failover, None, &nodes), Err(Refusal::Restarted("n1".into())));
+}
