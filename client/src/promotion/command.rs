@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_failover::promotion::{Attempt, Contention, Mode, RESTART_GRACE, Refusal, Request, Survey};
 use headwater_protocol::Epoch;
 use tokio::time::{Instant, sleep};
-use tracing::debug;
+use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::steps::Steps;
@@ -22,6 +22,8 @@ const REFUSED_RETRY: Duration = Duration::from_secs(1);
 const WAITING_RETRY: Duration = Duration::from_secs(8);
 /// The same once the RW may have stepped down.
 const DISRUPTED_RETRY: Duration = Duration::from_secs(20);
+/// The same while the quorum depends on restarted ROs (F11).
+const RESTARTED_RETRY: Duration = RESTART_GRACE.saturating_mul(2);
 /// The shortest pause between two surveys.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -77,6 +79,11 @@ pub async fn run_promotion(
             Ok(promoted) => return Ok(promoted),
             Err(failure) => failure,
         };
+        if let Failure::Refused(Refusal::Restarted(ro)) = &failure
+            && period < RESTARTED_RETRY
+        {
+            warn!(ro, "an RO has just restarted; waiting for the previous RW");
+        }
         let timed_out = began.elapsed() - age >= STATUS_TIMEOUT;
         period = command.retry_period(&failure, timed_out).map_or(Duration::ZERO, |next| next.max(period));
         if age >= period {
@@ -120,12 +127,12 @@ impl<P: ControlPlane> Command<'_, P> {
     /// For how long from its start the command retries after `failure`; `None` if it ends now.
     fn retry_period(&self, failure: &Failure, timed_out: bool) -> Option<Duration> {
         match failure {
+            Failure::Refused(Refusal::Restarted(_)) => Some(RESTARTED_RETRY),
             // A node that promotes itself has its own schedule.
             _ if matches!(self.request.mode, Mode::Election | Mode::Recovery) => None,
             Failure::Final(_)
             | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => None,
             _ if self.disrupted.is_some() => Some(DISRUPTED_RETRY),
-            Failure::Refused(Refusal::Restarted(_)) => Some(RESTART_GRACE + WAITING_RETRY),
             Failure::Refused(
                 Refusal::Contested(_) | Refusal::NoRw | Refusal::Detached { by_promise: false, .. },
             ) => Some(WAITING_RETRY),

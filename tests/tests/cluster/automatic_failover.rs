@@ -352,3 +352,28 @@ async fn f7_no_election_starts_while_the_previous_rw_recovers_its_log() {
         assert_eq!(ro.status().await.pledged, Epoch::NONE);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f11_restarted_ros_wait_for_the_rw_but_not_forever() {
+    for rw_returns in [true, false] {
+        let etcd = Etcd::start().await;
+        let mut cluster = cluster(&etcd, SHORT_TTL, "received 1").await;
+        let lsn = append(&cluster.client().await, "one").await;
+        cluster.rw.on_an_ros_disk(lsn).await;
+        cluster.ros.iter_mut().for_each(Node::kill);
+        // This releases the leader key, so the election starts at once.
+        cluster.rw.terminate();
+        cluster.rw.exited().await;
+        for ro in &mut cluster.ros {
+            ro.start().await;
+        }
+        let logged = |cluster: &Cluster, text| cluster.nodes().any(|node| node.log().contains(text));
+        eventually("an RO waits", async || logged(&cluster, "waiting for the previous RW").then_some(()))
+            .await;
+        if rw_returns {
+            cluster.rw.start().await;
+        }
+        settled(&Vec::from_iter(cluster.nodes().skip(usize::from(!rw_returns))), Epoch::new(1)).await;
+        assert_eq!(logged(&cluster, "may lack acknowledged writes"), !rw_returns);
+    }
+}

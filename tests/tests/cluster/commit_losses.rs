@@ -180,9 +180,6 @@ async fn f11_all_crash_and_a_promotion_starts_before_the_rw_is_back() {
     for ro in &mut cluster.ros {
         ro.start().await;
     }
-    let election = Promotion { rw_is_fenced: true, ..Promotion::default() };
-    let waits = |error: &PromotionError| error.to_string().contains("has just restarted");
-    assert_not_promoted(&cluster.client().await, &election, waits).await;
     // It opens its port only after 1.25 leases.
     cluster.rw.spawn();
     assert_eq!(left_after_a_promotion(&cluster).await, KEPT);

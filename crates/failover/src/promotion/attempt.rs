@@ -127,8 +127,8 @@ impl Attempt {
             candidate::pick(&self.survey, promises, self.target.as_ref(), self.mode)?;
         let promised = promises.iter().map(|promise| &promise.node);
         let quorum = Quorum::of(self.survey.nodes.iter().chain(promised.clone()));
-        let misses_successor =
-            self.may_have_successor(&quorum) && !quorum.missing(promised.clone()).is_empty();
+        let misses_successor = self.misses_epoch(&quorum)
+            || (self.may_have_successor(&quorum) && !quorum.missing(promised.clone()).is_empty());
         let lossless = has_all_commits && !misses_successor && self.has_whole_log(candidate, promises);
         // The RW's own promise counts only if the candidate has what the RW has.
         let promised = promised.chain(self.cooperating_rw().filter(|_| lossless));
@@ -194,6 +194,12 @@ impl Attempt {
         matches!(self.previous, Previous::Former(_)) && !quorum.fences()
     }
 
+    /// F11. Whether a restarted RO has followed an epoch of which no responding node has a record. It persisted
+    /// that epoch's member list before it acknowledged anything.
+    fn misses_epoch(&self, quorum: &Quorum) -> bool {
+        self.voters().any(|ro| quorum.may_have_lost_records(ro) && ro.members.epoch > self.survey.epoch())
+    }
+
     fn needs_whole_log(&self) -> bool {
         match self.mode {
             Mode::Switchover | Mode::Recovery => true,
@@ -236,7 +242,7 @@ impl Attempt {
         let reaches_whole_log = match self.previous {
             Previous::Absent(_) => false,
             Previous::Serving(_) => self.candidates().any(|ro| ro.attached),
-            Previous::SteppedDown(..) | Previous::Former(_) => true,
+            Previous::SteppedDown(..) | Previous::Former(_) => !self.misses_epoch(&quorum),
         };
         if reaches_whole_log { Ok(()) } else { self.check_restarts(&quorum, self.voters()) }
     }

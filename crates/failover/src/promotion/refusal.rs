@@ -52,7 +52,7 @@ pub enum Refusal {
     /// The quorum depends on this RO, which has just restarted (F11).
     #[error(
         "{0} has just restarted, and may have lost writes that only the previous RW still has. \
-         Start that RW, or promote again once {0} has run for {grace:?}", grace = super::RESTART_GRACE
+         Start that RW, promote again once {0} has run for {grace:?}, or pass --force", grace = super::RESTART_GRACE
     )]
     Restarted(String),
     /// The target is not the most up-to-date node.

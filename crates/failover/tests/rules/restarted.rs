@@ -6,7 +6,7 @@ use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::CommitMode;
 
-use crate::fixtures::{cluster, log, plan, promises, promote, set_log};
+use crate::fixtures::{NEXT_TERM, cluster, log, plan, promises, promote, set_log};
 
 /// `n` members, the last of which has just restarted.
 fn after_restart(n: usize, commit: CommitMode) -> Vec<NodeView> {
@@ -64,4 +64,16 @@ fn f11_a_returning_rw_steps_down_only_once_it_can_ship_its_log() {
     assert!(plan(Mode::Failover, None, &nodes).is_ok());
     nodes[1].attached = false;
     assert_eq!(plan(Mode::Failover, None, &nodes), Err(Refusal::Restarted("n1".into())));
+}
+
+#[test]
+fn f11_an_earlier_rw_lacks_an_epoch_that_a_restarted_ro_has_lost() {
+    // Node 1 succeeded node 0, and is down. Node 2 flushed only its member list.
+    let mut nodes = after_restart(3, CommitMode::Received(1));
+    nodes.remove(1);
+    (nodes[0].role, nodes[1].members.epoch) = (NodeRole::Ro, NEXT_TERM);
+    assert_eq!(plan(Mode::Failover, None, &nodes), Err(Refusal::Restarted("n2".into())));
+    nodes[1].uptime = RESTART_GRACE;
+    let choice = promote(Mode::Failover, None, &nodes).unwrap();
+    assert!(choice.may_lose_writes && !choice.lossless, "{choice:?}");
 }
