@@ -1,5 +1,6 @@
 //! What a node says of itself: the answer to [`Request::Status`](crate::request::Request::Status), as JSON.
 
+mod archive;
 mod failover;
 mod report;
 
@@ -10,6 +11,7 @@ use uuid::Uuid;
 
 use crate::replication::Members;
 use crate::{CommitMode, Epoch, Lsn};
+pub use archive::ArchiveStatus;
 pub use failover::{FailoverStatus, LogPosition};
 pub use report::{
     LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,

@@ -1,0 +1,17 @@
+//! The state of the RW's archiver.
+
+use serde::{Deserialize, Serialize};
+
+/// How well the archive keeps up with the log.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ArchiveStatus {
+    /// The setting `archive_every`.
+    pub interval_ms: u64,
+    /// How long the oldest committed change that is not archived has waited; 0 if there is none.
+    pub lag_ms: u64,
+    /// Why the log or a checkpoint cannot be archived now.
+    pub error: Option<String>,
+    /// Log is missing from the archive, and no later checkpoint is archived yet: recent changes cannot be restored.
+    pub has_gap: bool,
+}
