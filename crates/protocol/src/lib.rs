@@ -20,6 +20,7 @@ pub mod replication;
 pub mod regions;
 pub mod status;
 pub mod order;
+pub mod text;
 
 pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitMode, InvalidCommitMode};
 pub use consistency::{Consistency, InvalidConsistency, Served};
