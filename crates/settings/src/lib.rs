@@ -1,0 +1,17 @@
+//! The syntax of settings, shared by flags, environment variables, TOML files and SQL `SET`.
+//!
+//! Each value parser takes text and can be used as a clap `value_parser`. Parsers ignore surrounding whitespace, and the
+//! letter case of keywords and units.
+//!
+//! ```
+//! assert_eq!(headwater_settings::address(" ::1")?, "[::1]:7600");
+//! assert_eq!(headwater_settings::bytes("64 kib")?, 65_536);
+//! assert!(!headwater_settings::switch("False")?);
+//! # Ok::<(), headwater_settings::InvalidValue>(())
+//! ```
+
+mod address;
+mod value;
+
+pub use address::{Address, DEFAULT_PORT, address, addresses};
+pub use value::{InvalidValue, bytes, duration, is_off, keyword, list, number, switch, with_argument};
