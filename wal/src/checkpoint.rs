@@ -79,6 +79,7 @@ mod write;
 
 pub use keeper::{Checkpointer, Sources};
 pub(crate) use layout::file_name;
+pub use layout::inspect_prefix;
 pub use load::{load, verify};
 pub use write::{write, write_alone};
 

@@ -1,10 +1,13 @@
 //! Reading records out of bytes of the log that come in pieces from elsewhere.
 
-use headwater_protocol::{History, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
+use uuid::Uuid;
 
 use crate::cursor::Cursor;
 use crate::error::Flaw;
-use crate::record::{HEADER_WORDS, Record, RecordInfo, WORD_BYTES, body_words};
+use crate::record::{
+    EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, WORD_BYTES, body_words,
+};
 
 /// Reads a log on from some place, record by record, each verified.
 ///
@@ -17,6 +20,23 @@ pub struct LogReader {
 }
 
 impl LogReader {
+    /// The size of the record that starts an epoch.
+    pub const EPOCH_START_BYTES: usize = HEADER_BYTES + EPOCH_START_BYTES;
+
+    /// If `bytes`, the log at `start`, begin with the valid first record of `epoch`, returns its contents and the
+    /// cluster id. Unlike other records, it can be verified without the log before it.
+    pub fn epoch_start(bytes: &[u8], start: Lsn, epoch: Epoch) -> Option<(EpochStart, Uuid)> {
+        let words: Vec<u64> = words(bytes.get(..Self::EPOCH_START_BYTES)?).collect();
+        let (head, rest) = words.split_first_chunk::<HEADER_WORDS>()?;
+        let header = Header::decode(head, start, epoch).ok()?;
+        let Record::EpochStart(found, cluster_id, _) =
+            header.record(rest.get(..body_words(header.body_bytes))?).ok()?
+        else {
+            return None;
+        };
+        (found.start == start && header.continues(found.previous_chain)).then_some((found, cluster_id))
+    }
+
     /// Goes on after `from`, in a log with that history.
     pub fn new(history: History, from: LastRecord) -> LogReader {
         LogReader { cursor: Cursor::new(history, from.lsn, from.chain), words: Vec::new(), read: 0 }
@@ -31,10 +51,7 @@ impl LogReader {
     pub fn push(&mut self, bytes: &[u8]) {
         self.words.drain(..self.read);
         self.read = 0;
-        let words = bytes
-            .chunks_exact(WORD_BYTES)
-            .map(|word| u64::from_le_bytes(*word.first_chunk().expect("chunks have the size of a word")));
-        self.words.extend(words);
+        self.words.extend(words(bytes));
     }
 
     /// The next record; none if not all of it was pushed. An error says why the bytes are not the log's next record.
@@ -48,4 +65,8 @@ impl LogReader {
         self.read += HEADER_WORDS + body.len();
         Ok(Some((header.info(), record)))
     }
+}
+
+fn words(bytes: &[u8]) -> impl Iterator<Item = u64> {
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }

@@ -1,33 +1,28 @@
-//! What an archive holds, by the names of its objects.
+//! What an archive holds, judged by the names and sizes of its objects. No I/O.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use futures_util::TryStreamExt;
-use headwater_protocol::{Epoch, EpochStart, History, Lsn};
+use headwater_protocol::{EpochStart, History, Lsn};
+use object_store::ObjectMeta;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore};
-use uuid::Uuid;
 
-use crate::{Archive, ArchiveError, Log};
+use crate::names::{EpochDir, ObjectName};
 
-const HISTORY: &str = "history.json";
-const LOG: &str = "log";
-const CHECKPOINT: &str = "checkpoint";
-
-/// An epoch and the node that reigned: who has written a folder.
-type Reign = (Epoch, Uuid);
-
-/// An object with bytes of the log.
+/// An object with a range of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct LogObject {
     pub(crate) path: Path,
     pub(crate) from: Lsn,
     pub(crate) to: Lsn,
+    /// Where it ended when it was written: past `to` if it was truncated since.
+    pub(crate) written_to: Lsn,
 }
 
-/// Bytes of the log that lie in one object.
+/// A range of the log within one object.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct Stretch<'a> {
+pub(crate) struct Extent<'a> {
     pub(crate) object: &'a LogObject,
     pub(crate) from: Lsn,
     pub(crate) to: Lsn,
@@ -37,158 +32,136 @@ pub(crate) struct Stretch<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
     pub(crate) path: Path,
-    /// Replay begins there.
+    /// Where replay starts.
     pub from: Lsn,
-    /// Where replay must have come before the state is one that was.
+    /// The consistency point: the state is consistent once replay reaches it.
     pub whole: Lsn,
-    /// No record in it is of a later time, ms since 1970.
+    /// It has no record later than this, in Unix ms.
     pub time_ms: u64,
     /// Its size.
     pub bytes: u64,
 }
 
-/// Everything in an archive.
+/// The objects in one epoch's directory.
+#[derive(Default)]
+pub(crate) struct EpochObjects {
+    pub(crate) history: Option<ObjectMeta>,
+    /// Sorted by `from`. They overlap if an upload was retried, or if two RWs archived the same range.
+    pub(crate) log: Vec<LogObject>,
+    pub(crate) checkpoints: Vec<Checkpoint>,
+}
+
+/// An archive's objects. Every directory in it has at least one.
 #[derive(Default)]
 pub(crate) struct Contents {
-    /// Reigns that have said which log they are of.
-    reigns: Vec<Reign>,
-    /// By the reign in which the bytes were appended; in the order of `from`.
-    logs: BTreeMap<Reign, Vec<LogObject>>,
-    /// Newest first.
-    checkpoints: Vec<(Reign, Checkpoint)>,
-}
-
-impl Archive {
-    pub(crate) fn history_path(&self, of: &EpochStart) -> Path {
-        self.folder(of).join(HISTORY)
-    }
-
-    /// For log from `from` on, which was appended in the epoch `of` and is written by the RW of the epoch `by`.
-    pub(crate) fn log_path(&self, of: &EpochStart, from: Lsn, by: Epoch) -> Path {
-        self.folder(of).join(format!("{:020}-{:020}.{LOG}", from.get(), by.get()))
-    }
-
-    pub(crate) fn checkpoint_path(&self, of: &EpochStart, from: Lsn, whole: Lsn, time_ms: u64) -> Path {
-        self.folder(of).join(format!("{:020}-{:020}-{time_ms:020}.{CHECKPOINT}", from.get(), whole.get()))
-    }
-
-    fn folder(&self, of: &EpochStart) -> Path {
-        self.root.clone().join(folder_name((of.epoch, of.node)))
-    }
-}
-
-fn folder_name((epoch, node): Reign) -> String {
-    format!("{:020}-{node}", epoch.get())
+    pub(crate) dirs: BTreeMap<EpochDir, EpochObjects>,
 }
 
 impl Contents {
-    pub(crate) async fn list(archive: &Archive) -> Result<Contents, ArchiveError> {
-        let mut contents = Contents::default();
-        let mut objects = archive.store.list(Some(&archive.root));
-        while let Some(object) =
-            objects.try_next().await.map_err(ArchiveError::store("list", &archive.root))?
-        {
-            contents.add(object);
-        }
-        contents.logs.values_mut().for_each(|log| log.sort_by_key(|object| object.from));
-        contents.checkpoints.sort_by_key(|(_, checkpoint)| std::cmp::Reverse(checkpoint.from));
-        Ok(contents)
-    }
-
-    /// What does not have a name of ours is not looked at.
-    fn add(&mut self, object: ObjectMeta) -> Option<()> {
-        let ObjectMeta { location: path, size: bytes, .. } = object;
-        let folder = path.parent()?;
-        let (epoch, node) = folder.filename()?.split_once('-')?;
-        let reign = (Epoch::new(epoch.parse().ok()?), node.parse().ok()?);
-        let name = path.filename()?;
-        if name == HISTORY {
-            self.reigns.push(reign);
-            return Some(());
-        }
-        let (numbers, extension) = name.split_once('.')?;
-        let numbers: Vec<u64> =
-            numbers.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-        match (extension, &*numbers) {
-            (LOG, [from, _]) => {
-                let from = Lsn::new(*from);
-                let to = from.advance(bytes - bytes % 8);
-                self.logs.entry(reign).or_default().push(LogObject { path, from, to });
+    /// Adds a directory's listing, without the objects that Headwater did not name.
+    pub(crate) fn add(&mut self, dir: EpochDir, listing: Vec<ObjectMeta>) {
+        for object in listing {
+            let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
+            let objects = self.dirs.entry(dir).or_default();
+            match name {
+                ObjectName::History => objects.history = Some(object),
+                ObjectName::Log { from, bytes } => {
+                    let to = from.advance(object.size - object.size % 8);
+                    let written_to = to.max(from.advance(bytes));
+                    objects.log.push(LogObject { path: object.location, from, to, written_to });
+                }
+                ObjectName::Checkpoint { from, whole, time_ms } => {
+                    let ObjectMeta { location: path, size: bytes, .. } = object;
+                    objects.checkpoints.push(Checkpoint { path, from, whole, time_ms, bytes });
+                }
             }
-            (CHECKPOINT, [from, whole, time_ms]) => {
-                let (from, whole, time_ms) = (Lsn::new(*from), Lsn::new(*whole), *time_ms);
-                self.checkpoints.push((reign, Checkpoint { path, from, whole, time_ms, bytes }));
-            }
-            _ => {}
         }
-        Some(())
+        if let Some(objects) = self.dirs.get_mut(&dir) {
+            objects.log.sort_by_key(|object| (object.from, Reverse(object.to)));
+        }
     }
 
-    /// The log of the newest epoch; none if there is none yet.
-    pub(crate) async fn newest_log(&self, archive: &Archive) -> Result<Option<Log>, ArchiveError> {
-        let Some((epoch, _)) = self.reigns.iter().max() else { return Ok(None) };
-        let newest: Vec<Reign> = self.reigns.iter().filter(|reign| reign.0 == *epoch).copied().collect();
-        let [newest] = &*newest else {
-            let folders = newest.into_iter().map(folder_name).collect();
-            return Err(ArchiveError::Forked { epoch: *epoch, folders });
-        };
-        let path = archive.root.clone().join(folder_name(*newest)).join(HISTORY);
-        let json = archive.get(&path).await?;
-        let log = serde_json::from_slice(&json);
-        log.map(Some).map_err(|source| ArchiveError::History { object: path.to_string(), source })
+    pub(crate) fn of(&self, epoch: &EpochStart) -> Option<&EpochObjects> {
+        self.dirs.get(&EpochDir::of(epoch))
     }
 
-    /// The checkpoints of a log, newest first. Not one of an RW that was passed over, if it holds what that one did after.
-    pub(crate) fn checkpoints_of<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Checkpoint> {
-        let of_it = |(reign, checkpoint): &&(Reign, Checkpoint)| {
-            let of = |epoch: &&EpochStart| (epoch.epoch, epoch.node) == *reign;
-            history.0.iter().any(|epoch| of(&epoch)) && history.has(checkpoint.whole)
-        };
-        self.checkpoints.iter().filter(of_it).map(|(_, checkpoint)| checkpoint)
+    /// The checkpoints of a log, newest first, except those with records that a promotion discarded (E4).
+    pub(crate) fn checkpoints_of(&self, history: &History) -> std::vec::IntoIter<&Checkpoint> {
+        let all =
+            history.0.iter().filter_map(|epoch| self.of(epoch)).flat_map(|objects| &objects.checkpoints);
+        let mut valid = Vec::from_iter(all.filter(|checkpoint| history.has(checkpoint.whole)));
+        valid.sort_by_key(|checkpoint| Reverse(checkpoint.from));
+        valid.into_iter()
     }
 
-    /// The log's bytes from `from` on as far as they go without a gap, and where that is.
-    pub(crate) fn log_from<'a>(&'a self, history: &History, from: Lsn) -> (Vec<Stretch<'a>>, Lsn) {
-        let mut at = from;
-        let mut stretches = Vec::new();
-        for epoch in &history.0 {
+    /// Where a restore of the latest state starts to replay.
+    pub(crate) fn newest_base(&self, history: &History) -> Lsn {
+        self.checkpoints_of(history).next().map_or(Lsn::ZERO, |newest| newest.from)
+    }
+
+    /// The objects of a log in order, each with the end of its epoch. A superseded RW may have written past that end.
+    fn objects(&self, history: &History) -> impl Iterator<Item = (&LogObject, Lsn)> {
+        history.0.iter().flat_map(move |epoch| {
             let end = history.end_of_epoch_at(epoch.start).unwrap_or(Lsn::new(u64::MAX));
-            if at >= end {
-                continue;
-            }
-            if at < epoch.start {
-                if at != epoch.previous_end {
-                    break;
-                }
-                at = epoch.start;
-            }
-            for object in self.logs.get(&(epoch.epoch, epoch.node)).into_iter().flatten() {
-                if object.from > at {
-                    break;
-                }
-                let to = object.to.min(end);
-                if to > at {
-                    stretches.push(Stretch { object, from: at, to });
-                    at = to;
-                }
-            }
-            if at < end {
+            let objects = self.of(epoch).into_iter().flat_map(|objects| &objects.log);
+            objects
+                .filter(move |object| (epoch.start..end).contains(&object.from))
+                .map(move |object| (object, end))
+        })
+    }
+
+    /// All archived log from `at` on, in order and without overlap.
+    fn extents(&self, history: &History, mut at: Lsn) -> impl Iterator<Item = Extent<'_>> {
+        self.objects(history).filter_map(move |(object, end)| {
+            let (from, to) = (object.from.max(at), object.to.min(end));
+            at = at.max(to);
+            (from < to).then_some(Extent { object, from, to })
+        })
+    }
+
+    /// The log from `from` up to the first gap, and where its next byte would be.
+    pub(crate) fn log_from(&self, history: &History, from: Lsn) -> (Vec<Extent<'_>>, Lsn) {
+        let mut at = history.next_start(from);
+        let mut extents = Vec::new();
+        for extent in self.extents(history, from) {
+            if extent.from > at {
                 break;
             }
+            at = history.next_start(extent.to);
+            extents.push(extent);
         }
-        (stretches, at)
+        (extents, at)
     }
 
-    /// Where the newest bytes of that log end, with or without a gap before them; zero if there are none.
+    /// The parts of `range` that are missing. Each may span epochs.
+    pub(crate) fn gaps(&self, history: &History, range: Range<Lsn>) -> Vec<Range<Lsn>> {
+        let present = self.extents(history, range.start).map(|extent| (extent.from, extent.to));
+        let mut at = history.next_start(range.start);
+        let mut gaps = Vec::new();
+        for (from, to) in present.take_while(|(from, _)| *from < range.end).chain([(range.end, range.end)]) {
+            if at < from {
+                gaps.push(at..from);
+            }
+            at = history.next_start(to);
+        }
+        gaps
+    }
+
+    /// The start of the oldest log object.
+    pub(crate) fn log_start(&self, history: &History) -> Option<Lsn> {
+        self.objects(history).next().map(|(object, _)| object.from)
+    }
+
+    /// How far the log was archived, regardless of gaps; zero if none is left.
     pub(crate) fn log_end(&self, history: &History) -> Lsn {
-        let ends = history.0.iter().flat_map(|epoch| {
-            let last = history.end_of_epoch_at(epoch.start).unwrap_or(Lsn::new(u64::MAX));
-            let objects = self.logs.get(&(epoch.epoch, epoch.node)).into_iter().flatten();
-            objects.filter(move |object| object.from < last).map(move |object| object.to.min(last))
-        });
-        ends.max().unwrap_or_default()
+        self.objects(history).map(|(object, end)| object.written_to.min(end)).max().unwrap_or_default()
+    }
+
+    /// Directories of epochs after `history`. If that is the newest known history, their start is lost.
+    pub(crate) fn orphans(&self, history: &History) -> impl Iterator<Item = &EpochDir> {
+        self.dirs.keys().filter(|dir| dir.epoch > history.epoch())
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,11 +5,11 @@ use headwater_wal::{FileError, Flaw, OpenError};
 use object_store::path::Path;
 use thiserror::Error;
 
-/// What is wrong with an archive, or with what is asked of it.
+/// Why an operation on an archive failed.
 #[derive(Debug, Error)]
 pub enum ArchiveError {
-    /// Correct the setting.
-    #[error("the archive {place}: {why}")]
+    /// The location is invalid or missing.
+    #[error("cannot use the archive {place}: {why}")]
     Place {
         /// As given.
         place: String,
@@ -19,68 +19,72 @@ pub enum ArchiveError {
     /// The store failed. Try again.
     #[error("cannot {doing} {object}: {source}")]
     Store {
-        /// What was tried.
+        /// The operation.
         doing: &'static str,
-        /// On what.
+        /// The object.
         object: String,
-        /// What the store says.
+        /// The cause.
         source: object_store::Error,
     },
-    /// What was read cannot be written here.
-    #[error("cannot write what {object} holds: {source}")]
+    /// A download cannot be stored locally.
+    #[error("cannot store a local copy of {object}: {source}")]
     Write {
         /// What was read.
         object: String,
-        /// What the system says.
+        /// The cause.
         source: io::Error,
     },
     /// Each cluster needs an archive of its own.
-    #[error("the archive is that of cluster {found}, not {expected}")]
+    #[error(
+        "the archive belongs to the cluster {found}, not {expected}; give each cluster its own directory or prefix"
+    )]
     OtherCluster {
-        /// Whose it is.
+        /// The archive's cluster.
         found: String,
-        /// Whose it should be.
+        /// This node's cluster.
         expected: String,
     },
-    /// Only a person can say which of them counts: move the other folders away.
-    #[error("several nodes began epoch {epoch}: {}", folders.join(", "))]
+    /// The history has forked, and the operator must choose a branch.
+    #[error("several nodes started epoch {epoch}; move all but one of these directories out of the archive: {}", folders.join(", "))]
     Forked {
         /// The newest epoch.
         epoch: Epoch,
-        /// Its folders.
+        /// Its directories.
         folders: Vec<String>,
     },
     /// There is nothing to restore.
-    #[error("the archive holds nothing as of then")]
+    #[error("the archive has no restorable state at or before that point")]
     Nothing,
-    /// Ask for an earlier place.
-    #[error("the archive holds the log without a gap up to LSN {end} only")]
+    /// The requested point is in a gap or past the end of the log.
+    #[error(
+        "the archived log ends or has a gap at LSN {end}; `headwater archive verify` lists the points that can be restored"
+    )]
     TooShort {
         /// Where it ends.
         end: Lsn,
     },
-    /// An object is not what was put there.
-    #[error("{object} is damaged at LSN {lsn}: {what}")]
+    /// A log object is corrupt.
+    #[error("{object} is corrupt at LSN {lsn}: {what}")]
     Damaged {
-        /// Which.
+        /// The object.
         object: String,
         /// Where in the log.
         lsn: Lsn,
-        /// How.
+        /// The failed check.
         what: Flaw,
     },
-    /// An object is not what was put there.
-    #[error("{object}: {source}")]
+    /// A `history.json` is corrupt.
+    #[error("{object} is corrupt: {source}; delete it, because checkpoints and log also hold the history")]
     History {
-        /// Which.
+        /// The object.
         object: String,
         /// What is wrong with it.
         source: serde_json::Error,
     },
     /// The log holds a change that does not fit the state.
-    #[error("the log does not fit the checkpoint at LSN {lsn}: {what}")]
+    #[error("the log does not match the checkpoint at LSN {lsn}: {what}")]
     Replay {
-        /// Where.
+        /// The position in the log.
         lsn: Lsn,
         /// What is wrong.
         what: String,
@@ -88,13 +92,13 @@ pub enum ArchiveError {
     /// This node's log cannot be read.
     #[error("the log cannot be read at LSN {lsn}: {what}")]
     Log {
-        /// Where.
+        /// The position in the log.
         lsn: Lsn,
-        /// Why not.
+        /// The cause.
         what: String,
     },
-    /// Restore into a folder of its own.
-    #[error("{0} holds a log already")]
+    /// The target directory is in use.
+    #[error("{0} already holds a log; restore into a new directory")]
     NotEmpty(String),
     /// A data directory or a checkpoint on this host.
     #[error(transparent)]
@@ -105,6 +109,11 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// Whether an object was read, and its contents are wrong.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Replay { .. } | Self::Open(OpenError::Checkpoint { .. }))
+    }
+
     /// For `map_err`: this was tried on that object.
     pub(crate) fn store(doing: &'static str, object: &Path) -> impl Fn(object_store::Error) -> ArchiveError {
         let object = object.to_string();

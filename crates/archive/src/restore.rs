@@ -1,37 +1,35 @@
-//! A new cluster of what an archive holds.
+//! Point-in-time restore into the data directory of a new cluster.
 
-use std::fs::{self, File};
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, About};
-use headwater_wal::{DataDir, FileError, LogReader, OpenError, Record, RecordInfo};
-use object_store::ObjectStoreExt;
+use headwater_wal::{DataDir, OpenError, Record, RecordInfo};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::contents::{Checkpoint, Contents, Stretch};
+use crate::contents::{Checkpoint, Extent};
 use crate::{Archive, ArchiveError, Log};
 
 /// Which state is restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// All that the archive has.
+    /// The latest state in the archive.
     End,
     /// Changes up to that LSN.
     Lsn(Lsn),
-    /// Changes made at or before that time, ms since 1970 by the clock of the RW that made them.
+    /// Changes made at or before that time, in Unix ms on the RW's clock.
     Time(u64),
 }
 
 impl Until {
-    /// Whether a checkpoint holds nothing from after that.
-    fn is_after(self, checkpoint: &Checkpoint) -> bool {
+    fn includes(self, end: Lsn, time_ms: u64) -> bool {
         match self {
             Until::End => true,
-            Until::Lsn(lsn) => checkpoint.whole <= lsn,
-            Until::Time(time_ms) => checkpoint.time_ms <= time_ms,
+            Until::Lsn(lsn) => end <= lsn,
+            Until::Time(until_ms) => time_ms <= until_ms,
         }
     }
 }
@@ -43,56 +41,55 @@ pub struct Restored {
     pub cluster: String,
     /// The new cluster's id.
     pub cluster_id: Uuid,
-    /// The last change in it, or the epoch's start before it.
+    /// The end of the last restored record.
     pub lsn: Lsn,
-    /// When that was made, ms since 1970.
+    /// The time of that record, in Unix ms.
     pub time_ms: u64,
-    /// The archive has later log, behind a gap: what came after this is lost.
+    /// The archive has later log beyond a gap, which cannot be restored.
     pub is_cut_short: bool,
-    /// The archive has no later change: where it was to be as of some time, what was done between this one and then may be missing.
+    /// The archive has no later record. Changes between this one and a requested time may be missing.
     pub is_last: bool,
-    /// Shards in it.
+    /// The number of shards.
     pub shards: u64,
-    /// Entries in these.
+    /// The number of entries.
     pub entries: u64,
-    /// Bytes of data in these.
+    /// The size of the entries' data.
     pub data_bytes: u64,
 }
 
-/// What is replayed, and how far that came.
 struct Replay {
     state: ShardLog,
-    until: Until,
-    reader: LogReader,
     last: LastRecord,
-    /// There was a record that is not wanted any more.
+    /// Replay stopped at a record after the requested point.
     is_over: bool,
 }
 
 impl Archive {
-    /// Makes `dir`, which must hold no log, the data directory of a new cluster's RW, with the state that the archived one had then.
+    /// Restores the state as of `until` into `dir`, which must hold no log, for the RW of a new cluster.
     ///
-    /// It is a cluster of its own, with an id of its own: nodes of the archived one can be alive, and will not follow it. Every byte from the archive
-    /// is verified. The whole state is in memory meanwhile. `progress` is told how many bytes of how many were fetched.
+    /// The cluster gets a new id, so the original's nodes cannot follow it. Every byte is verified, and the whole state
+    /// is held in memory. `progress` receives the bytes fetched and their total.
     pub async fn restore(
         &self,
         dir: &Path,
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Restored, ArchiveError> {
-        let contents = Contents::list(self).await?;
-        let log = contents.newest_log(self).await?.ok_or(ArchiveError::Nothing)?;
+        let contents = self.stable_contents().await?;
+        let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
         let dir = DataDir::open(dir)?;
         if dir.has_log()? {
             return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
         }
-        // The newest checkpoint that is not too new, or, if it cannot be used, the one before it; at last the log's beginning.
-        let candidates =
-            contents.checkpoints_of(&log.history).filter(|checkpoint| until.is_after(checkpoint));
+        // Try the checkpoints from newest to oldest, then the start of the log.
+        let candidates = contents
+            .checkpoints_of(&log.history)
+            .filter(|checkpoint| until.includes(checkpoint.whole, checkpoint.time_ms));
+        let candidates = Vec::from_iter(candidates.map(Some).chain([None]));
         let mut why = ArchiveError::Nothing;
-        for begin in candidates.map(Some).chain([None]) {
+        for begin in candidates {
             let from = begin.map_or(Lsn::ZERO, |checkpoint| checkpoint.from);
-            let (stretches, end) = contents.log_from(&log.history, from);
+            let (extents, end) = contents.log_from(&log.history, from);
             let needed = begin.map_or(Lsn::new(1), |checkpoint| checkpoint.whole);
             let needed = if let Until::Lsn(lsn) = until { needed.max(lsn) } else { needed };
             if end < needed {
@@ -101,16 +98,18 @@ impl Archive {
                 }
                 continue;
             }
-            let replay = match self.replay(&dir, &log, begin, &stretches, until, &progress).await {
+            let replay = match self.replay(&dir, &log, begin, &extents, until, &progress).await {
                 Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. })) => {
-                    warn!(%error, "a checkpoint in the archive is damaged: the one before it is taken");
+                    warn!(%error, "skipping a corrupt checkpoint in the archive");
                     why = error;
                     continue;
                 }
                 replay => replay?,
             };
-            // Later log is there, behind a gap: nobody can say whether what is in the gap was wanted.
-            let is_cut_short = !replay.is_over && contents.log_end(&log.history) > end;
+            // The gap may hold changes from before the requested time.
+            let has_more =
+                contents.log_end(&log.history) > end || contents.orphans(&log.history).next().is_some();
+            let is_cut_short = !replay.is_over && has_more;
             if is_cut_short && matches!(until, Until::Time(_)) {
                 return Err(ArchiveError::TooShort { end });
             }
@@ -127,48 +126,39 @@ impl Archive {
         dir: &DataDir,
         log: &Log,
         begin: Option<&Checkpoint>,
-        stretches: &[Stretch<'_>],
+        extents: &[Extent<'_>],
         until: Until,
         progress: &(impl Fn(u64, u64) + Send + Sync),
     ) -> Result<Replay, ArchiveError> {
-        let log_bytes: u64 = stretches.iter().map(|stretch| stretch.to.since(stretch.from)).sum();
+        let log_bytes: u64 = extents.iter().map(|extent| extent.to.since(extent.from)).sum();
         let total = log_bytes + begin.map_or(0, |checkpoint| checkpoint.bytes);
         let state = ShardLog::new();
-        let last = match begin {
-            Some(checkpoint) => self.load(dir, checkpoint, &state).await?,
-            None => LastRecord::default(),
-        };
-        let reader = LogReader::new(log.history.clone(), last);
-        let mut replay = Replay { state, until, reader, last, is_over: false };
-        let mut fetched = total - log_bytes;
-        for stretch in stretches {
-            progress(fetched, total);
-            replay.take(self, stretch).await?;
-            fetched += stretch.to.since(stretch.from);
-            if replay.is_over {
-                break;
-            }
+        let mut last = LastRecord::default();
+        if let Some(begin) = begin {
+            last = self.read_checkpoint(begin, dir.path(), |path| checkpoint::load(path, &state)).await?.from;
         }
-        Ok(replay)
-    }
-
-    /// Loads a checkpoint into the state, by way of a file.
-    async fn load(
-        &self,
-        dir: &DataDir,
-        checkpoint: &Checkpoint,
-        state: &ShardLog,
-    ) -> Result<LastRecord, ArchiveError> {
-        let path = dir.path().join("restoring");
-        let mut file = File::create(&path).map_err(FileError::of("create", &path))?;
-        let copied = self.copy_checkpoint(checkpoint, 0, &mut file).await;
-        let loaded = copied.and_then(|()| Ok(checkpoint::load(&path, state)?));
-        fs::remove_file(&path).map_err(FileError::of("remove", &path))?;
-        Ok(loaded?.0.from)
+        let mut fetched = total - log_bytes;
+        progress(fetched, total);
+        let advance = |bytes| {
+            fetched += bytes;
+            progress(fetched, total);
+        };
+        let apply = |info: &RecordInfo, record| {
+            if !until.includes(info.end, info.time_ms) {
+                return Ok(ControlFlow::Break(()));
+            }
+            if let Record::Change(change) = record {
+                let replayed = state.replay(change, info.end);
+                replayed.map_err(|what| ArchiveError::Replay { lsn: info.end, what: what.to_string() })?;
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        let is_over = self.read_log(&log.history, extents, &mut last, advance, apply).await?.is_break();
+        Ok(Replay { state, last, is_over })
     }
 }
 
-/// Writes what the RW of a new cluster begins with.
+/// Writes the checkpoint from which the new cluster's RW starts.
 fn begin_cluster(
     dir: &DataDir,
     log: Log,
@@ -179,7 +169,7 @@ fn begin_cluster(
     let (cluster_id, from) = (Uuid::new_v4(), replay.last);
     history.0.retain(|epoch| epoch.epoch <= from.epoch);
     if let Some(current) = history.0.last_mut() {
-        // Nobody follows the new cluster yet, and its first RW is the node that lives here.
+        // The new cluster has no leases to wait for, and this directory's node is its first RW.
         (current.node, current.lease_ms) = (dir.node(), 0);
     }
     let about = About { cluster, cluster_id, segment_bytes, history, from };
@@ -188,39 +178,4 @@ fn begin_cluster(
     let checkpoint::Info { shards, entries, data_bytes, .. } = written;
     let (cluster, lsn, time_ms, is_last) = (about.cluster, from.lsn, from.time_ms, !replay.is_over);
     Ok(Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes })
-}
-
-impl Replay {
-    /// Replays the records that a stretch completes, up to the first that is not wanted.
-    async fn take(&mut self, archive: &Archive, stretch: &Stretch<'_>) -> Result<(), ArchiveError> {
-        let object = &stretch.object;
-        let range = stretch.from.since(object.from)..stretch.to.since(object.from);
-        let bytes = archive.store.get_range(&object.path, range).await;
-        let bytes = bytes.map_err(ArchiveError::store("read", &object.path))?;
-        let damaged = |lsn, what| ArchiveError::Damaged { object: object.path.to_string(), lsn, what };
-        debug_assert_eq!(self.reader.needs(), stretch.from);
-        self.reader.push(&bytes);
-        while let Some((info, record)) =
-            self.reader.read_record().map_err(|what| damaged(self.last.lsn, what))?
-        {
-            self.is_over = match self.until {
-                Until::End => false,
-                Until::Lsn(lsn) => info.end > lsn,
-                Until::Time(time_ms) => info.time_ms > time_ms,
-            };
-            if self.is_over {
-                break;
-            }
-            if let Record::Change(change) = record {
-                let replayed = self.state.replay(change, info.end);
-                replayed.map_err(|violation| ArchiveError::Replay {
-                    lsn: info.end,
-                    what: violation.to_string(),
-                })?;
-            }
-            let RecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = info;
-            self.last = LastRecord { lsn, start, chain, epoch, time_ms };
-        }
-        Ok(())
-    }
 }

@@ -1,4 +1,4 @@
-//! `headwater`: everything that a person types to use, look at, try and measure a cluster.
+//! `headwater`: the command-line client and administration tool.
 
 mod exit;
 mod failure;
@@ -6,8 +6,12 @@ mod output;
 mod promote;
 mod forget;
 mod restore;
+mod archive;
+mod time;
 mod units;
 mod cluster;
+mod arguments;
+mod input;
 mod data;
 mod head;
 mod scan;
@@ -33,18 +37,20 @@ mod shell;
 use std::io;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Uses, looks at, tries and measures a Headwater cluster.
+/// Read, write, administer and test a Headwater cluster: one primary (RW) and its read replicas (ROs)
 #[derive(Parser, Debug)]
 #[command(name = "headwater", version, after_help = Exit::HELP)]
+// Lists the global options after those of a command.
+#[command(next_display_order = 100)]
 struct Cli {
-    /// Answer in JSON: one document a line
+    /// Print JSON, one document per line
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
@@ -59,57 +65,63 @@ enum Command {
     Head(head::HeadArgs),
     /// Show entries of a shard
     Scan(scan::ScanArgs),
-    /// Write an entry if the shard's head is the expected one
+    /// Compare-and-set: append an entry only if the shard's head is the expected one
     Cas(cas::CasArgs),
-    /// Write an entry after whatever the shard's head is
+    /// Append an entry, creating the shard if necessary
     Append(append::AppendArgs),
     /// Remove a shard's oldest entries
     Truncate(truncate::TruncateArgs),
     /// List shards
     Shards(shards::ShardsArgs),
-    /// Show a shard's entries as each becomes visible
+    /// Follow a shard and print its entries as they commit
     Watch(watch::WatchArgs),
-    /// Import a folder of logs, as table formats keep them
+    /// Import an export directory or Delta Lake commit logs
     Import(import::ImportArgs),
-    /// Export shards into a folder that can be imported
+    /// Export shards to a directory that `import` can read
     Export(export::ExportArgs),
-    /// Show every node: its role, positions, lag and reads
+    /// Show each node's role, health, log positions and replication lag
     Status(status::StatusArgs),
-    /// Start a cluster of three here, load logs, write and read, and verify while it runs
+    /// Start three local nodes, run a workload and verify the results
     Demo(demo::DemoArgs),
-    /// Start a cluster of four here, kill, pause, cut off and promote its nodes under load, and verify that nothing is lost or stale
+    /// Start four local nodes, inject faults under load, and check for lost writes and stale reads
     Chaos(chaos::ChaosArgs),
-    /// Measure a running cluster
+    /// Measure the throughput and latency of a running cluster
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Verify or show a log on disk
+    /// Verify or dump a write-ahead log (WAL) on disk
     #[command(subcommand)]
     Wal(wal::WalCommand),
-    /// Have an RO become the RW: the one that stands furthest, for an RW that is lost
+    /// Fail over: promote an RO to replace a failed RW
     Promote(promote::PromoteArgs),
-    /// Hand over from the RW to an RO in order: nothing is lost, and writes are refused for a moment
+    /// Replace a running RW with an RO; writes pause briefly, and none is lost
     Switchover(promote::SwitchoverArgs),
-    /// Take a node that will never come back off the members, so that no promotion and no RO that joins waits for it
+    /// Remove a permanently lost member, so that quorums no longer include it
     Forget(forget::ForgetArgs),
-    /// Make a new cluster of what an archive holds as of some LSN or time, or list what could be
+    /// Restore an archive to an LSN or a point in time, or list its contents
     Restore(restore::RestoreArgs),
-    /// Make a user with a new secret, for the nodes' list of users
+    /// Verify or prune an archive
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
+    /// Create a user, rotate its secret, or remove it
     User(user::UserArgs),
-    /// Say what this machine offers, and whether the nodes can be reached
+    /// Check this machine's configuration and its connectivity to the nodes
     Doctor(doctor::DoctorArgs),
-    /// Print completions for a shell
+    /// Print shell completions
     Completions(shell::CompletionsArgs),
-    /// Write the manual's pages
+    /// Write man pages to a directory
     Man(shell::ManArgs),
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches =
+        Cli::command().try_get_matches().unwrap_or_else(|error| arguments::escape_error(error).exit());
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let out = Output::new(cli.json);
+    arguments::unused_flags(&Cli::command(), &matches).iter().for_each(|warning| out.note(warning));
     let ended = match tokio::runtime::Runtime::new() {
         Ok(runtime) => {
             let ended = runtime.block_on(dispatch(out, &cli.cluster, cli.command));
-            // A name that is still being looked up, say, would hold up who has his answer.
+            // A pending DNS lookup must not delay the exit.
             runtime.shutdown_background();
             ended
         }
@@ -117,7 +129,7 @@ fn main() -> ExitCode {
     };
     match ended {
         Ok(exit) => exit.into(),
-        // Whoever read from us has enough: `headwater scan … | head` is no error.
+        // `headwater scan … | head` is not an error.
         Err(Failure::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Done.into(),
         Err(failure) => {
             out.failure(&failure);
@@ -145,6 +157,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Promote(args) => promote::promote(out, cluster, args).await,
         Command::Switchover(args) => promote::switchover(out, cluster, args).await,
         Command::Forget(args) => forget::run(out, cluster, args).await,
+        Command::Archive(command) => archive::run(out, command).await,
         Command::Restore(args) => restore::run(out, args).await,
         Command::User(args) => user::run(out, args),
         Command::Doctor(args) => doctor::run(out, cluster, args).await,
@@ -166,13 +179,13 @@ mod tests {
     fn help_lists_every_exit_code() {
         let help = Cli::command().render_help().to_string();
         for code in [
-            "0  done",
-            "1  not done",
-            "2  the",
+            "0  success",
+            "1  full or partial failure",
+            "2  invalid",
             "3  mismatch",
             "4  outcome unknown",
-            "5  nothing",
-            "6  damaged",
+            "5  not found",
+            "6  corrupt",
             "130",
         ] {
             assert!(help.contains(code), "{code}");

@@ -187,22 +187,15 @@ impl Opened {
                 .ok_or_else(|| bad(EPOCHS_AT as u64, CheckpointFlaw::Content("the history's length")))?;
         let mut history = vec![0; history_bytes as usize];
         read(&mut history, history_at)?;
-        if xxh3_64(&history) != header.history_hash {
-            return Err(bad(history_at, CheckpointFlaw::Checksum));
-        }
-        let history = History(history.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect());
-
-        let Header { cluster, cluster_id, segment_bytes, from, created, checksum, .. } = header;
-        if !history.is_sound(segment_bytes) {
-            return Err(bad(history_at, CheckpointFlaw::Content("the history")));
-        }
+        let Header { from, created, checksum, .. } = header;
+        let about = header.with_history(&history, path)?;
         let whole = Lsn::new(field(2));
         if !from.lsn.is_possible() || !whole.is_possible() {
             return Err(bad(FROM_AT as u64, CheckpointFlaw::Content("where it is from")));
         }
         Ok(Opened {
             file,
-            about: About { cluster, cluster_id, segment_bytes, history, from },
+            about,
             info: Info {
                 path: path.to_owned(),
                 from,
@@ -219,6 +212,15 @@ impl Opened {
             chain: field(6),
         })
     }
+}
+
+/// Decodes the header and history from the first bytes of a checkpoint, which errors call `path`. Returns `None` if
+/// more bytes are needed.
+pub fn inspect_prefix(path: &Path, prefix: &[u8]) -> Result<Option<About>, OpenError> {
+    let Some((block, rest)) = prefix.split_first_chunk() else { return Ok(None) };
+    let header = Header::decode(block, path)?;
+    let history = rest.get(..(header.epochs as usize).saturating_mul(EPOCH_BYTES));
+    history.map(|history| header.with_history(history, path)).transpose()
 }
 
 fn decode_epoch(bytes: &[u8]) -> EpochStart {
@@ -245,6 +247,19 @@ struct Header {
 }
 
 impl Header {
+    /// Verifies and decodes the history that follows this header.
+    fn with_history(self, bytes: &[u8], path: &Path) -> Result<About, OpenError> {
+        let Header { cluster, cluster_id, segment_bytes, from, history_hash, .. } = self;
+        if xxh3_64(bytes) != history_hash {
+            return Err(flawed(path, HEADER_BYTES as u64, CheckpointFlaw::Checksum));
+        }
+        let history = History(bytes.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect());
+        if !history.is_sound(segment_bytes) {
+            return Err(flawed(path, HEADER_BYTES as u64, CheckpointFlaw::Content("the history")));
+        }
+        Ok(About { cluster, cluster_id, segment_bytes, history, from })
+    }
+
     /// The version is looked at before the checksum, whose place is the version's business.
     fn decode(block: &[u8; HEADER_BYTES], path: &Path) -> Result<Header, OpenError> {
         let bad = |offset: usize, what| flawed(path, offset as u64, what);

@@ -1,3 +1,6 @@
+use headwater_protocol::Epoch;
+use uuid::Uuid;
+
 use super::*;
 
 const A: Uuid = Uuid::from_u128(1);
@@ -19,12 +22,12 @@ fn history() -> History {
     History(vec![epoch(1, A, 0, 0), epoch(2, B, 4000, 800)])
 }
 
-fn contents(objects: &[(Reign, &str, u64)]) -> Contents {
+pub(crate) fn contents(objects: &[(EpochDir, &str, u64)]) -> Contents {
     let mut contents = Contents::default();
-    for (reign, name, bytes) in objects {
-        let location = Path::from(format!("some/where/{}/{name}", folder_name(*reign)));
-        let last_modified = Default::default();
-        contents.add(ObjectMeta { location, last_modified, size: *bytes, e_tag: None, version: None });
+    for (dir, name, size) in objects {
+        let (location, last_modified) = (Path::from(format!("some/where/{dir}/{name}")), Default::default());
+        contents
+            .add(*dir, vec![ObjectMeta { location, last_modified, size: *size, e_tag: None, version: None }]);
     }
     contents
 }
@@ -34,8 +37,8 @@ fn ranges(contents: &Contents, from: u64) -> (Vec<(u64, u64)>, u64) {
     (stretches.iter().map(|s| (s.from.get(), s.to.get())).collect(), end.get())
 }
 
-const IN_A: Reign = (Epoch::new(1), A);
-const IN_B: Reign = (Epoch::new(2), B);
+pub(crate) const IN_A: EpochDir = EpochDir { epoch: Epoch::new(1), node: A };
+pub(crate) const IN_B: EpochDir = EpochDir { epoch: Epoch::new(2), node: B };
 
 #[test]
 fn what_an_rw_wrote_after_it_was_passed_over_is_no_part_of_the_log() {
@@ -43,10 +46,10 @@ fn what_an_rw_wrote_after_it_was_passed_over_is_no_part_of_the_log() {
         (IN_A, "00-1.log", 480),
         (IN_A, "480-1.log", 1000),
         (IN_B, "4000-2.log", 160),
-        ((Epoch::new(2), A), "4000-2.log", 999),
+        (EpochDir { node: A, ..IN_B }, "4000-2.log", 999),
         (IN_A, "200-640-5.checkpoint", 7),
         (IN_A, "200-960-6.checkpoint", 7),
-        ((Epoch::new(2), A), "4000-4100-7.checkpoint", 7),
+        (EpochDir { node: A, ..IN_B }, "4000-4104-7.checkpoint", 7),
     ]);
     assert_eq!(ranges(&contents, 0), (vec![(0, 480), (480, 800), (4000, 4160)], 4160));
     assert_eq!(contents.log_end(&History(history().0[..1].into())), Lsn::new(1480));
@@ -74,5 +77,31 @@ fn a_gap_ends_it() {
 fn what_has_no_name_of_ours_is_not_looked_at() {
     let contents =
         contents(&[(IN_A, "0.log", 8), (IN_A, "x-1.log", 8), (IN_A, "1-2-3.log", 8), (IN_A, "log", 8)]);
-    assert!(contents.logs.is_empty() && contents.checkpoints.is_empty() && contents.reigns.is_empty());
+    assert!(contents.dirs.is_empty());
+}
+
+#[test]
+fn overlapping_uploads_are_read_once() {
+    let contents = contents(&[
+        (IN_A, "0-00000080.log", 80),
+        (IN_A, "0-00000160.log", 160),
+        (IN_A, "80-00000160.log", 160),
+    ]);
+    assert_eq!(ranges(&contents, 0), (vec![(0, 160), (160, 240)], 240));
+}
+
+#[test]
+fn gaps_include_truncated_objects_but_not_the_jump_between_epochs() {
+    let contents = contents(&[
+        (IN_A, "80-00000000000001000000.log", 80),
+        (IN_A, "480-00000320.log", 320),
+        (IN_B, "4000-00000160.log", 100),
+    ]);
+    let gaps = |from, to| {
+        let gaps = contents.gaps(&history(), Lsn::new(from)..Lsn::new(to));
+        Vec::from_iter(gaps.iter().map(|gap| (gap.start.get(), gap.end.get())))
+    };
+    assert_eq!(gaps(0, contents.log_end(&history()).get()), [(0, 80), (160, 480), (4096, 4160)]);
+    assert_eq!(gaps(96, 200), [(160, 200)]);
+    assert_eq!(gaps(800, 4096), []);
 }

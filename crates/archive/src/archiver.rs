@@ -1,0 +1,181 @@
+//! The RW's archiver: uploads committed log and checkpoints, and replaces what disappears from the archive.
+
+mod health;
+mod repair;
+mod upload;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_protocol::status::ArchiveStatus;
+use headwater_protocol::{EpochStart, Lsn};
+use headwater_wal::{Wal, checkpoint};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use self::health::{Health, Task};
+use crate::{Archive, ArchiveError};
+
+/// The maximum size of a log object.
+const OBJECT_BYTES: u64 = 8 << 20;
+/// Bounds of the interval at which the archiver checks for new log and checkpoints.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// The longest interval between two checks that the archive is reachable. Each is one small request.
+const PROBE_MAX: Duration = Duration::from_secs(60);
+/// After this many probes, the whole archive is listed again.
+const PROBES_PER_AUDIT: u32 = 60;
+/// The pause after a failure.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Archives the log and checkpoints of an RW.
+pub struct Keeper {
+    archive: Archive,
+    wal: Arc<Wal>,
+    every: Duration,
+    archived: watch::Sender<Lsn>,
+    /// Set to upload without waiting for the interval.
+    hurry: watch::Sender<bool>,
+    health: Mutex<Health>,
+    /// Held during a repair, so that the two tasks do not upload the same objects.
+    repairing: tokio::sync::Mutex<()>,
+}
+
+impl Keeper {
+    /// Creates an archiver that uploads committed log at the interval `every`, and each new checkpoint.
+    pub fn new(archive: Archive, wal: Arc<Wal>, every: Duration) -> Keeper {
+        Keeper {
+            archive,
+            wal,
+            every,
+            archived: watch::Sender::new(Lsn::ZERO),
+            hurry: watch::Sender::new(false),
+            health: Mutex::default(),
+            repairing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The end of the archived log, or zero until it is known. The node need not retain earlier log for the archive.
+    pub fn archived(&self) -> Lsn {
+        *self.archived.borrow()
+    }
+
+    /// The archive's lag and current failure, if any.
+    pub fn status(&self) -> ArchiveStatus {
+        let mut status = self.health.lock().status(self.archived(), Instant::now());
+        status.interval_ms = self.every.as_millis() as u64;
+        status
+    }
+
+    /// Uploads all committed log without delay, and waits until it is archived.
+    pub async fn finish(&self) {
+        let end = self.wal.published();
+        self.hurry.send_replace(true);
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.archived.subscribe().wait_for(|archived| *archived >= end).await;
+    }
+
+    /// Archives for as long as the future is polled, and retries after failures.
+    ///
+    /// If the node deletes log during an outage, the archive has a gap until the next checkpoint.
+    pub async fn run(&self) -> Infallible {
+        tokio::select! {
+            never = self.retrying(Task::Log, || self.archive_log()) => never,
+            never = self.retrying(Task::Checkpoints, || self.archive_checkpoints()) => never,
+            never = self.track_lag() => never,
+        }
+    }
+
+    async fn archive_log(&self) -> Result<Infallible, ArchiveError> {
+        let mut at = self.repair(None).await?;
+        info!(log = %at, "archiving the log");
+        self.archived.send_replace(at);
+        let mut hurry = self.hurry.subscribe();
+        let mut uploaded = Instant::now();
+        loop {
+            // Only committed log: a promotion may discard the rest.
+            let committed = self.wal.published();
+            let (next, epoch) = self.place(at);
+            let is_due = committed.since(next) >= OBJECT_BYTES
+                || epoch.epoch < self.wal.epoch()
+                || uploaded.elapsed() >= self.every
+                || self.health.lock().is_failing(Task::Log);
+            let is_due = *hurry.borrow_and_update() || is_due;
+            if next < committed && is_due {
+                at = self.upload_log(at..committed).await?;
+                uploaded = Instant::now();
+                self.archived.send_replace(at);
+            } else {
+                let _ = timeout(self.every.clamp(POLL_MIN, POLL_MAX), hurry.changed()).await;
+            }
+            self.health.lock().set_error(Task::Log, None);
+        }
+    }
+
+    /// Uploads new checkpoints, and audits the archive so that an idle cluster also notices a loss.
+    async fn archive_checkpoints(&self) -> Result<Infallible, ArchiveError> {
+        loop {
+            self.repair(Some(self.archived())).await?;
+            for _ in 0..PROBES_PER_AUDIT {
+                let probe_at = Instant::now() + self.every.clamp(POLL_MIN, PROBE_MAX);
+                loop {
+                    self.archive_new_checkpoint().await?;
+                    self.health.lock().set_error(Task::Checkpoints, None);
+                    sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
+                    if Instant::now() >= probe_at {
+                        break;
+                    }
+                }
+                if !self.has_history().await? {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn archive_new_checkpoint(&self) -> Result<(), ArchiveError> {
+        let Some((from, file)) = checkpoint::list(self.wal.dir().path())?.into_iter().next() else {
+            return Ok(());
+        };
+        let (base, _) = self.place(from);
+        if base > self.health.lock().base {
+            self.upload_checkpoint(&file).await?;
+            self.health.lock().base = base;
+        }
+        Ok(())
+    }
+
+    /// Runs apart from the uploads, so the lag also grows while one hangs.
+    async fn track_lag(&self) -> Infallible {
+        loop {
+            self.health.lock().sample(self.wal.published(), self.archived(), Instant::now());
+            sleep(POLL_MAX).await;
+        }
+    }
+
+    /// Restarts a task whenever it fails, and logs each new cause once.
+    async fn retrying<F: Future<Output = Result<Infallible, ArchiveError>>>(
+        &self,
+        task: Task,
+        run: impl Fn() -> F,
+    ) -> Infallible {
+        loop {
+            let Err(error) = run().await;
+            if self.health.lock().set_error(task, Some(error.to_string())) {
+                match task {
+                    Task::Log => warn!(%error, "cannot archive the log; retrying"),
+                    Task::Checkpoints => warn!(%error, "cannot archive or check the checkpoints; retrying"),
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// The position of the first byte of log at or after `at`, and its epoch.
+    fn place(&self, at: Lsn) -> (Lsn, &EpochStart) {
+        self.wal.history().place(at).expect("an open log has a current epoch")
+    }
+}

@@ -1,0 +1,76 @@
+//! The archiver's lag, errors and gaps. No clocks or I/O.
+
+use std::collections::VecDeque;
+
+use headwater_protocol::Lsn;
+use headwater_protocol::status::ArchiveStatus;
+use tokio::time::Instant;
+
+const SAMPLES_MAX: usize = 4096;
+
+#[derive(Clone, Copy)]
+pub(super) enum Task {
+    Log,
+    Checkpoints,
+}
+
+#[derive(Default)]
+pub(super) struct Health {
+    /// The first byte of log that the newest archived checkpoint needs; zero without one.
+    pub(super) base: Lsn,
+    /// The end of the last range that neither the archive nor this node has.
+    pub(super) gap_end: Lsn,
+    errors: [Option<String>; 2],
+    /// Commit LSNs that were not archived yet, in ascending order, with the time each was first seen.
+    pending: VecDeque<(Lsn, Instant)>,
+}
+
+impl Health {
+    /// Returns whether the error changed.
+    pub(super) fn set_error(&mut self, task: Task, error: Option<String>) -> bool {
+        let previous = std::mem::replace(&mut self.errors[task as usize], error);
+        previous != self.errors[task as usize]
+    }
+
+    pub(super) fn is_failing(&self, task: Task) -> bool {
+        self.errors[task as usize].is_some()
+    }
+
+    pub(super) fn sample(&mut self, committed: Lsn, archived: Lsn, now: Instant) {
+        self.pending.retain(|(lsn, _)| *lsn > archived);
+        let is_full = self.pending.len() == SAMPLES_MAX;
+        match self.pending.back_mut() {
+            // Merging into an older sample can only overstate the lag.
+            Some((lsn, _)) if is_full || *lsn == committed => *lsn = committed,
+            _ => self.pending.push_back((committed, now)),
+        }
+    }
+
+    pub(super) fn status(&self, archived: Lsn, now: Instant) -> ArchiveStatus {
+        let oldest = self.pending.iter().find(|(lsn, _)| *lsn > archived);
+        let mut status = ArchiveStatus::default();
+        status.lag_ms = oldest.map_or(0, |(_, since)| now.duration_since(*since).as_millis() as u64);
+        status.error = self.errors.iter().flatten().next().cloned();
+        status.has_gap = self.base < self.gap_end;
+        status
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn lag_is_the_age_of_the_oldest_change_that_is_not_archived() {
+        let (mut health, start) = (Health::default(), Instant::now());
+        let at = |second| start + Duration::from_secs(second);
+        for second in 0..5000 {
+            health.sample(Lsn::new(8 + second * 8), Lsn::ZERO, at(second));
+        }
+        assert_eq!(health.pending.len(), SAMPLES_MAX);
+        let lag = |archived| health.status(Lsn::new(archived), at(5000)).lag_ms / 1000;
+        assert_eq!([lag(0), lag(80), lag(39_992), lag(40_000)], [5000, 4990, 905, 0]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Comparing the archive with this node's log, and uploading what it lacks.
+//!
+//! A lifecycle rule or an operator can delete objects at any time. The node always has a checkpoint with the later
+//! log, or the whole log, so it can make the latest state restorable again.
+
+use headwater_protocol::{EpochStart, Lsn};
+use headwater_wal::LogIdentity;
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use tracing::warn;
+
+use super::Keeper;
+use crate::contents::Contents;
+use crate::names::{EpochDir, ObjectName};
+use crate::{ArchiveError, Log};
+
+impl Keeper {
+    /// Fills the gaps before `end`, which defaults to the end of the archived log, and returns that end.
+    pub(super) async fn repair(&self, end: Option<Lsn>) -> Result<Lsn, ArchiveError> {
+        let _exclusive = self.repairing.lock().await;
+        self.archive.check_directory().await?;
+        let (contents, history) = (self.archive.contents().await?, self.wal.history());
+        self.check_owner(&contents).await?;
+        if contents.of(self.epoch()).is_none_or(|objects| objects.history.is_none()) {
+            self.upload_history().await?;
+        }
+        let base = contents.newest_base(history);
+        self.health.lock().base = self.place(base).0;
+        // Log before both the oldest object and the newest checkpoint was pruned, and stays deleted.
+        let start = contents.log_start(history).map_or(base, |start| start.min(base));
+        let end = end.unwrap_or_else(|| contents.log_end(history));
+        for mut gap in contents.gaps(history, start..end) {
+            if gap.end > self.wal.oldest() {
+                warn!(from = %gap.start, to = %gap.end, "log is missing from the archive; uploading it again");
+            }
+            while self.place(gap.start).0 < gap.end {
+                gap.start = self.upload_log(gap.clone()).await?;
+            }
+        }
+        Ok(end)
+    }
+
+    /// Whether this epoch's `history.json` exists. It is the epoch's oldest object, so expiry by age deletes it first.
+    pub(super) async fn has_history(&self) -> Result<bool, ArchiveError> {
+        let path = self.history_path();
+        match self.archive.store.head(&path).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(ArchiveError::store("read", &path)(error)),
+        }
+    }
+
+    async fn check_owner(&self, contents: &Contents) -> Result<(), ArchiveError> {
+        let has_our_epoch = || self.wal.history().0.iter().any(|epoch| contents.of(epoch).is_some());
+        let found = match (self.archive.newest_log(contents).await?, contents.dirs.keys().next_back()) {
+            (Some(log), _) if log.cluster_id != self.wal.cluster_id() => {
+                format!("{} ({})", log.cluster, log.cluster_id)
+            }
+            (None, Some(dir)) if !has_our_epoch() => format!("of node {}", dir.node),
+            _ => return Ok(()),
+        };
+        let expected = format!("{} ({})", self.wal.cluster(), self.wal.cluster_id());
+        Err(ArchiveError::OtherCluster { found, expected })
+    }
+
+    async fn upload_history(&self) -> Result<(), ArchiveError> {
+        let LogIdentity { cluster, cluster_id, segment_bytes, history, .. } = self.wal.identity();
+        let path = self.history_path();
+        let json = serde_json::to_vec_pretty(&Log { cluster, cluster_id, segment_bytes, history })
+            .map_err(|source| ArchiveError::History { object: path.to_string(), source })?;
+        self.put(&path, json).await
+    }
+
+    fn history_path(&self) -> Path {
+        self.archive.path(EpochDir::of(self.epoch()), ObjectName::History)
+    }
+
+    fn epoch(&self) -> &EpochStart {
+        self.wal.history().current().expect("an open log has a current epoch")
+    }
+}

@@ -1,0 +1,159 @@
+//! Finding out which log an archive holds.
+//!
+//! `history.json` is only a shortcut. A checkpoint has the history up to its epoch, and each later epoch's first
+//! record says what it continues.
+
+use headwater_protocol::limits::{CLUSTER_NAME_BYTES_MAX, FRAME_BYTES_MAX, SEGMENT_BYTES};
+use headwater_protocol::{EpochStart, History, Lsn};
+use headwater_wal::checkpoint::{self, About};
+use headwater_wal::{LogReader, OpenError};
+use serde::de::Error;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::contents::{Checkpoint, Contents, EpochObjects};
+use crate::names::EpochDir;
+use crate::{Archive, ArchiveError};
+
+/// Records hold neither the cluster name nor the segment size. If only records are left, the nodes' defaults apply.
+const DEFAULT_CLUSTER: &str = "headwater";
+const DEFAULT_SEGMENT_BYTES: u64 = 16 << 20;
+
+/// The identity of an archived log: the contents of `history.json`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Log {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's id.
+    pub cluster_id: Uuid,
+    /// Bytes of the log in one segment file.
+    pub segment_bytes: u64,
+    /// Its epochs.
+    pub history: History,
+}
+
+impl Log {
+    fn is_valid(&self) -> bool {
+        (1..=CLUSTER_NAME_BYTES_MAX).contains(&self.cluster.len())
+            && self.segment_bytes.is_power_of_two()
+            && SEGMENT_BYTES.contains(&self.segment_bytes)
+            && self.history.current().is_some()
+            && self.history.is_sound(self.segment_bytes)
+    }
+
+    fn from_json(json: &[u8]) -> serde_json::Result<Log> {
+        let log: Log = serde_json::from_slice(json)?;
+        if log.is_valid() {
+            Ok(log)
+        } else {
+            Err(Error::custom("invalid cluster name, segment size or epochs"))
+        }
+    }
+
+    fn from_records(cluster_id: Uuid, history: History) -> Log {
+        // Every epoch starts at a segment boundary.
+        let starts = history.0.iter().fold(DEFAULT_SEGMENT_BYTES, |bits, epoch| bits | epoch.start.get());
+        Log {
+            cluster: DEFAULT_CLUSTER.into(),
+            cluster_id,
+            segment_bytes: 1 << starts.trailing_zeros(),
+            history,
+        }
+    }
+}
+
+impl Archive {
+    /// The log of the newest epoch that can be identified. `None` if there is nothing to start a restore from.
+    pub(crate) async fn newest_log(&self, contents: &Contents) -> Result<Option<Log>, ArchiveError> {
+        let Some(&EpochDir { epoch, .. }) = contents.dirs.keys().next_back() else { return Ok(None) };
+        let folders =
+            Vec::from_iter(contents.dirs.keys().filter(|dir| dir.epoch == epoch).map(ToString::to_string));
+        if folders.len() > 1 {
+            return Err(ArchiveError::Forked { epoch, folders });
+        }
+        // The epochs known from their first records, oldest first. Their predecessor is among `candidates`.
+        let mut later: Vec<EpochStart> = Vec::new();
+        let mut candidates = Vec::from_iter(&contents.dirs);
+        while let Some((dir, objects)) = candidates.pop() {
+            if let Some(mut log) = self.stored_log(objects).await? {
+                log.history.0.extend(&later);
+                if log.is_valid() {
+                    return Ok(Some(log));
+                }
+            } else if let Some((start, cluster_id)) = self.first_record(*dir, objects).await?
+                && later.first().is_none_or(|next| start.start < next.previous_end)
+            {
+                later.insert(0, start);
+                if start.start == Lsn::ZERO {
+                    return Ok(Some(Log::from_records(cluster_id, History(later))).filter(Log::is_valid));
+                }
+                // Abandoned epochs can cover the same LSNs, so the checksum chain decides if the log is there.
+                candidates.retain(|(dir, _)| dir.epoch < start.epoch);
+                for i in (0..candidates.len()).rev() {
+                    if self.precedes(candidates[i].1, &start).await? {
+                        candidates.truncate(i + 1);
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The history up to an epoch, from its `history.json` or one of its checkpoints.
+    async fn stored_log(&self, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
+        if let Some(object) = &objects.history {
+            let corrupt = |source| ArchiveError::History { object: object.location.to_string(), source };
+            return Log::from_json(&self.get(&object.location).await?).map(Some).map_err(corrupt);
+        }
+        for checkpoint in &objects.checkpoints {
+            if let Some(About { cluster, cluster_id, segment_bytes, history, .. }) =
+                self.header(checkpoint).await?
+            {
+                return Ok(Some(Log { cluster, cluster_id, segment_bytes, history }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A checkpoint's header, unless it is corrupt.
+    async fn header(&self, checkpoint: &Checkpoint) -> Result<Option<About>, ArchiveError> {
+        let mut bytes: u64 = 64 << 10;
+        loop {
+            let prefix = self.get_range(&checkpoint.path, 0..bytes.min(checkpoint.bytes)).await?;
+            match checkpoint::inspect_prefix(checkpoint.path.to_string().as_ref(), &prefix) {
+                Ok(None) if bytes < checkpoint.bytes => bytes *= 4,
+                Err(OpenError::Checkpoint { .. }) => return Ok(None),
+                decoded => return Ok(decoded?),
+            }
+        }
+    }
+
+    async fn first_record(
+        &self,
+        dir: EpochDir,
+        objects: &EpochObjects,
+    ) -> Result<Option<(EpochStart, Uuid)>, ArchiveError> {
+        let Some(first) = objects.log.first() else { return Ok(None) };
+        let bytes = first.to.since(first.from).min(LogReader::EPOCH_START_BYTES as u64);
+        Ok(LogReader::epoch_start(&self.get_range(&first.path, 0..bytes).await?, first.from, dir.epoch))
+    }
+
+    /// Whether `objects` hold the record that `next` continues. Its header has the chained checksum as one word.
+    async fn precedes(&self, objects: &EpochObjects, next: &EpochStart) -> Result<bool, ArchiveError> {
+        let end = next.previous_end;
+        if objects.log.iter().all(|object| object.to < end) {
+            return Ok(false);
+        }
+        for object in objects.log.iter().rev() {
+            // A record is smaller than the frame that carried it.
+            if object.from < end && end.since(object.to) < FRAME_BYTES_MAX as u64 {
+                let bytes = self.get_range(&object.path, 0..object.to.min(end).since(object.from)).await?;
+                if bytes.as_chunks().0.contains(&next.previous_chain.to_le_bytes()) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,98 @@
+//! From the text of the setting `archive` to an object store.
+
+use std::error::Error;
+use std::io;
+use std::path::{Component, PathBuf};
+use std::sync::Arc;
+
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ObjectStoreScheme, parse_url_opts};
+use tracing::warn;
+use url::Url;
+
+use crate::{Archive, ArchiveError, blocking};
+
+impl Archive {
+    /// Opens a directory (a path or a `file://` URL) or `s3://BUCKET/PREFIX`. Credentials and options for a bucket come
+    /// from the `AWS_` variables. The archive need not be reachable yet.
+    pub fn open(place: &str) -> Result<Archive, ArchiveError> {
+        let opened = if place.contains("://") { open_url(place) } else { open_directory(place.into()) };
+        opened.map_err(|why| ArchiveError::Place { place: place.to_owned(), why: why.to_string() })
+    }
+
+    /// Fails if the archive is a directory that does not exist.
+    ///
+    /// Every write checks this first: the store would create the directory, and fill the disk under a missing mount.
+    pub async fn check_directory(&self) -> Result<(), ArchiveError> {
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let place = directory.display().to_string();
+        let why = match blocking(move || std::fs::metadata(directory)).await {
+            Ok(found) if found.is_dir() => return Ok(()),
+            Ok(_) => "not a directory".into(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                "no such directory; check the path, and mount or create it".into()
+            }
+            Err(error) => error.to_string(),
+        };
+        Err(ArchiveError::Place { place, why })
+    }
+}
+
+fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
+    let url = Url::parse(place)?;
+    if url.query().or(url.fragment()).or(url.password()).is_some() {
+        warn!("options and credentials in the archive's URL have no effect; use the AWS_ variables");
+    }
+    if url.scheme() == "file" {
+        return open_directory(url.to_file_path().map_err(|()| "expected file:///ABSOLUTE/PATH")?);
+    }
+    if !matches!(ObjectStoreScheme::parse(&url), Ok((ObjectStoreScheme::AmazonS3, _))) {
+        return Err("expected durable storage: a directory or s3://BUCKET/PREFIX".into());
+    }
+    // The store also accepts unprefixed names such as `TOKEN`, which may be meant for another program.
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
+        Some((name.to_lowercase(), value.into_string().ok().filter(|value| !value.is_empty())?))
+    });
+    let (store, root) = parse_url_opts(&url, variables)?;
+    Ok(Archive { store: store.into(), root, directory: None })
+}
+
+fn open_directory(path: PathBuf) -> Result<Archive, Box<dyn Error>> {
+    let mut directory = PathBuf::new();
+    for component in std::path::absolute(path)?.components() {
+        directory.push(component);
+        // Object paths cannot contain `..`, and only the file system knows the parent of a symbolic link.
+        if component == Component::ParentDir {
+            directory = directory.canonicalize()?;
+        }
+    }
+    let root = Path::from_absolute_path(&directory)?;
+    // The cleanup removes emptied epoch directories. It stops at the root, where pruning always leaves a checkpoint.
+    let store = Arc::new(LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true));
+    Ok(Archive { store, root, directory: Some(directory) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_directory_opens_the_same_store() {
+        // The debug output includes the store's fsync option.
+        let opened = |place| format!("{:?}", Archive::open(place).unwrap());
+        for place in ["file:///a%20b", "FILE://localhost/a b/", "/a b/", "/proc/../a b", "//./a b"] {
+            assert_eq!(opened(place), opened("/a b"), "{place}");
+        }
+        assert!(opened("/a b").contains("fsync: true"));
+    }
+
+    #[test]
+    fn other_locations_are_refused() {
+        for place in ["memory://", "memory:///a", "file://relative/path", "gs://b", "s3://", "s3://a b/c", ""]
+        {
+            assert!(matches!(Archive::open(place), Err(ArchiveError::Place { .. })), "{place}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The names of an archive's directories and objects.
+
+use std::fmt;
+
+use headwater_protocol::{Epoch, EpochStart, Lsn};
+use object_store::path::Path;
+use uuid::Uuid;
+
+use crate::Archive;
+
+const HISTORY: &str = "history.json";
+/// Digits of the length in a log object's name. Version 0.1.0 wrote a 20-digit epoch there, and ignores the field.
+const LENGTH_DIGITS: usize = 8;
+
+/// The directory of one epoch. It names the RW too, so two nodes that start the same epoch share no objects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct EpochDir {
+    pub(crate) epoch: Epoch,
+    pub(crate) node: Uuid,
+}
+
+impl EpochDir {
+    pub(crate) fn of(start: &EpochStart) -> EpochDir {
+        EpochDir { epoch: start.epoch, node: start.node }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<EpochDir> {
+        let (epoch, node) = name.split_once('-')?;
+        Some(EpochDir { epoch: Epoch::new(epoch.parse().ok()?), node: node.parse().ok()? })
+    }
+}
+
+impl fmt::Display for EpochDir {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{}", self.epoch.get(), self.node)
+    }
+}
+
+/// An object in an epoch's directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ObjectName {
+    History,
+    /// The name determines the contents, so an upload that is repeated or arrives late changes nothing. `bytes` is 0
+    /// in objects from version 0.1.0.
+    Log {
+        from: Lsn,
+        bytes: u64,
+    },
+    Checkpoint {
+        from: Lsn,
+        whole: Lsn,
+        time_ms: u64,
+    },
+}
+
+impl ObjectName {
+    pub(crate) fn parse(name: &str) -> Option<ObjectName> {
+        if name == HISTORY {
+            return Some(ObjectName::History);
+        }
+        let lsn = |digits: &str| digits.parse().ok().map(Lsn::new).filter(|lsn| lsn.is_possible());
+        let (numbers, extension) = name.split_once('.')?;
+        match (extension, &*Vec::from_iter(numbers.split('-'))) {
+            ("log", [from, second]) => {
+                let number: u64 = second.parse().ok()?;
+                let bytes = if second.len() == LENGTH_DIGITS { number } else { 0 };
+                Some(ObjectName::Log { from: lsn(from)?, bytes })
+            }
+            ("checkpoint", [from, whole, time_ms]) => Some(ObjectName::Checkpoint {
+                from: lsn(from)?,
+                whole: lsn(whole)?,
+                time_ms: time_ms.parse().ok()?,
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ObjectName::History => f.write_str(HISTORY),
+            ObjectName::Log { from, bytes } => write!(f, "{:020}-{bytes:0LENGTH_DIGITS$}.log", from.get()),
+            ObjectName::Checkpoint { from, whole, time_ms } => {
+                write!(f, "{:020}-{:020}-{time_ms:020}.checkpoint", from.get(), whole.get())
+            }
+        }
+    }
+}
+
+impl Archive {
+    pub(crate) fn path(&self, dir: EpochDir, name: ObjectName) -> Path {
+        self.root.clone().join(dir.to_string()).join(name.to_string())
+    }
+}

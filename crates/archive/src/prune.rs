@@ -1,0 +1,124 @@
+//! Retention: deleting what no restore to a recent time needs.
+
+use std::ops::ControlFlow;
+
+use futures_util::{StreamExt, stream};
+use headwater_protocol::LastRecord;
+use object_store::ObjectStore;
+use object_store::path::Path;
+
+use crate::contents::{Checkpoint, Contents};
+use crate::{Archive, ArchiveError};
+
+/// What [`Archive::prune`] deletes.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct PrunePlan {
+    /// The verified checkpoint that becomes the oldest one. If none is old enough, nothing is deleted.
+    pub base: Option<Checkpoint>,
+    /// The total size of the objects.
+    pub bytes: u64,
+    /// Checkpoints first and then the log from its start, so an interrupted run leaves no checkpoint without its log.
+    paths: Vec<Path>,
+}
+
+impl PrunePlan {
+    /// The number of objects.
+    pub fn objects(&self) -> u64 {
+        self.paths.len() as u64
+    }
+
+    /// Selects everything before the checkpoint whose replay starts after `base`.
+    fn before(contents: &Contents, base: &LastRecord) -> PrunePlan {
+        let (mut checkpoints, mut rest) = (Vec::new(), Vec::new());
+        for (dir, objects) in &contents.dirs {
+            // The base has the history of these epochs, and all of their records that count.
+            let is_earlier = dir.epoch < base.epoch;
+            let older =
+                objects.checkpoints.iter().filter(|checkpoint| is_earlier || checkpoint.from < base.lsn);
+            checkpoints.extend(older.map(|checkpoint| (&checkpoint.path, checkpoint.bytes)));
+            // An object that ends exactly at the base stays: it may be the last, which tells the RW where to resume.
+            let older = objects.log.iter().filter(|object| is_earlier || object.written_to < base.lsn);
+            rest.extend(older.map(|object| (&object.path, object.to.since(object.from))));
+            let history = objects.history.iter().filter(|_| is_earlier);
+            rest.extend(history.map(|object| (&object.location, object.size)));
+        }
+        let all = checkpoints.iter().chain(&rest);
+        let bytes = all.clone().map(|(_, bytes)| bytes).sum();
+        PrunePlan { base: None, bytes, paths: all.map(|(path, _)| (*path).clone()).collect() }
+    }
+}
+
+impl Archive {
+    /// Finds the objects that no restore to `keep_from_ms` (Unix ms) or later needs. The RW may be running.
+    ///
+    /// Fails if the checkpoint that would become the oldest is corrupt, or the log up to its consistency point is.
+    pub async fn plan_prune(&self, keep_from_ms: u64) -> Result<PrunePlan, ArchiveError> {
+        self.check_directory().await?;
+        let contents = self.contents().await?;
+        let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
+        for checkpoint in contents.checkpoints_of(&log.history) {
+            if checkpoint.time_ms > keep_from_ms {
+                continue;
+            }
+            let (mut extents, end) = contents.log_from(&log.history, checkpoint.from);
+            if end < checkpoint.whole {
+                continue;
+            }
+            let base = self.verify_checkpoint(&log, checkpoint).await?;
+            extents.retain(|extent| extent.from < checkpoint.whole);
+            let mut last = base;
+            let _ = self
+                .read_log(&log.history, &extents, &mut last, drop, |_, _| Ok(ControlFlow::Continue(())))
+                .await?;
+            return Ok(PrunePlan { base: Some(checkpoint.clone()), ..PrunePlan::before(&contents, &base) });
+        }
+        Ok(PrunePlan::default())
+    }
+
+    /// Deletes the objects in `plan`. An interrupted run can be repeated.
+    pub async fn prune(&self, plan: &PrunePlan) -> Result<(), ArchiveError> {
+        let mut deleted = self.store.delete_stream(stream::iter(plan.paths.clone()).map(Ok).boxed());
+        while let Some(result) = deleted.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(ArchiveError::store("delete from", &self.root)(error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::Lsn;
+
+    use super::*;
+    use crate::contents::tests::{IN_A, IN_B, contents};
+
+    #[test]
+    fn only_objects_before_the_base_are_deleted_and_checkpoints_go_first() {
+        let contents = contents(&[
+            (IN_A, "history.json", 1),
+            (IN_A, "0-1.log", 400),
+            (IN_A, "400-1.log", 9000),
+            (IN_A, "80-80-5.checkpoint", 2),
+            (IN_B, "history.json", 1),
+            (IN_B, "480-480-6.checkpoint", 2),
+            (IN_B, "4000-2.log", 80),
+            (IN_B, "4080-2.log", 80),
+            (IN_B, "4160-4160-7.checkpoint", 2),
+        ]);
+        let deleted = |epoch, lsn| {
+            let plan = PrunePlan::before(
+                &contents,
+                &LastRecord { epoch, lsn: Lsn::new(lsn), ..LastRecord::default() },
+            );
+            (Vec::from_iter(plan.paths.iter().filter_map(Path::filename)).join(" "), plan.bytes)
+        };
+        // This checkpoint is in the second epoch's directory, but its replay starts in the first.
+        assert_eq!(deleted(IN_A.epoch, 480), ("80-80-5.checkpoint 0-1.log".into(), 402));
+        let expected = "80-80-5.checkpoint 480-480-6.checkpoint 0-1.log 400-1.log history.json 4000-2.log";
+        assert_eq!(deleted(IN_B.epoch, 4160), (expected.into(), 9485));
+    }
+}

@@ -1,0 +1,131 @@
+//! Listing and downloading an archive's objects.
+
+use std::io::Write;
+use std::ops::{ControlFlow, Range};
+use std::os::fd::AsRawFd;
+
+use bytes::Bytes;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use headwater_protocol::{History, LastRecord};
+use headwater_wal::checkpoint::{About, Info};
+use headwater_wal::{FileError, LogReader, OpenError, Record, RecordInfo};
+use object_store::path::Path;
+use object_store::{ListResult, ObjectStore, ObjectStoreExt};
+
+use crate::contents::{Checkpoint, Contents, Extent};
+use crate::names::EpochDir;
+use crate::{Archive, ArchiveError};
+
+/// Bytes of a checkpoint per request.
+const PIECE_BYTES: u64 = 32 << 20;
+/// Log objects that are downloaded concurrently. A quiet cluster writes many small ones.
+const READ_AHEAD: usize = 16;
+
+impl Archive {
+    /// Lists the epoch directories directly under the root. Anything deeper may be another cluster's archive.
+    pub(crate) async fn contents(&self) -> Result<Contents, ArchiveError> {
+        let mut contents = Contents::default();
+        for path in self.children(&self.root).await?.common_prefixes {
+            if let Some(dir) = path.filename().and_then(EpochDir::parse) {
+                contents.add(dir, self.children(&path).await?.objects);
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Like [`Archive::contents`], but without false gaps while the RW is writing.
+    ///
+    /// A listing can show a new object and miss the one before it. A second listing has every object up to the
+    /// newest one in the first.
+    pub(crate) async fn stable_contents(&self) -> Result<Contents, ArchiveError> {
+        let mut first = self.contents().await?.dirs.into_iter().rev();
+        let newest = first.find_map(|(dir, objects)| Some((dir, objects.log.last()?.from)));
+        let mut second = self.contents().await?;
+        for (dir, objects) in &mut second.dirs {
+            objects.log.retain(|object| Some((*dir, object.from)) <= newest);
+        }
+        Ok(second)
+    }
+
+    async fn children(&self, path: &Path) -> Result<ListResult, ArchiveError> {
+        self.store.list_with_delimiter(Some(path)).await.map_err(ArchiveError::store("list", path))
+    }
+
+    pub(crate) async fn get(&self, path: &Path) -> Result<Bytes, ArchiveError> {
+        let failed = ArchiveError::store("read", path);
+        self.store.get(path).await.map_err(&failed)?.bytes().await.map_err(&failed)
+    }
+
+    pub(crate) async fn get_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, ArchiveError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        self.store.get_range(path, range).await.map_err(ArchiveError::store("read", path))
+    }
+
+    /// Writes a checkpoint's bytes from offset `at` on to `file`.
+    pub async fn copy_checkpoint(
+        &self,
+        checkpoint: &Checkpoint,
+        mut at: u64,
+        file: &mut (impl Write + Send),
+    ) -> Result<(), ArchiveError> {
+        while at < checkpoint.bytes {
+            let end = checkpoint.bytes.min(at + PIECE_BYTES);
+            file.write_all(&self.get_range(&checkpoint.path, at..end).await?)
+                .map_err(|source| ArchiveError::Write { object: checkpoint.path.to_string(), source })?;
+            at = end;
+        }
+        Ok(())
+    }
+
+    /// Downloads a checkpoint to a temporary file in `scratch`, and calls `read` on that file.
+    pub(crate) async fn read_checkpoint(
+        &self,
+        checkpoint: &Checkpoint,
+        scratch: &std::path::Path,
+        read: impl FnOnce(&std::path::Path) -> Result<(About, Info), OpenError>,
+    ) -> Result<About, ArchiveError> {
+        // The file has no name, so an interrupted command leaves nothing behind.
+        let mut copy = tempfile::tempfile_in(scratch).map_err(FileError::of("create a file in", scratch))?;
+        self.copy_checkpoint(checkpoint, 0, &mut copy).await?;
+        let mut read = read(format!("/proc/self/fd/{}", copy.as_raw_fd()).as_ref());
+        if let Err(OpenError::Checkpoint { file, .. } | OpenError::Version { file, .. }) = &mut read {
+            *file = checkpoint.path.to_string().into();
+        }
+        Ok(read?.0)
+    }
+
+    /// Verifies the records in `extents`, which continue `last`, and passes them to `visit` until it breaks.
+    ///
+    /// `last` follows the records that `visit` accepted, also if an error comes later.
+    pub(crate) async fn read_log(
+        &self,
+        history: &History,
+        extents: &[Extent<'_>],
+        last: &mut LastRecord,
+        mut progress: impl FnMut(u64),
+        mut visit: impl FnMut(&RecordInfo, Record) -> Result<ControlFlow<()>, ArchiveError>,
+    ) -> Result<ControlFlow<()>, ArchiveError> {
+        let mut reader = LogReader::new(history.clone(), *last);
+        let (mut ahead, mut downloads) = (extents.iter(), FuturesOrdered::new());
+        for extent in extents {
+            for Extent { object, from, to } in ahead.by_ref().take(READ_AHEAD - downloads.len()) {
+                downloads
+                    .push_back(self.get_range(&object.path, from.since(object.from)..to.since(object.from)));
+            }
+            reader.push(&downloads.next().await.expect("every extent has a download")?);
+            let corrupt =
+                |lsn, what| ArchiveError::Damaged { object: extent.object.path.to_string(), lsn, what };
+            while let Some((info, record)) = reader.read_record().map_err(|what| corrupt(last.lsn, what))? {
+                if visit(&info, record)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                let RecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = info;
+                *last = LastRecord { lsn, start, chain, epoch, time_ms };
+            }
+            progress(extent.to.since(extent.from));
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}

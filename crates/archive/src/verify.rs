@@ -1,0 +1,151 @@
+//! Checking every checksum in an archive, and finding the points that can be restored.
+
+use std::ops::ControlFlow;
+
+use headwater_protocol::{LastRecord, Lsn};
+use headwater_wal::checkpoint;
+use serde::Serialize;
+
+use crate::contents::{Checkpoint, Contents};
+use crate::{Archive, ArchiveError, Log};
+
+/// The result of [`Archive::verify`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Verification {
+    /// What can be restored, oldest first.
+    pub ranges: Vec<RestorableRange>,
+    /// The number of valid checkpoints.
+    pub checkpoints: u64,
+    /// The bytes read.
+    pub bytes: u64,
+    /// Corrupt objects and gaps. Without any, every point from the oldest range to the end of the log can be restored.
+    pub problems: Vec<String>,
+}
+
+/// An interval in which every point can be restored. Both ends are included, and times are Unix ms.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[non_exhaustive]
+pub struct RestorableRange {
+    /// The earliest LSN.
+    pub from_lsn: Lsn,
+    /// The earliest time.
+    pub from_time_ms: u64,
+    /// The end of the last record.
+    pub to_lsn: Lsn,
+    /// The time of the last record.
+    pub to_time_ms: u64,
+}
+
+impl Verification {
+    /// Records corruption, and passes other errors on.
+    fn record<T>(&mut self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+        match result {
+            Err(error) if error.is_corruption() => {
+                self.problems.push(error.to_string());
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}
+
+impl Archive {
+    /// Reads and verifies every checkpoint and all log that a restore can use. The RW may be running.
+    ///
+    /// The temporary directory must have space for one checkpoint. `progress` receives the bytes read and their total.
+    pub async fn verify(
+        &self,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<Verification, ArchiveError> {
+        self.check_directory().await?;
+        let contents = self.stable_contents().await?;
+        if contents.dirs.values().all(|objects| objects.log.is_empty() && objects.checkpoints.is_empty()) {
+            return Err(ArchiveError::Nothing);
+        }
+        let mut found = Verification::default();
+        if let Some(log) = self.newest_log(&contents).await? {
+            self.find_ranges(&contents, &log, &mut found, progress).await?;
+            // Retention leaves unusable objects before the oldest range. Those are not a problem.
+            let end = contents.log_end(&log.history);
+            for gap in
+                contents.gaps(&log.history, found.ranges.first().map_or(end, |first| first.from_lsn)..end)
+            {
+                found.problems.push(format!("the log from LSN {} to {} is missing", gap.start, gap.end));
+            }
+            for dir in contents.orphans(&log.history) {
+                found.problems.push(format!("{dir} has neither a valid checkpoint nor the start of its log"));
+            }
+        }
+        if found.ranges.is_empty() {
+            let problem = "nothing can be restored: that needs the start of the log, or a checkpoint and the log after it";
+            found.problems.push(problem.into());
+        }
+        Ok(found)
+    }
+
+    async fn find_ranges(
+        &self,
+        contents: &Contents,
+        log: &Log,
+        found: &mut Verification,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<(), ArchiveError> {
+        let history = &log.history;
+        let total = contents.checkpoints_of(history).map(|checkpoint| checkpoint.bytes).sum::<u64>()
+            + history
+                .bytes_between(contents.log_start(history).unwrap_or_default(), contents.log_end(history));
+        for base in Vec::from_iter([None].into_iter().chain(contents.checkpoints_of(history).rev().map(Some)))
+        {
+            let mut last = LastRecord::default();
+            if let Some(checkpoint) = base {
+                found.bytes += checkpoint.bytes;
+                let Some(from) = found.record(self.verify_checkpoint(log, checkpoint).await)? else {
+                    continue;
+                };
+                found.checkpoints += 1;
+                progress(found.bytes, total);
+                last = from;
+            }
+            if found.ranges.last().is_some_and(|verified| last.lsn <= verified.to_lsn) {
+                continue;
+            }
+            let mut first = base.map(|checkpoint| (checkpoint.whole, checkpoint.time_ms));
+            let (extents, _) = contents.log_from(history, last.lsn);
+            let advance = |bytes| {
+                found.bytes += bytes;
+                progress(found.bytes, total);
+            };
+            let read = self.read_log(history, &extents, &mut last, advance, |info, _| {
+                first.get_or_insert((info.end, info.time_ms));
+                Ok(ControlFlow::Continue(()))
+            });
+            let read = read.await;
+            found.record(read)?;
+            if let Some((from_lsn, from_time_ms)) = first.filter(|(lsn, _)| *lsn <= last.lsn) {
+                found.ranges.push(RestorableRange {
+                    from_lsn,
+                    from_time_ms,
+                    to_lsn: last.lsn,
+                    to_time_ms: last.time_ms,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Verifies a checkpoint's checksums and identity, and returns the record after which replay starts.
+    pub(crate) async fn verify_checkpoint(
+        &self,
+        log: &Log,
+        checkpoint: &Checkpoint,
+    ) -> Result<LastRecord, ArchiveError> {
+        let about = self.read_checkpoint(checkpoint, &std::env::temp_dir(), checkpoint::verify).await?;
+        if (about.cluster_id, about.from.lsn) != (log.cluster_id, checkpoint.from) {
+            let what =
+                format!("{} holds LSN {} of cluster {}", checkpoint.path, about.from.lsn, about.cluster_id);
+            return Err(ArchiveError::Replay { lsn: checkpoint.from, what });
+        }
+        Ok(about.from)
+    }
+}
