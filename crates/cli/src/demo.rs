@@ -3,11 +3,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{ArgAction, Args};
 use headwater_client::{Connection, ReadFrom};
 use headwater_harness::bench::load::{self, Schedule};
 use headwater_harness::cluster::{LocalCluster, Member};
 use headwater_security::Identity;
+use headwater_settings::{duration, number, switch};
+use humantime::format_duration;
 use serde_json::{Value, json};
 
 use crate::cluster;
@@ -38,39 +41,39 @@ const EVENTUAL_READERS: u64 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one write may take.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// How often the ROs' lag is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often the ROs' lag is sampled.
+const LAG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What to show.
+/// Arguments of `demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// A folder of logs to import, as `import` takes it [default: a few that are built in]
+    /// Directory to import, in any layout that `import` accepts [default: built-in logs]
     dir: Option<PathBuf>,
-    /// How long to write and read; 0 only imports
-    #[arg(long, value_name = "N", default_value_t = 5)]
+    /// Duration of the workload; 0 only imports
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = number)]
     seconds: u64,
-    /// By which transport both ROs attach [default: one by shm, one by tcp]
-    #[arg(long, value_name = "auto|shm|verbs|tcp", value_parser = ["auto", "shm", "verbs", "tcp"])]
+    /// Transport of both ROs [default: one shm, one tcp]
+    #[arg(long, value_name = "auto|shm|verbs|tcp", ignore_case = true, value_parser = transports())]
     transport: Option<String>,
     /// Whether ROs on tcp and verbs links hold read leases, and so serve strong reads without a fetch
-    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], default_value = "off")]
-    read_lease: String,
+    #[arg(long, value_name = "on|off", value_parser = switch, action = ArgAction::Set, default_value = "off")]
+    read_lease: bool,
     /// Duration of the read leases; raise it if a busy machine suspends the holder [default: the nodes' default]
-    #[arg(long, value_name = "TIME")]
-    read_lease_duration: Option<humantime::Duration>,
-    /// Leave the cluster up until Ctrl-C or SIGTERM
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    read_lease_duration: Option<Duration>,
+    /// Keep the cluster running until Ctrl-C or SIGTERM
     #[arg(long)]
     hold: bool,
 }
 
-impl DemoArgs {
-    fn uses_read_leases(&self) -> bool {
-        self.read_lease == "on"
-    }
+fn transports() -> impl TypedValueParser<Value = String> {
+    PossibleValuesParser::new(["auto", "shm", "verbs", "tcp"]).map(|name| name.to_ascii_lowercase())
+}
 
+impl DemoArgs {
     /// The flags for every node. Rejects options that would have no effect.
     fn node_flags(&self) -> Result<Vec<(&'static str, String)>, Failure> {
-        if !self.uses_read_leases() {
+        if !self.read_lease {
             return match self.read_lease_duration {
                 Some(_) => Err(Failure::Usage("--read-lease-duration requires `--read-lease on`".into())),
                 None => Ok(Vec::new()),
@@ -81,15 +84,18 @@ impl DemoArgs {
                 "both ROs would use shared memory, which needs no read lease; pass `--transport tcp`".into(),
             ));
         }
-        let mut flags = vec![("read-lease", self.read_lease.clone())];
-        flags.extend(self.read_lease_duration.map(|duration| ("read-lease-duration", duration.to_string())));
+        let mut flags = vec![("read-lease", "on".to_owned())];
+        flags.extend(
+            self.read_lease_duration
+                .map(|duration| ("read-lease-duration", format_duration(duration).to_string())),
+        );
         Ok(flags)
     }
 }
 
 /// Starts a cluster here, imports logs, writes and reads, verifies, and cleans up.
 pub(crate) async fn run(out: Output, args: DemoArgs) -> Result<Exit, Failure> {
-    // Listened to from here on to the end: one that comes at any moment stops the nodes.
+    // A signal at any later point stops the nodes.
     let mut signals = Signals::listen()?;
     let (nodes, exit) = tokio::select! {
         shown = show(out, &args) => shown?,
@@ -104,7 +110,13 @@ pub(crate) async fn run(out: Output, args: DemoArgs) -> Result<Exit, Failure> {
 
 async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Exit), Failure> {
     let flags = args.node_flags()?;
-    let logs = args.dir.as_deref().map_or_else(|| Ok(builtin::logs()), logs::read)?;
+    let logs = match args.dir.clone() {
+        // A large directory must not delay the response to a signal.
+        Some(dir) => {
+            tokio::task::spawn_blocking(move || logs::read(&dir)).await.expect("discovery does not panic")?
+        }
+        None => builtin::logs(),
+    };
     let ros = match args.transport.as_deref() {
         Some(transport) => [("ro-1", transport), ("ro-2", transport)],
         None => [("ro-shm", "shm"), ("ro-tcp", "tcp")],
@@ -133,7 +145,7 @@ async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &LocalCluste
     for ro in nodes.ros() {
         ros.push(connect(ro).await?);
     }
-    let ledger = Ledger::new(WRITERS);
+    let ledger = Ledger::new(WRITERS, &logs.logs);
     let mut report = Report::new(args, nodes, import);
     if args.seconds > 0 {
         let before = counters(&ros).await?;
@@ -181,11 +193,11 @@ async fn counters(ros: &[Connection]) -> Result<Counters, Failure> {
     Ok(Counters::of(&statuses))
 }
 
-/// Looks at the ROs' lag while the workload runs, and says how it goes.
+/// Samples the ROs' lag and shows progress while the workload runs.
 async fn watch(out: Output, ros: &[Connection], ledger: &Arc<Ledger>, seconds: u64) -> Lag {
     let progress = out.progress("demo", seconds * 10);
     let mut lag = Lag::default();
-    let mut look = tokio::time::interval(LOOK_EVERY);
+    let mut look = tokio::time::interval(LAG_POLL_INTERVAL);
     let started = tokio::time::Instant::now();
     while started.elapsed() < Duration::from_secs(seconds) {
         look.tick().await;

@@ -1,10 +1,11 @@
-//! Tables other than `public.consensus`: each is a namespace of shards. That they are there is kept in a shard of its own, so that every node
-//! knows it.
+//! Tables other than `public.consensus`: each is a namespace of shards. The catalog is itself a shard, so it is
+//! replicated and exported with the data.
 
 use std::collections::BTreeSet;
 
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use serde::{Deserialize, Serialize};
 
@@ -123,9 +124,10 @@ impl Node {
         self.change_catalogue(|catalogue| {
             let Some(schema) = schemas.iter().find(|schema| catalogue.has_schema(schema)) else {
                 return Err(match &table.schema {
-                    Some(schema) => {
-                        SqlError::new(sqlstate::NO_SCHEMA, format!("schema \"{schema}\" does not exist"))
-                    }
+                    Some(schema) => SqlError::new(
+                        sqlstate::NO_SCHEMA,
+                        format!("schema \"{}\" does not exist", Name(schema)),
+                    ),
                     None => SqlError::new(sqlstate::NO_SCHEMA, "no schema has been selected to create in"),
                 });
             };
@@ -156,8 +158,8 @@ impl Node {
             other => unreachable!("a listing is answered with one, not {other:?}"),
         };
         if namespace == Namespace::default() || has_shards {
-            return Err(SqlError::unsupported("only an empty table can be dropped, and consensus never")
-                .detail("A shard that was written stays: there is no operation that removes it."));
+            return Err(SqlError::unsupported("cannot drop public.consensus or a table that has rows")
+                .detail("Shards cannot be deleted."));
         }
         self.change_catalogue(|catalogue| {
             catalogue.tables.retain(|(schema, name)| Namespace::of(schema, name) != namespace);
@@ -172,7 +174,7 @@ impl Node {
         match self.ask_for_door(head).await? {
             Response::Head { entry: Some(entry), .. } => {
                 let catalogue = serde_json::from_slice(&entry.data).map_err(|error| {
-                    SqlError::new("XX001", format!("the shard {CATALOGUE} holds no list of tables: {error}"))
+                    SqlError::new("XX001", format!("corrupt table catalog in shard {CATALOGUE}: {error}"))
                 })?;
                 Ok((catalogue, Some(entry.seqno)))
             }
@@ -209,8 +211,8 @@ fn catalogue_shard() -> ShardName {
 /// The names of a table's shards begin with its own, which must end where it does.
 fn check_name(name: &str) -> Result<(), SqlError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(['.', '/']) {
-        return Err(SqlError::unsupported(format!("a schema or table cannot be called {name:?}"))
-            .detail(format!("A name has 1 to {NAME_BYTES_MAX} bytes, and no . or / in it.")));
+        return Err(SqlError::unsupported(format!("invalid schema or table name \"{}\"", Name(name)))
+            .detail(format!("A name must have 1 to {NAME_BYTES_MAX} bytes and contain no dot or slash.")));
     }
     Ok(())
 }
@@ -220,7 +222,7 @@ fn no_table(table: &TableName) -> SqlError {
         Some(schema) => format!("{schema}.{}", table.name),
         None => table.name.clone(),
     };
-    SqlError::new(sqlstate::NO_TABLE, format!("relation \"{name}\" does not exist"))
+    SqlError::new(sqlstate::NO_TABLE, format!("relation \"{}\" does not exist", Name(&name)))
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ const LOGS: [BuiltIn; 4] = [
     log!("simple_table", 0: "00" "01" "02" "03" "04" "05"),
 ];
 
-/// A few commit logs of real tables, for who has none at hand.
+/// A few commit logs of real tables, used when no directory is given.
 pub(crate) fn logs() -> Logs {
     let log = |BuiltIn(name, first, files): &BuiltIn| {
         let versions = Versions {
@@ -30,7 +30,7 @@ pub(crate) fn logs() -> Logs {
         };
         Log { name: (*name).to_owned(), versions: Ok(versions) }
     };
-    Logs { logs: LOGS.iter().map(log).collect(), ignored: 0 }
+    Logs { logs: LOGS.iter().map(log).collect(), ..Logs::default() }
 }
 
 #[cfg(test)]

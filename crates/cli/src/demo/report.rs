@@ -105,7 +105,7 @@ impl Report {
             shards: import.complete().count() as u64,
             entries: import.complete().map(|shard| shard.entries).sum(),
             seconds: args.seconds,
-            read_lease: args.uses_read_leases(),
+            read_lease: args.read_lease,
             cas_per_s: 0.0,
             cas: Summary::default(),
             strong: Summary::default(),
@@ -190,8 +190,8 @@ impl Report {
         let fetches =
             self.fetches_per_strong_read.map_or_else(|| "no".into(), |fetches| format!("{fetches:.3}"));
         format!(
-            "reads on the ROs: {} reused a timestamp, {} by the global one, {} by the shard's, {} by the page's, {} waited, \
-             {} needed none; {fetches} fetches a strong read\nlag of the ROs: at most {} and {} ms",
+            "reads on the ROs: {} reused a timestamp, {} passed the global check, {} the shard check, {} the page check, {} waited, \
+             {} needed no timestamp; {fetches} fetches per strong read\nreplication lag: at most {} and {} ms",
             units::count(served.reused),
             units::count(served.global),
             units::count(served.shard),
@@ -220,10 +220,10 @@ impl Report {
             table.add_row([what.into(), out.verdict(verdict, text)]);
         };
         row("acknowledged writes lost", self.lost_writes, units::count(self.lost_writes));
-        row("strong reads that were stale", self.stale_strong_reads, units::count(self.stale_strong_reads));
+        row("stale strong reads", self.stale_strong_reads, units::count(self.stale_strong_reads));
         row("entries with wrong bytes", self.wrong_entries, units::count(self.wrong_entries));
         let failed = self.first_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
-        row("operations that failed", self.errors, format!("{}{failed}", units::count(self.errors)));
+        row("failed operations", self.errors, format!("{}{failed}", units::count(self.errors)));
         let verified = &self.verified;
         let nodes = match &verified.differences[..] {
             [] => format!(
@@ -235,7 +235,7 @@ impl Report {
         };
         row("nodes, byte for byte", verified.differences.len() as u64, nodes);
         if let Some(violation) = &self.first_violation {
-            row("the first violation", 1, violation.clone());
+            row("first violation", 1, violation.clone());
         }
         table.to_string()
     }

@@ -10,6 +10,8 @@ use headwater_protocol::{Consistency, Entry, Seqno, ShardName};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::logs::Log;
+
 use headwater_harness::bench::load::{Kind, Work};
 
 /// How long one read may take.
@@ -44,11 +46,13 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// For a writer on each of so many shards.
-    pub(crate) fn new(writers: usize) -> Arc<Ledger> {
-        let name = |i| ShardName::new(&format!("demo/{i}")).expect("a short name is legal");
+    /// One shard per writer, skipping the names of the `imported` logs.
+    pub(crate) fn new(writers: usize, imported: &[Log]) -> Arc<Ledger> {
+        let free =
+            (0..).map(|i| format!("demo/{i}")).filter(|name| imported.iter().all(|log| log.name != *name));
+        let shard = |name: String| ShardName::new(&name).expect("a short name is legal");
         Arc::new(Ledger {
-            shards: (0..writers).map(|i| (name(i), AtomicU64::new(0))).collect(),
+            shards: free.take(writers).map(|name| (shard(name), AtomicU64::new(0))).collect(),
             stale: AtomicU64::new(0),
             wrong: AtomicU64::new(0),
             writes: AtomicU64::new(0),
@@ -75,10 +79,7 @@ impl Ledger {
     fn check_bytes(&self, shard: usize, entry: &Entry) {
         if entry.data != payload(shard, entry.seqno) {
             self.violation(&self.wrong, || {
-                format!(
-                    "version {} of {} has other bytes than were written",
-                    entry.seqno, self.shards[shard].0
-                )
+                format!("version {} of {} differs from what was written", entry.seqno, self.shards[shard].0)
             });
         }
     }
@@ -189,7 +190,7 @@ impl Work for StrongReader {
                 && entry.seqno.get() != from + i as u64
             {
                 self.ledger.violation(&self.ledger.wrong, || {
-                    format!("a scan of {name} from {from} has {} in place {i}", entry.seqno)
+                    format!("a scan of {name} from {from} returned seqno {} at position {i}", entry.seqno)
                 });
             }
             self.ledger.check_bytes(shard, entry);

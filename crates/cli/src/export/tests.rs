@@ -1,0 +1,67 @@
+use std::fs;
+
+use headwater_protocol::{Entry, Seqno, ShardName};
+
+use super::destination::{Destination, check_empty};
+use super::shard::{Written, write_page};
+use crate::failure::Failure;
+use crate::logs;
+
+fn shards() -> [ShardName; 2] {
+    ["a", "b"].map(|name| ShardName::new(name).unwrap())
+}
+
+/// Writes one page per seqno to the shard with that index.
+fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Result<Written, Failure> {
+    let mut written = None;
+    for seqno in seqnos {
+        let page = [Entry { seqno: Seqno::new(*seqno).unwrap(), data: "x".into() }];
+        written = Some(write_page(&shards()[index], &destination.shard_dir(index), written, &page)?);
+    }
+    Ok(written.unwrap())
+}
+
+#[test]
+fn import_detects_an_interrupted_export_and_a_failed_shard() {
+    let (dir, shards) = (tempfile::tempdir().unwrap(), shards());
+    let is_refused = || logs::read(dir.path()).unwrap_err().to_string().contains("incomplete export");
+    let destination = Destination::create(dir.path(), &shards).unwrap();
+    assert!(is_refused());
+    let written = write(&destination, 0, &[0]);
+    assert!(is_refused() && !dir.path().join("a").exists());
+    destination.commit(&[written, Err(Failure::Interrupted)]).unwrap();
+    let found = logs::read(dir.path()).unwrap();
+    assert!(!found.verified && found.logs[0].versions.is_ok() && found.logs[1].versions.is_err());
+}
+
+#[test]
+fn a_truncation_between_pages_drops_the_earlier_entries() {
+    let (dir, shards) = (tempfile::tempdir().unwrap(), shards());
+    let destination = Destination::create(dir.path(), &shards[..1]).unwrap();
+    let written = write(&destination, 0, &[0, 1, 5, 6]);
+    destination.commit(&[written]).unwrap();
+    let versions = logs::read(dir.path()).unwrap().logs.remove(0).versions.unwrap();
+    assert_eq!((versions.first.get(), versions.last().get()), (5, 6));
+}
+
+/// As for `a` after `A` on a file system that ignores case.
+#[test]
+fn a_shard_whose_directory_is_taken_is_still_exported() {
+    let (dir, shards) = (tempfile::tempdir().unwrap(), shards());
+    let destination = Destination::create(dir.path(), &shards).unwrap();
+    let results = [0, 1].map(|index| write(&destination, index, &[0]));
+    fs::create_dir_all(dir.path().join("a/taken")).unwrap();
+    destination.commit(&results).unwrap();
+    let found = logs::read(dir.path()).unwrap();
+    assert!(found.verified && found.logs.len() == 2 && dir.path().join("a/taken").exists());
+}
+
+#[test]
+fn the_directory_must_be_new_or_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    let new = dir.path().join("new");
+    check_empty(&new).unwrap();
+    fs::create_dir(&new).unwrap();
+    check_empty(&new).unwrap();
+    assert!(check_empty(dir.path()).unwrap_err().to_string().contains("new exists"));
+}
