@@ -5,86 +5,86 @@ use crate::{Lsn, Seqno};
 /// Whether a failed operation may have happened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorKind {
-    /// It did not happen and will not: it can be retried freely.
+    /// The operation had no effect and is safe to retry.
     Determinate,
-    /// It may have happened, or may yet: look before it is done again.
+    /// The operation may have taken effect, or still may. Read the shard before retrying.
     Indeterminate,
 }
 
-/// A node's refusal. [`Error::kind`] says whether the operation may have happened all the same.
+/// An error response from a node. [`Error::kind`] says whether the operation may still have taken effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Error {
-    /// Too much is in flight (W6). Retry after a moment.
+    /// Too many requests are in flight (W6). Retry after a short delay.
     #[error("overloaded: {0}")]
     Overloaded(String),
-    /// The RW has no room on disk for another record (W5). Reads go on; writes resume when there is room.
-    #[error("the disk of the RW is full: writes are refused until there is room")]
+    /// The RW's disk is full (W5). Reads continue; writes resume when space is freed.
+    #[error("the RW's disk is full: writes are rejected until space is freed")]
     DiskFull,
-    /// This node takes no writes. `rw` is the address that does, if it is known.
+    /// This node is read-only. Send the write to `rw`.
     #[error("{}", not_writable(.rw))]
     NotWritable {
         /// The RW's address; empty if unknown.
         rw: String,
     },
-    /// The answer could not be made as fresh as asked before the deadline: of an RO, or of an RW that may have been succeeded; also to a
-    /// write that was refused for what the shard's state is, and was not made. Retry, ask another node, or ask for less.
-    #[error("the node has applied up to LSN {applied} and could not answer as freshly as asked: {why}")]
+    /// An RO, or an RW that may have been superseded, could not meet the consistency level before the deadline. Also returned for a write
+    /// that such an RW rejected on possibly stale state; nothing was written. Retry, use another node, or choose a weaker level.
+    #[error("the node cannot meet the requested consistency level (applied LSN {applied}): {why}")]
     ReplicaBehind {
-        /// What the node has applied.
+        /// The node's applied LSN.
         applied: Lsn,
-        /// What it waited for, or lacks.
+        /// What the node was waiting for.
         why: String,
     },
-    /// The request is wrong in itself. The text says how.
+    /// The request is invalid. The text says why.
     #[error("invalid argument: {0}")]
     InvalidArgument(String),
     /// A truncate of a shard that was never written.
-    #[error("the shard was never written")]
+    #[error("the shard does not exist")]
     UnknownShard,
     /// A truncate above the head. Nothing was removed.
-    #[error("the cut lies above the head, which is {head}; nothing was removed")]
+    #[error("cannot truncate beyond the head (seqno {head}); nothing was removed")]
     CutAboveHead {
         /// The shard's head.
         head: Seqno,
     },
-    /// A first write at a given seqno of a shard that was written before.
-    #[error("the shard was written before; its head is {head}")]
+    /// An attempt to create, at a given seqno, a shard that already exists.
+    #[error("the shard already exists; its head is {head}")]
     NotEmpty {
         /// The shard's head.
         head: Seqno,
     },
-    /// A watch from before the log's beginning.
-    #[error("the shard's log begins at {lo}: earlier entries were truncated")]
+    /// A watch that starts at a truncated entry.
+    #[error("entries before seqno {lo} were truncated; start at {lo} or later")]
     TooFarBack {
         /// The shard's lowest seqno.
         lo: Seqno,
     },
-    /// The node is stopping. Ask another one, or again later.
+    /// The node is shutting down. Use another node, or retry later.
     #[error("the node is stopping")]
     Stopping,
-    /// The write is in the log, but what it waits for had not come before the deadline (W8). The text says what that is.
+    /// The write is in the log, but its commit condition was not met before the deadline (W8). The text names the condition.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// Fewer ROs are attached and count for commits than the write's mode waits for, and the RW is told to refuse it then. Nothing was written.
+    /// Too few ROs are attached for the commit mode, and the RW is configured to reject such writes. Nothing was written.
     #[error(
-        "the write waits for {needed} ROs, and of those that count for commits {attached} are attached; nothing was written"
+        "too few ROs for the commit quorum: {needed} required, {attached} available; nothing was written"
     )]
     TooFewReplicas {
-        /// ROs that are attached and count.
+        /// Attached ROs that count toward the commit quorum.
         attached: u32,
         /// ROs that the commit mode waits for.
         needed: u32,
     },
-    /// Whoever asks may not have that. The text says why.
+    /// The user lacks permission. The text says why.
     #[error("denied: {0}")]
     Denied(String),
 }
 
 fn not_writable(rw: &str) -> String {
     if rw.is_empty() {
-        "this node takes no writes, and it does not know the RW's address".into()
+        "this node is read-only and does not know the RW's address".into()
     } else {
-        format!("this node takes no writes: the RW is at {rw}")
+        format!("this node is read-only: the RW is at {rw}")
     }
 }
 

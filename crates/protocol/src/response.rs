@@ -210,7 +210,7 @@ fn put_reflects(out: &mut Outgoing, reflects: Reflects) {
 fn reflects(f: &mut Fields) -> Result<Reflects, Malformed> {
     let (lsn, code) = (f.lsn()?, f.u8()?);
     let served =
-        Served::from_code(code).ok_or(Malformed::Unknown { what: "way of serving", code: code.into() })?;
+        Served::from_code(code).ok_or(Malformed::Unknown { what: "read path", code: code.into() })?;
     Ok(Reflects { lsn, served })
 }
 

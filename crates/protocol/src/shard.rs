@@ -9,26 +9,28 @@ use thiserror::Error;
 use crate::limits::SHARD_NAME_BYTES_MAX;
 
 /// A shard's name: 1 to 1,024 bytes of UTF-8. Cheap to clone.
+///
+/// `Display` gives the exact name. Use [`Name`](crate::text::Name) for terminals and logs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct ShardName(Arc<str>);
 
-/// Why a name is none.
+/// Why a shard name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidName {
-    /// It has no bytes.
-    #[error("a shard's name must not be empty")]
+    /// It is empty.
+    #[error("a shard name must not be empty")]
     Empty,
     /// It has more than [`SHARD_NAME_BYTES_MAX`] bytes.
-    #[error("a shard's name has at most {SHARD_NAME_BYTES_MAX} bytes, this one has {0}")]
+    #[error("a shard name must be at most {SHARD_NAME_BYTES_MAX} bytes long, not {0}")]
     TooLong(usize),
     /// It is not UTF-8.
-    #[error("a shard's name must be UTF-8: byte {0} is not")]
+    #[error("a shard name must be UTF-8: invalid byte at offset {0}")]
     NotUtf8(usize),
 }
 
 impl ShardName {
-    /// Checks `name` and takes a copy.
+    /// Validates and copies `name`.
     pub fn new(name: &str) -> Result<ShardName, InvalidName> {
         match name.len() {
             0 => Err(InvalidName::Empty),
@@ -37,7 +39,7 @@ impl ShardName {
         }
     }
 
-    /// Checks bytes that came from outside and takes a copy.
+    /// Validates and copies a name given as bytes.
     pub fn from_bytes(name: &[u8]) -> Result<ShardName, InvalidName> {
         let name = std::str::from_utf8(name).map_err(|e| InvalidName::NotUtf8(e.valid_up_to()))?;
         ShardName::new(name)
@@ -74,7 +76,7 @@ pub struct Seqno(u64);
 
 /// A number past [`Seqno::MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("a seqno is at most {max}, not {0}", max = i64::MAX)]
+#[error("a seqno must be at most {max}, not {0}", max = i64::MAX)]
 pub struct InvalidSeqno(pub u64);
 
 impl Seqno {

@@ -5,8 +5,7 @@ use thiserror::Error;
 
 use crate::{InvalidCommitMode, InvalidName, InvalidSeqno, Lsn, Seqno, ShardName};
 
-/// Bytes that are not what they should be. The connection they came from cannot be trusted any more, except where only a
-/// name, a seqno or a commit mode is out of bounds.
+/// A malformed frame. The connection must be closed, unless only an [argument](Malformed::is_argument) is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Malformed {
     /// The frame ends before its fields do.
@@ -16,7 +15,7 @@ pub enum Malformed {
     #[error("{0} bytes follow the frame's last field")]
     Long(usize),
     /// A length word beyond [`FRAME_BYTES_MAX`](crate::limits::FRAME_BYTES_MAX) or below the frame's fixed part.
-    #[error("a frame of {0} bytes cannot be")]
+    #[error("invalid frame length: {0} bytes")]
     FrameBytes(u64),
     /// A kind or code that this version does not know.
     #[error("unknown {what} {code}")]
@@ -36,12 +35,12 @@ pub enum Malformed {
     #[error(transparent)]
     CommitMode(#[from] InvalidCommitMode),
     /// Text that is not UTF-8.
-    #[error("a text is not UTF-8")]
+    #[error("a text field is not UTF-8")]
     NotUtf8,
 }
 
 impl Malformed {
-    /// Whether the frame's borders are sound, so that only this request is refused and the connection goes on.
+    /// Whether the framing is intact, so that only this request is rejected and the connection stays open.
     pub fn is_argument(&self) -> bool {
         matches!(self, Malformed::Name(_) | Malformed::Seqno(_) | Malformed::CommitMode(_))
     }

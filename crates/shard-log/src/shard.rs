@@ -3,6 +3,7 @@ use std::iter::Chain;
 use std::option;
 
 use bytes::Bytes;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
@@ -36,7 +37,7 @@ pub struct Scan {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Violation {
     /// An append anywhere but one past the head.
-    #[error("append of {seqno} to shard {shard:?}, whose head is {head}")]
+    #[error("append of {seqno} to shard {}, whose head is {head}", Name(shard.as_str()))]
     NotNext {
         /// The shard.
         shard: ShardName,
@@ -46,13 +47,13 @@ pub enum Violation {
         head: Seqno,
     },
     /// A truncate of a shard that was never written.
-    #[error("truncate of shard {shard:?}, which was never written")]
+    #[error("truncate of shard {}, which does not exist", Name(shard.as_str()))]
     NeverWritten {
         /// The shard.
         shard: ShardName,
     },
     /// A truncate that would remove the head.
-    #[error("truncate below {cut} of shard {shard:?}, whose head is {head}")]
+    #[error("truncate below {cut} of shard {}, whose head is {head}", Name(shard.as_str()))]
     PastHead {
         /// The shard.
         shard: ShardName,
