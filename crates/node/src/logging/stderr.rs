@@ -7,8 +7,10 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use headwater_protocol::text::Message;
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
@@ -26,19 +28,31 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 static QUEUE: LineQueue = LineQueue::new(1 << 20);
 static HAS_WRITER_THREAD: OnceLock<bool> = OnceLock::new();
 static DROPPED: AtomicU64 = AtomicU64::new(0);
+static LAST_DROP: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// The number of log lines that this process has dropped because standard error did not accept them.
 pub fn log_lines_dropped() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Writes a process's last message to standard error, whatever the log filter is. Gives up after a second if standard error blocks.
-pub fn report_fatal(message: &str) {
-    start();
-    write_last(message);
+/// When a log line was last dropped.
+pub(crate) fn last_drop() -> Option<Instant> {
+    *LAST_DROP.lock()
 }
 
-/// Like [`report_fatal`], but starts no thread in a process that does its own logging.
+fn count_drop() {
+    *LAST_DROP.lock() = Some(Instant::now());
+    DROPPED.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Writes a process's last message to standard error as one escaped line, whatever the log filter is.
+/// Gives up after a second if standard error blocks.
+pub fn report_fatal(message: &str) {
+    start();
+    write_last(&Message(message).to_string());
+}
+
+/// Like [`report_fatal`], but escapes nothing, and starts no thread in a process that does its own logging.
 pub(crate) fn write_last(message: &str) {
     submit(format!("{message}\n").as_bytes());
     QUEUE.flush(EXIT_TIMEOUT);
@@ -58,7 +72,7 @@ fn submit(line: &[u8]) {
         _ => io::stderr().write_all(line).is_ok(),
     };
     if !accepted {
-        DROPPED.fetch_add(1, Ordering::Relaxed);
+        count_drop();
     }
 }
 
@@ -67,7 +81,7 @@ fn drain() {
     loop {
         QUEUE.write_next(|line| {
             if write_blocking(line).is_err() {
-                DROPPED.fetch_add(1, Ordering::Relaxed);
+                count_drop();
                 return;
             }
             let dropped = log_lines_dropped();
