@@ -4,15 +4,15 @@ use headwater_protocol::ShardName;
 
 use crate::cas::committed;
 use crate::cluster::{ClusterArgs, CommitArgs, shard_name};
-use crate::data::DataArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::input::DataArgs;
 use crate::output::Output;
 
-/// What to write where.
+/// Arguments of `append`.
 #[derive(Args, Debug)]
 pub(crate) struct AppendArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
     #[command(flatten)]
@@ -21,11 +21,11 @@ pub(crate) struct AppendArgs {
     commit: CommitArgs,
 }
 
-/// Writes an entry after whatever the head is: reads it, then compare-and-set, again where another writer was first.
+/// Reads the head and appends with a compare-and-set, retrying after a conflict.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: AppendArgs) -> Result<Exit, Failure> {
     let data = args.data.read()?;
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let shard = &args.shard;
-    let (seqno, lsn) = client.append(shard, data).await.map_err(Failure::of(format!("shard {shard}")))?;
+    let (seqno, lsn) = client.append(shard, data).await.map_err(Failure::shard(shard))?;
     committed(out, shard, seqno, lsn)
 }

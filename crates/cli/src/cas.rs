@@ -1,21 +1,22 @@
 use clap::Args;
 use headwater_client::{Cas, ReadFrom};
+use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use serde_json::json;
 
 use crate::cluster::{self, ClusterArgs, CommitArgs, shard_name};
-use crate::data::DataArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::input::DataArgs;
 use crate::output::Output;
 
-/// What to write where.
+/// Arguments of `cas`.
 #[derive(Args, Debug)]
 pub(crate) struct CasArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
-    /// The head that the write builds on; none if the shard was never written
+    /// Seqno of the current head, or `none` to create the shard
     #[arg(long, value_name = "SEQNO|none", value_parser = expected)]
     expected: Expected,
     #[command(flatten)]
@@ -29,11 +30,12 @@ pub(crate) struct CasArgs {
 struct Expected(Option<Seqno>);
 
 fn expected(text: &str) -> Result<Expected, String> {
-    match text {
-        "none" => Ok(Expected(None)),
-        number => cluster::seqno(number)
+    // `null` is how --json prints a missing head.
+    match headwater_settings::keyword(text, &["none", "null"]) {
+        Ok(_) => Ok(Expected(None)),
+        Err(_) => cluster::seqno(text)
             .map(|seqno| Expected(Some(seqno)))
-            .map_err(|e| format!("{e}, or none for a shard that was never written")),
+            .map_err(|e| format!("{e}; pass `none` to create the shard")),
     }
 }
 
@@ -42,26 +44,25 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: CasArgs) -> Re
     let data = args.data.read()?;
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let shard = &args.shard;
-    let cas = client
-        .compare_and_set(shard, args.expected.0, data)
-        .await
-        .map_err(Failure::of(format!("shard {shard}")))?;
+    let name = Name(shard.as_str());
+    let cas = client.compare_and_set(shard, args.expected.0, data).await.map_err(Failure::shard(shard))?;
     match cas {
         Cas::Committed(seqno, lsn) => committed(out, shard, seqno, lsn),
         Cas::Mismatch { head, lsn } => {
             let json = json!({ "shard": shard, "committed": false, "head": head, "lsn": lsn });
             Ok(out.outcome(Exit::Mismatch, &json, || match head {
-                Some(head) => format!("not written: the head of {shard} is {head}"),
-                None => format!("not written: {shard} was never written; its first write expects none"),
+                Some(head) => format!("not written: the head of {name} is {head}"),
+                None => format!("not written: {name} does not exist; pass --expected none to create it"),
             }))
         }
     }
 }
 
-/// Says that an entry was written.
+/// Reports a committed write.
 pub(crate) fn committed(out: Output, shard: &ShardName, seqno: Seqno, lsn: Lsn) -> Result<Exit, Failure> {
     let json = json!({ "shard": shard, "committed": true, "seqno": seqno, "lsn": lsn });
-    Ok(out.outcome(Exit::Done, &json, || format!("written: {shard} is at {seqno}; LSN {lsn}")))
+    Ok(out
+        .outcome(Exit::Done, &json, || format!("written: {} is at {seqno}; LSN {lsn}", Name(shard.as_str()))))
 }
 
 #[cfg(test)]
@@ -70,9 +71,11 @@ mod tests {
 
     #[test]
     fn the_expected_head_is_a_number_or_none() {
-        assert_eq!(expected("none").unwrap(), Expected(None));
+        for none in ["none", "None", "null"] {
+            assert_eq!(expected(none).unwrap(), Expected(None));
+        }
         assert_eq!(expected("7").unwrap(), Expected(Some(Seqno::new(7).unwrap())));
-        for wrong in ["None", "", "-1", "1.5", "9223372036854775808"] {
+        for wrong in ["no", "", "-1", "1.5", "9223372036854775808"] {
             assert!(expected(wrong).unwrap_err().contains("none"), "{wrong}");
         }
     }

@@ -1,16 +1,12 @@
-//! An entry's bytes: how they come in from a command line, and how they are shown.
-
-use std::io::Read;
-use std::path::{Path, PathBuf};
+//! How entries are printed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use clap::Args;
+use headwater_protocol::text::Message;
 use headwater_protocol::{Entry, Seqno};
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::units;
 
 /// An entry in JSON.
 #[derive(Serialize, Debug)]
@@ -45,58 +41,19 @@ impl From<&Entry> for EntryJson {
     }
 }
 
-/// One line of at most `width` characters that does nothing to a terminal; bytes that are not text are only counted.
+/// One escaped line of at most `width` characters. Binary data is shown only by its size.
 pub(crate) fn preview(data: &[u8], width: usize) -> String {
     let Ok(text) = std::str::from_utf8(data) else {
-        return format!("({} bytes that are not text)", data.len());
+        return format!("({} of binary data)", units::of(data.len() as u64, "byte", "bytes"));
     };
-    let line = || text.trim_end().chars().map(visible);
-    if line().nth(width).is_none() {
-        return line().collect();
-    }
-    line().take(width - 1).chain(['…']).collect()
-}
-
-fn visible(c: char) -> char {
-    match c {
-        '\n' | '\r' | '\t' => ' ',
-        c if c.is_control() => char::REPLACEMENT_CHARACTER,
-        c => c,
-    }
-}
-
-/// Where the bytes of a write come from: exactly one of the three.
-#[derive(Args, Debug)]
-#[group(required = true, multiple = false)]
-pub(crate) struct DataArgs {
-    /// The entry's bytes; `-` reads them from standard input
-    data: Option<String>,
-    /// A file that holds the entry's bytes
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-}
-
-impl DataArgs {
-    /// Reads them.
-    pub(crate) fn read(&self) -> Result<Bytes, Failure> {
-        match (&self.data, &self.file) {
-            (Some(dash), _) if dash == "-" => {
-                let mut data = Vec::new();
-                let name = Path::new("standard input");
-                std::io::stdin().lock().read_to_end(&mut data).map_err(Failure::file("read", name))?;
-                Ok(data.into())
-            }
-            (Some(text), _) => Ok(Bytes::copy_from_slice(text.as_bytes())),
-            (None, Some(file)) => Ok(std::fs::read(file).map_err(Failure::file("read", file))?.into()),
-            (None, None) => {
-                Err(Failure::Usage("no data: give it, --file FILE, or - for standard input".into()))
-            }
-        }
-    }
+    let line = Message(String::from_iter(text.trim_end().chars().take(width + 1))).to_string();
+    if line.chars().count() <= width { line } else { line.chars().take(width - 1).chain(['…']).collect() }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
@@ -112,10 +69,10 @@ mod tests {
 
     #[test]
     fn a_preview_is_one_harmless_line() {
-        assert_eq!(preview(b"a\nb\n", 10), "a b");
+        assert_eq!(preview(b"a\nb\n", 10), r"a\nb");
         assert_eq!(preview("€€€€".as_bytes(), 4), "€€€€");
         assert_eq!(preview("€€€€€".as_bytes(), 4), "€€€…");
-        assert_eq!(preview(b"\x1b[2J", 10), "\u{fffd}[2J");
-        assert_eq!(preview(b"\xff\xfe", 10), "(2 bytes that are not text)");
+        assert_eq!(preview(b"\x1b[2J", 10), r"\x1b[2J");
+        assert_eq!(preview(b"\xff\xfe", 10), "(2 bytes of binary data)");
     }
 }

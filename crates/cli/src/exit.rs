@@ -1,22 +1,22 @@
 use std::process::ExitCode;
 
-/// What the exit code says. The same codes for every command.
+/// The exit codes, shared by all commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum Exit {
-    /// Done as asked.
+    /// Success.
     Done = 0,
-    /// Not done, or not all of it: what failed did not happen, and can be tried again.
+    /// Full or partial failure. What failed did not happen and can be retried.
     Failed = 1,
-    /// The command line or the configuration cannot be understood. clap exits with this code too.
+    /// The command line or the configuration is invalid. clap exits with this code too.
     Usage = 2,
     /// A compare-and-set found another head than the expected one.
     Mismatch = 3,
-    /// A write may or may not have happened: look before it is done again.
+    /// A write may or may not have happened.
     Unknown = 4,
-    /// The shard was never written, or the archive holds nothing as of then.
+    /// The shard does not exist, or the archive has nothing for that point.
     Nothing = 5,
-    /// Data is not what it must be: a damaged WAL, a lost write, a stale read, nodes that differ.
+    /// Corrupt data, a lost write, a stale read or diverged nodes.
     Damaged = 6,
     /// Ended by a signal before it was done.
     Interrupted = 130,
@@ -26,14 +26,14 @@ impl Exit {
     /// The codes, for `--help`.
     pub(crate) const HELP: &'static str = "\
 Exit codes:
-    0  done
-    1  not done, or not all of it; what failed did not happen and can be tried again
-    2  the command line or the configuration cannot be understood
-    3  mismatch: the shard has another head than the expected one
-    4  outcome unknown: the write may have happened; look before it is done again
-    5  nothing there: the shard was never written, the archive holds nothing as of then
-    6  damaged: a WAL that does not verify, a lost write, a stale read, nodes that differ
-  130  ended by a signal";
+    0  success
+    1  full or partial failure; what failed did not happen and can be retried
+    2  invalid command line or configuration
+    3  mismatch: the head is not the expected one
+    4  outcome unknown: the write may have happened; read the shard before retrying
+    5  not found: the shard does not exist, or the archive has nothing for that point
+    6  corrupt WAL, checkpoint or archive; lost write, stale read or diverged nodes
+  130  interrupted by a signal";
 }
 
 impl From<Exit> for ExitCode {

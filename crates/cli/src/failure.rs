@@ -4,28 +4,29 @@ use std::path::{Path, PathBuf};
 use headwater_archive::ArchiveError;
 use headwater_client::ClientError;
 use headwater_harness::cluster::LaunchError;
-use headwater_protocol::{Error, ErrorKind};
+use headwater_protocol::text::Name;
+use headwater_protocol::{Error, ErrorKind, ShardName};
 use headwater_wal::OpenError;
 use thiserror::Error;
 
 use crate::exit::Exit;
 
-/// Why a command ended without what was asked for. Every text names the thing: the address, the file, the shard.
+/// Why a command failed. Each message names the address, file or shard concerned.
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
-    /// The command line or the configuration cannot be understood.
+    /// The command line or the configuration is invalid.
     #[error("{0}")]
     Usage(String),
-    /// The cluster gave no answer, or a refusal.
+    /// A request failed.
     #[error("{of}: {source}")]
     Client {
-        /// What was asked about: a shard, a node.
+        /// The shard, node or operation.
         of: String,
         /// Why.
         source: ClientError,
     },
-    /// A file or a folder could not be used.
-    #[error("cannot {op} {}: {source}", path.display())]
+    /// A file operation failed.
+    #[error("cannot {op} {}: {source}", Name(&path.to_string_lossy()))]
     File {
         /// What was tried: a verb.
         op: &'static str,
@@ -40,7 +41,10 @@ pub(crate) enum Failure {
     /// An archive could not be used, or does not hold what is asked for.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// Standard output takes nothing more.
+    /// A local node did not start. The message may end with several lines of its log.
+    #[error(transparent)]
+    Launch(LaunchError),
+    /// A write to standard output failed.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
     /// A signal ended it.
@@ -56,23 +60,28 @@ impl From<LaunchError> for Failure {
         match error {
             LaunchError::File { op, path, source } => Failure::File { op, path, source },
             LaunchError::Status { node, source } => Failure::of(node)(source),
-            other => Failure::Failed(other.to_string()),
+            other => Failure::Launch(other),
         }
     }
 }
 
 impl Failure {
-    /// For `map_err`: says of which shard or node the error is.
+    /// For `map_err`: names the node or operation that failed.
     pub(crate) fn of(of: impl ToString) -> impl FnOnce(ClientError) -> Failure {
         move |source| Failure::Client { of: of.to_string(), source }
     }
 
-    /// For `map_err`: names what was tried with which file.
+    /// For `map_err`: names the shard of a failed request.
+    pub(crate) fn shard(shard: &ShardName) -> impl FnOnce(ClientError) -> Failure {
+        move |source| Failure::Client { of: format!("shard {}", Name(shard.as_str())), source }
+    }
+
+    /// For `map_err`: names the operation and the file.
     pub(crate) fn file(op: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
         move |source| Failure::File { op, path: path.to_owned(), source }
     }
 
-    /// The exit code that says so.
+    /// The exit code.
     pub(crate) fn exit(&self) -> Exit {
         match self {
             Failure::Usage(_) => Exit::Usage,
@@ -90,12 +99,13 @@ impl Failure {
             | Failure::File { .. }
             | Failure::Wal(_)
             | Failure::Archive(_)
+            | Failure::Launch(_)
             | Failure::Output(_)
             | Failure::Failed(_) => Exit::Failed,
         }
     }
 
-    /// A word for it in `--json` output: the node's own word where a node refused.
+    /// The error code in `--json` output; a node's error keeps its own code.
     pub(crate) fn code(&self) -> &'static str {
         match self {
             Failure::Usage(_) => "usage",
@@ -116,12 +126,12 @@ impl Failure {
             Failure::Archive(_) => "archive",
             Failure::Output(_) => "output",
             Failure::Interrupted => "interrupted",
-            Failure::Failed(_) => "failed",
+            Failure::Launch(_) | Failure::Failed(_) => "failed",
         }
     }
 }
 
-/// Whether a log or a checkpoint is not what was written.
+/// Whether a log or a checkpoint is corrupt.
 fn is_damage(error: &OpenError) -> bool {
     match error {
         OpenError::Damaged(_)

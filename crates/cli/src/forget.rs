@@ -1,5 +1,6 @@
 use clap::Args;
 use headwater_client::ReadFrom;
+use headwater_protocol::text::Name;
 use serde::Serialize;
 
 use crate::cluster::ClusterArgs;
@@ -10,7 +11,7 @@ use crate::output::Output;
 /// Which node.
 #[derive(Args, Debug)]
 pub(crate) struct ForgetArgs {
-    /// Its name, address or id, as `headwater status --json` shows them under `members`
+    /// Name, address or id of the member, as listed under `members` by `headwater status --json`
     node: String,
 }
 
@@ -19,12 +20,12 @@ struct Forgotten {
     forgotten: String,
 }
 
-/// Takes a node that is gone for good off the members.
+/// Removes a permanently lost member.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ForgetArgs) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Rw).await?;
-    client.forget(&args.node).await.map_err(Failure::of(format!("forgetting {}", args.node)))?;
+    client.forget(&args.node).await.map_err(Failure::of(format!("removing member {}", Name(&args.node))))?;
     let report = Forgotten { forgotten: args.node };
     Ok(out.outcome(Exit::Done, &report, || {
-        format!("{} is no member any more; it must not come back with what it has", report.forgotten)
+        format!("removed member {}; do not restart it with its old data directory", Name(&report.forgotten))
     }))
 }

@@ -1,5 +1,6 @@
 use clap::Args;
 use headwater_protocol::ShardName;
+use headwater_protocol::text::Name;
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, shard_name};
@@ -9,13 +10,13 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
 
-/// What to show of which shard.
+/// Arguments of `head`.
 #[derive(Args, Debug)]
 pub(crate) struct HeadArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
-    /// Write the entry's bytes and nothing else
+    /// Print only the entry data, byte for byte
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     #[command(flatten)]
@@ -26,12 +27,13 @@ pub(crate) struct HeadArgs {
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
     let shard = &args.shard;
-    let head = client.head(shard, consistency).await.map_err(Failure::of(format!("shard {shard}")))?;
+    let name = Name(shard.as_str());
+    let head = client.head(shard, consistency).await.map_err(Failure::shard(shard))?;
     let exit = if head.entry.is_some() { Exit::Done } else { Exit::Nothing };
     if args.raw {
         match &head.entry {
             Some(entry) => out.raw(&entry.data)?,
-            None => out.note(format_args!("shard {shard} was never written")),
+            None => out.note(format_args!("shard {name} does not exist")),
         }
         return Ok(exit);
     }
@@ -40,17 +42,12 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> R
     let json = json!({ "shard": shard, "entry": entry, "lsn": lsn, "served": served });
     out.emit(&json, || match &head.entry {
         Some(entry) => format!(
-            "{shard} is at {} ({}); as of LSN {lsn}, served: {served}\n{}",
+            "{name} is at {} ({}); as of LSN {lsn}, served: {served}\n{}",
             entry.seqno,
             units::bytes(entry.data.len() as u64),
-            std::str::from_utf8(&entry.data).map_or_else(|_| preview(&entry.data, 80), visible_text),
+            std::str::from_utf8(&entry.data).map_or_else(|_| preview(&entry.data, 80), str::to_owned),
         ),
-        None => format!("{shard} was never written; as of LSN {lsn}, served: {served}"),
+        None => format!("{name} does not exist; as of LSN {lsn}, served: {served}"),
     })?;
     Ok(exit)
-}
-
-/// The text without what could move a terminal's cursor.
-fn visible_text(text: &str) -> String {
-    text.lines().map(|line| preview(line.as_bytes(), usize::MAX)).collect::<Vec<_>>().join("\n")
 }

@@ -1,9 +1,14 @@
+//! Standard output and standard error. Everything but JSON and [`Output::raw`] is escaped here, by the rule of [`headwater_protocol::text`].
+
+mod table;
+
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use comfy_table::{Cell, CellAlignment, Color, ContentArrangement, LineStyle, Table, TableStyle, presets};
+use comfy_table::{Cell, Color};
+use headwater_protocol::text::{Message, needs_escape};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
@@ -11,10 +16,11 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::table::Table;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
-/// Where a command's answer goes: for people, or as JSON.
+/// Prints a command's result as text or as JSON.
 ///
 /// With JSON, standard output holds one document a line and nothing else.
 #[derive(Clone, Copy, Debug)]
@@ -23,23 +29,23 @@ pub(crate) struct Output {
     colour: bool,
 }
 
-/// Lines around the header and at the end, none between rows.
-const TABLE: TableStyle = presets::UTF8_HORIZONTAL_ONLY.row_separator(LineStyle::none());
+/// The sequences with which a table starts and ends the colours of [`Output::verdict`].
+const COLOURS: [&str; 4] = ["\x1b[38;5;9m", "\x1b[38;5;10m", "\x1b[38;5;11m", "\x1b[39m"];
 
-/// How good news is.
+/// The result of a check.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// As it should be.
+    /// Healthy.
     Ok,
-    /// It works, but look.
+    /// Working, but needs attention.
     Warn,
-    /// It does not.
+    /// Failed.
     Fail,
 }
 
 impl Output {
-    /// Colour is for terminals on which nobody said NO_COLOR.
+    /// Uses colour on a terminal, unless `NO_COLOR` is set.
     pub(crate) fn new(json: bool) -> Output {
         let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Output { json, colour: !refused && io::stdout().is_terminal() }
@@ -50,17 +56,31 @@ impl Output {
         self.json
     }
 
-    /// Whether somebody looks at standard output as it is written.
-    pub(crate) fn is_terminal(self) -> bool {
-        io::stdout().is_terminal()
+    /// Clears the screen if text is being printed to a terminal.
+    pub(crate) fn clear_screen(self) -> Result<(), Failure> {
+        if !self.json && io::stdout().is_terminal() { self.raw(b"\x1b[H\x1b[2J") } else { Ok(()) }
     }
 
-    /// Writes `value` as one line of JSON, or what `people` makes of it.
+    /// Escapes everything but line breaks and table colours.
+    fn escape(self, text: &str) -> String {
+        let mut escaped = String::with_capacity(text.len());
+        for (at, c) in text.char_indices() {
+            let is_colour = || self.colour && COLOURS.iter().any(|colour| text[at..].starts_with(colour));
+            if !needs_escape(c) || c == '\n' || is_colour() {
+                escaped.push(c);
+            } else {
+                escaped.push_str(&Message(c).to_string());
+            }
+        }
+        escaped
+    }
+
+    /// Prints `value` as one line of JSON, or else the text from `people`.
     pub(crate) fn emit(self, value: &impl Serialize, people: impl FnOnce() -> String) -> Result<(), Failure> {
         let mut text = if self.json {
             serde_json::to_string(value).map_err(|e| Failure::Failed(format!("cannot write JSON: {e}")))?
         } else {
-            people()
+            self.escape(&people())
         };
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');
@@ -68,10 +88,9 @@ impl Output {
         self.raw(text.as_bytes())
     }
 
-    /// The same for what came of a command that changed or judged something: the exit code says that, whether or not the rest could be said.
+    /// Prints the result of a write or a check. The exit code reports that result even if printing fails.
     pub(crate) fn outcome(self, exit: Exit, value: &impl Serialize, people: impl FnOnce() -> String) -> Exit {
         match self.emit(value, people) {
-            // Whoever read from us has enough.
             Err(Failure::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {}
             Err(failure) => self.note(failure),
             Ok(()) => {}
@@ -85,49 +104,41 @@ impl Output {
         out.write_all(bytes).and_then(|()| out.flush()).map_err(Failure::Output)
     }
 
-    /// Waits until nobody can read any more what is written to standard output: for ever, unless that is a pipe or the like.
+    /// Waits until the reader closes standard output. Never returns for a regular file.
     pub(crate) async fn abandoned(self) {
         let _ = tokio::task::spawn_blocking(|| wait_for_hang_up(io::stdout())).await;
     }
 
-    /// Says why a command failed: people are told on standard error, JSON goes where all of it goes.
+    /// Reports a failure: as text on standard error, or as JSON on standard output.
     pub(crate) fn failure(self, failure: &Failure) {
         let error =
             json!({ "code": failure.code(), "exit": failure.exit() as u8, "message": failure.to_string() });
         if !self.json || self.emit(&json!({ "error": error }), String::new).is_err() {
-            self.note(failure);
-        }
-    }
-
-    /// Says what is beside the answer, on standard error. That nobody may read there any more changes nothing.
-    pub(crate) fn note(self, what: impl Display) {
-        let _ = writeln!(io::stderr(), "headwater: {what}");
-    }
-
-    /// A table with that header. Columns whose name is in `numbers` are set flush right.
-    pub(crate) fn table<const N: usize>(self, header: [&str; N], numbers: &[&str]) -> Table {
-        let mut table = Table::new();
-        table.load_style(TABLE).set_content_arrangement(ContentArrangement::Dynamic);
-        if !self.colour {
-            table.force_no_tty();
-        }
-        table.set_header(header);
-        for (name, column) in header.iter().zip(table.column_iter_mut()) {
-            if numbers.contains(name) {
-                column.set_cell_alignment(CellAlignment::Right);
+            match failure {
+                Failure::Launch(error) => error.to_string().lines().for_each(|line| self.note(line)),
+                _ => self.note(failure),
             }
         }
-        table
     }
 
-    /// A cell that says how good news is, in words and, where that is wanted, in colour.
+    /// Prints one line on standard error, ignoring write errors.
+    pub(crate) fn note(self, what: impl Display) {
+        let _ = writeln!(io::stderr(), "headwater: {}", Message(what));
+    }
+
+    /// A table with that header. Columns whose name is in `numbers` are right-aligned.
+    pub(crate) fn table<const N: usize>(self, header: [&str; N], numbers: &[&str]) -> Table {
+        Table::new(&header, numbers, self.colour)
+    }
+
+    /// A cell in the colour of `verdict`, if colour is enabled.
     pub(crate) fn verdict(self, verdict: Verdict, text: impl ToString) -> Cell {
         let colour = match verdict {
             Verdict::Ok => Color::Green,
             Verdict::Warn => Color::Yellow,
             Verdict::Fail => Color::Red,
         };
-        let cell = Cell::new(text);
+        let cell = Cell::new(Message(text.to_string()));
         if self.colour { cell.fg(colour) } else { cell }
     }
 
@@ -150,7 +161,7 @@ impl Output {
 }
 
 fn wait_for_hang_up(of: impl AsFd) {
-    // That is told whatever is asked for.
+    // `poll` reports a hang-up even if no event is requested.
     while poll(&mut [PollFd::new(&of, PollFlags::empty())], None) == Err(Errno::INTR) {}
 }
 
@@ -191,6 +202,25 @@ impl Drop for Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_line_breaks_and_table_colours_reach_the_terminal() {
+        let (plain, coloured) = (Output { json: false, colour: false }, Output { json: false, colour: true });
+        assert_eq!(coloured.escape("a\x1b[2J\r\n"), "a\\x1b[2J\\r\n");
+        assert_eq!(plain.escape("\x1b[39m"), r"\x1b[39m");
+
+        let mut table = coloured.table(["name", "state"], &[]);
+        for verdict in [Verdict::Ok, Verdict::Warn, Verdict::Fail] {
+            table.add_row(["a\nb".into(), coloured.verdict(verdict, "a\nb")]);
+        }
+        let table = table.to_string();
+        assert_eq!(table.matches(r"a\nb").count(), 6, "{table}");
+        // The table library also honours NO_COLOR.
+        if std::env::var_os("NO_COLOR").is_none() {
+            assert!(COLOURS.iter().all(|colour| table.contains(colour)), "{table:?}");
+            assert_eq!(coloured.escape(&table), table);
+        }
+    }
 
     #[test]
     fn a_pipe_without_a_reader_is_seen_though_nothing_is_written() {

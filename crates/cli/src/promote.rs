@@ -1,15 +1,16 @@
 use clap::Args;
 use headwater_client::{Client, Promoted, Promotion, PromotionError, ReadFrom};
+use headwater_protocol::text::Name;
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Whom to promote when the RW is lost.
+/// Arguments of `promote`.
 #[derive(Args, Debug)]
 pub(crate) struct PromoteArgs {
-    /// The RO's name, address or id; if not given, the one that has received most of the log
+    /// Name, address or id of the RO to promote [default: the most up-to-date RO]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
     /// Continue without a quorum, or while the RW may be alive; with --to, also choose between forked histories.
@@ -18,21 +19,21 @@ pub(crate) struct PromoteArgs {
     force: bool,
 }
 
-/// Whom to hand over to.
+/// Arguments of `switchover`.
 #[derive(Args, Debug)]
 pub(crate) struct SwitchoverArgs {
-    /// The RO's name, address or id; if not given, one that has all of the log
+    /// Name, address or id of the RO to promote [default: an RO with the complete log]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
 }
 
-/// Has an RO become the RW, for one that is lost.
+/// Replaces a failed RW with an RO.
 pub(crate) async fn promote(out: Output, cluster: &ClusterArgs, args: PromoteArgs) -> Result<Exit, Failure> {
     let promotion = Promotion { to: args.to, force: args.force, ..Promotion::default() };
     run(out, cluster, promotion).await
 }
 
-/// Has an RO become the RW in order: nothing is lost.
+/// Replaces a running RW with an RO, without losing writes.
 pub(crate) async fn switchover(
     out: Output,
     cluster: &ClusterArgs,
@@ -58,8 +59,12 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
             "any acknowledged writes that this node lacks are lost"
         };
         format!(
-            "{} at {} is the RW of epoch {}, from LSN {} on; {before}; the takeover took {} ms",
-            promoted.name, promoted.address, promoted.epoch, promoted.from, promoted.without_rw_ms
+            "{} at {} is the RW of epoch {}, starting at LSN {}; {before}; the takeover took {} ms",
+            Name(&promoted.name),
+            promoted.address,
+            promoted.epoch,
+            promoted.from,
+            promoted.without_rw_ms
         )
     });
     // An RW that stepped down returns as an RO, but may not respond yet.

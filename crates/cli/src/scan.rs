@@ -1,6 +1,7 @@
 use clap::Args;
 use headwater_client::{Client, ClientError};
 use headwater_protocol::limits::SCAN_ENTRIES_MAX;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, Served, ShardName};
 use serde_json::json;
 
@@ -11,19 +12,19 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
 
-/// What to show of which shard.
+/// Arguments of `scan`.
 #[derive(Args, Debug)]
 pub(crate) struct ScanArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
-    /// The lowest seqno wanted
+    /// First seqno to read
     #[arg(long = "start", value_name = "SEQNO", default_value = "0", value_parser = seqno)]
     start: Seqno,
-    /// Entries at most
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Maximum number of entries
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = crate::arguments::limit)]
     limit: u64,
-    /// Write the entries' bytes, one after the other, and nothing else
+    /// Print only the entry data, byte for byte and without separators
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     #[command(flatten)]
@@ -34,14 +35,14 @@ pub(crate) struct ScanArgs {
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
     let shard = &args.shard;
-    let found = entries(&client, shard, args.start, args.limit, consistency)
-        .await
-        .map_err(Failure::of(format!("shard {shard}")))?;
+    let name = Name(shard.as_str());
+    let found =
+        entries(&client, shard, args.start, args.limit, consistency).await.map_err(Failure::shard(shard))?;
     let next = found.entries.last().and_then(|entry| entry.seqno.next()).filter(|_| found.more);
     if args.raw {
         found.entries.iter().try_for_each(|entry| out.raw(&entry.data))?;
         if let Some(next) = next {
-            out.note(format_args!("there is more, from seqno {next} on"));
+            out.note(format_args!("more entries follow; continue with --start {next}"));
         }
         return Ok(Exit::Done);
     }
@@ -59,26 +60,26 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> R
             table.add_row([entry.seqno.to_string(), size, preview(&entry.data, 80)]);
         }
         let count = units::of(found.entries.len() as u64, "entry", "entries");
-        let more = next.map_or_else(String::new, |next| format!("; more from --start {next} on"));
+        let more = next.map_or_else(String::new, |next| format!("; continue with --start {next}"));
         let (lsn, served) = (found.lsn, found.served.name());
-        format!("{table}\n{count} of {shard}{more}; as of LSN {lsn}, served: {served}")
+        format!("{table}\n{count} of {name}{more}; as of LSN {lsn}, served: {served}")
     })?;
     Ok(Exit::Done)
 }
 
-/// Entries of a shard out of as many pages as it takes.
+/// The result of a scan of one or more pages.
 pub(crate) struct Found {
     /// The entries, ascending.
     pub(crate) entries: Vec<Entry>,
-    /// Whether the limit cut them.
+    /// Whether more entries follow.
     pub(crate) more: bool,
-    /// What the newest page reflects, and so whoever asks for that sees all of them.
+    /// The highest LSN that a page reflects.
     pub(crate) lsn: Lsn,
     /// How the last page was served.
     pub(crate) served: Served,
 }
 
-/// Reads up to `limit` entries from `start` on, page by page; again from the first where it was removed meanwhile, so that none is missing between.
+/// Reads up to `limit` entries from `start`, page by page. Restarts if a concurrent truncate would leave a gap.
 pub(crate) async fn entries(
     client: &Client,
     shard: &ShardName,

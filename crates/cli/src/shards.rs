@@ -1,6 +1,7 @@
 use clap::Args;
-use headwater_client::{Client, ClientError};
+use headwater_client::{Client, ClientError, Shards};
 use headwater_protocol::limits::SHARDS_NAMES_MAX;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, ShardName};
 use serde_json::json;
 
@@ -12,15 +13,15 @@ use crate::output::Output;
 /// Which names to list.
 #[derive(Args, Debug)]
 pub(crate) struct ShardsArgs {
-    /// What the names begin with
-    #[arg(default_value = "")]
+    /// List only names with this prefix
+    #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only names after this one
-    #[arg(long, value_name = "NAME", default_value = "")]
+    /// List only names that sort after this one
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     after: String,
-    /// Names at most
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=i64::from(SHARDS_NAMES_MAX)))]
-    limit: u32,
+    /// Maximum number of names
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = crate::arguments::limit)]
+    limit: u64,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -28,21 +29,18 @@ pub(crate) struct ShardsArgs {
 /// Lists shards.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ShardsArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
-    let page = client
-        .shards(&args.prefix, &args.after, args.limit, consistency)
+    let page = list(&client, &args.prefix, &args.after, args.limit, consistency)
         .await
-        .map_err(Failure::of(format!("shards beginning with {:?}", args.prefix)))?;
+        .map_err(Failure::of("cannot list shards"))?;
     let json = json!({
         "shards": page.names,
         "more": page.more,
         "lsn": page.reflects.lsn,
         "served": page.reflects.served.name(),
     });
-    out.emit(&json, || {
-        page.names.iter().map(|name| format!("{}\n", name.as_str().escape_debug())).collect()
-    })?;
-    if let (true, false, Some(last)) = (page.more, out.is_json(), page.names.last()) {
-        out.note(format_args!("there are more, after --after {:?}", last.as_str()));
+    out.emit(&json, || page.names.iter().map(|name| format!("{}\n", Name(name.as_str()))).collect())?;
+    if page.more && !out.is_json() {
+        out.note("more shards follow; raise --limit, or pass the last name to --after");
     }
     Ok(Exit::Done)
 }
@@ -53,14 +51,26 @@ pub(crate) async fn all(
     prefix: &str,
     consistency: Consistency,
 ) -> Result<Vec<ShardName>, ClientError> {
+    Ok(list(client, prefix, "", u64::MAX, consistency).await?.names)
+}
+
+/// Reads up to `limit` names, page by page.
+async fn list(
+    client: &Client,
+    prefix: &str,
+    after: &str,
+    limit: u64,
+    consistency: Consistency,
+) -> Result<Shards, ClientError> {
     let mut names: Vec<ShardName> = Vec::new();
     loop {
-        let after = names.last().map_or("", ShardName::as_str).to_owned();
-        let page = client.shards(prefix, &after, SHARDS_NAMES_MAX, consistency).await?;
+        let wanted = (limit - names.len() as u64).min(SHARDS_NAMES_MAX.into()) as u32;
+        let mut page =
+            client.shards(prefix, names.last().map_or(after, ShardName::as_str), wanted, consistency).await?;
         let more = page.more && !page.names.is_empty();
-        names.extend(page.names);
-        if !more {
-            return Ok(names);
+        names.append(&mut page.names);
+        if !more || names.len() as u64 >= limit {
+            return Ok(Shards { names, ..page });
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What packages have beside the program: pages of the manual, and completions, both from the command line's own definition.
+//! Man pages and shell completions, generated from the command-line definition.
 
 use std::path::PathBuf;
 
@@ -9,17 +9,18 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// For which shell.
+/// Arguments of `completions`.
 #[derive(Args, Debug)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
+    #[arg(ignore_case = true)]
     shell: Shell,
 }
 
-/// Where to.
+/// Arguments of `man`.
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
-    /// An existing folder: a page for each command is written there
+    /// Output directory; created if missing
     dir: PathBuf,
 }
 
@@ -31,8 +32,9 @@ pub(crate) fn completions(out: Output, mut cli: Command, args: &CompletionsArgs)
     Ok(Exit::Done)
 }
 
-/// Writes pages of the manual.
+/// Writes one man page per command.
 pub(crate) fn man(cli: Command, args: &ManArgs) -> Result<Exit, Failure> {
+    std::fs::create_dir_all(&args.dir).map_err(Failure::file("create", &args.dir))?;
     clap_mangen::generate_to(cli, &args.dir).map_err(Failure::file("write into", &args.dir))?;
     Ok(Exit::Done)
 }

@@ -6,11 +6,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Failure;
 
-/// The signals by which somebody wants it to end.
+/// The signals that stop a command.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// None under `nohup`, which wants this one to change nothing.
+    /// None under `nohup`.
     hangup: Option<Signal>,
 }
 

@@ -1,5 +1,6 @@
 use clap::Args;
 use headwater_client::ReadFrom;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Seqno, ShardName};
 use serde_json::json;
 
@@ -9,13 +10,13 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
 
-/// What to remove where.
+/// Arguments of `truncate`.
 #[derive(Args, Debug)]
 pub(crate) struct TruncateArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
-    /// The new lowest seqno: entries below it are removed, never the head
+    /// First seqno to keep, at most the head; earlier entries are removed
     #[arg(value_parser = seqno)]
     cut: Seqno,
     #[command(flatten)]
@@ -26,10 +27,10 @@ pub(crate) struct TruncateArgs {
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: TruncateArgs) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let (shard, cut) = (&args.shard, args.cut);
-    let done = client.truncate(shard, cut).await.map_err(Failure::of(format!("shard {shard}")))?;
+    let done = client.truncate(shard, cut).await.map_err(Failure::shard(shard))?;
     let json = json!({ "shard": shard, "cut": cut, "removed": done.removed, "lsn": done.lsn });
     Ok(out.outcome(Exit::Done, &json, || {
         let removed = units::of(done.removed, "entry", "entries");
-        format!("removed {removed} of {shard} below {cut}; LSN {}", done.lsn)
+        format!("removed {removed} of {} below {cut}; LSN {}", Name(shard.as_str()), done.lsn)
     }))
 }

@@ -2,6 +2,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use headwater_protocol::Lsn;
+use headwater_protocol::text::Name;
+use headwater_settings::number;
 use headwater_shard_log::Change;
 use headwater_wal::{Damage, OpenError, Record, RecordInfo, Report, check};
 use serde_json::{Value, json};
@@ -14,29 +16,29 @@ use crate::units;
 /// What to do with a log on disk.
 #[derive(Subcommand, Debug)]
 pub(crate) enum WalCommand {
-    /// Verify every record of a log, and say what is wrong where
+    /// Verify every record and report the position of any corruption
     Check(CheckArgs),
-    /// Show a log's records
+    /// Print the records, one per line
     Dump(DumpArgs),
 }
 
 /// Which log to verify.
 #[derive(Args, Debug)]
 pub(crate) struct CheckArgs {
-    /// The folder of an RW's --data-dir
+    /// Data directory of a node
     dir: PathBuf,
 }
 
 /// Which records to show.
 #[derive(Args, Debug)]
 pub(crate) struct DumpArgs {
-    /// The folder of an RW's --data-dir
+    /// Data directory of a node
     dir: PathBuf,
-    /// Only records that end after this LSN
-    #[arg(long, value_name = "LSN", default_value_t = 0)]
+    /// Print only records that end after this LSN
+    #[arg(long, value_name = "LSN", default_value_t = 0, value_parser = number)]
     from: u64,
-    /// Records at most
-    #[arg(long, value_name = "N")]
+    /// Maximum number of records
+    #[arg(long, value_name = "N", value_parser = number)]
     limit: Option<u64>,
 }
 
@@ -59,25 +61,26 @@ fn check_log(out: Output, dir: &Path) -> Result<Exit, Failure> {
             Ok(damaged(out, &file, offset, Some(lsn), &what.to_string()))
         }
         Err(OpenError::Header { file, what }) => {
-            Ok(damaged(out, &file, 0, None, &format!("no valid segment header: {what}")))
+            Ok(damaged(out, &file, 0, None, &format!("invalid segment header: {what}")))
         }
         Err(OpenError::Checkpoint { file, offset, what }) => {
-            Ok(damaged(out, &file, offset, None, &format!("no sound checkpoint: {what}")))
+            Ok(damaged(out, &file, offset, None, &format!("invalid checkpoint: {what}")))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Says what is wrong where. `lsn`: the place in the log, if it is one.
+/// Reports corruption. A file header or checkpoint has no `lsn`.
 fn damaged(out: Output, file: &Path, offset: u64, lsn: Option<Lsn>, what: &str) -> Exit {
     let file = file.display().to_string();
     let json = json!({ "ok": false, "damage": { "file": file, "offset": offset, "lsn": lsn, "what": what } });
     out.outcome(Exit::Damaged, &json, || {
         let place = lsn.map_or_else(String::new, |lsn| format!(" (LSN {lsn})"));
+        let file = Name(&file);
         format!(
-            "damaged: byte {offset} of {file}{place}: {what}\n\
-             These bytes had been durable: what follows them may hold acknowledged writes, and an RW refuses to start \
-             from them.\nRestore the file, or rebuild this node from another one."
+            "corrupt: byte {offset} of {file}{place}: {what}\n\
+             Acknowledged writes may follow this position, so an RW refuses to start from this log.\n\
+             Restore the file, or rebuild this node from another one."
         )
     })
 }
@@ -113,19 +116,19 @@ fn report_people(out: Output, report: &Report) -> String {
     }
     let end = match (&report.torn, report.closed) {
         (Some(torn), _) => format!(
-            "torn tail: byte {} of {} (LSN {}): {}; {} there were never known to be durable, and a start cuts them",
+            "torn tail: byte {} of {} (LSN {}): {}; the next start truncates {} not known to be durable",
             torn.offset,
-            torn.file.display(),
+            Name(&torn.file.to_string_lossy()),
             torn.lsn,
             torn.what,
             units::bytes(torn.bytes),
         ),
-        (None, true) => "closed in order".into(),
-        (None, false) => "not closed: the RW runs, or was killed".into(),
+        (None, true) => "closed by a graceful shutdown".into(),
+        (None, false) => "not closed: the node is running or has crashed".into(),
     };
     format!(
-        "cluster {} ({})\n{table}\nwhole: {}, {}, up to LSN {}\n{end}",
-        report.cluster,
+        "cluster {} ({})\n{table}\nvalid: {}, {}, up to LSN {}\n{end}",
+        Name(&report.cluster),
         report.cluster_id,
         units::of(report.records, "record", "records"),
         units::bytes(report.bytes),
@@ -169,10 +172,14 @@ fn dump_record(
         let place = format!("{:>12} {:>12}  {file}+{offset:<9}", info.start, info.end);
         match record {
             Record::Change(Change::Append { shard, seqno, data }) => {
-                format!("{place} append      {shard:?} {seqno}  {}", units::bytes(data.len() as u64))
+                format!(
+                    "{place} append      {} {seqno}  {}",
+                    Name(shard.as_str()),
+                    units::bytes(data.len() as u64)
+                )
             }
             Record::Change(Change::Truncate { shard, cut }) => {
-                format!("{place} truncate    {shard:?} below {cut}")
+                format!("{place} truncate    {} below {cut}", Name(shard.as_str()))
             }
             Record::EpochStart(start, ..) => {
                 format!("{place} epoch-start {} after LSN {}", info.epoch, start.previous_end)

@@ -2,6 +2,7 @@ use std::pin::pin;
 
 use clap::Args;
 use headwater_client::ReadFrom;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Seqno, ShardName};
 
 use crate::cluster::{ClusterArgs, seqno, shard_name};
@@ -11,13 +12,13 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
 
-/// What to watch.
+/// Arguments of `watch`.
 #[derive(Args, Debug)]
 pub(crate) struct WatchArgs {
-    /// The shard
+    /// Shard name
     #[arg(value_parser = shard_name)]
     shard: ShardName,
-    /// The first entry wanted [default: the next one that is written]
+    /// First seqno to print [default: the next write]
     #[arg(long = "start", value_name = "SEQNO", value_parser = seqno)]
     start: Option<Seqno>,
 }
@@ -26,7 +27,7 @@ pub(crate) struct WatchArgs {
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Replicas).await?;
     let shard = &args.shard;
-    let of = || Failure::of(format!("shard {shard}"));
+    let of = || Failure::shard(shard);
     let watch = match args.start {
         Some(start) => client.watch(shard, start).await,
         None => client.watch_next(shard).await,
@@ -45,5 +46,8 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> 
             format!("{:>8}  {size:>10}  {}", entry.seqno, preview(&entry.data, 100))
         })?;
     }
-    Err(Failure::Failed(format!("shard {shard}: the watch ended; no node goes on with it")))
+    Err(Failure::Failed(format!(
+        "shard {}: no node can resume the watch; check `headwater status`",
+        Name(shard.as_str())
+    )))
 }

@@ -17,11 +17,20 @@ use headwater_protocol::{Seqno, ShardName};
 use headwater_shard_log::Change;
 use headwater_wal::{Prepared, Wal, spawn_flusher};
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 const RING_BYTES: u64 = 64 << 10;
 
 fn headwater(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_headwater")).args(args).env_remove("HEADWATER_NODES").output().unwrap()
+}
+
+/// An address that refuses connections for as long as the socket exists.
+fn closed_address() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
 }
 
 /// Its exit code, and its standard output as JSON lines.
@@ -166,14 +175,15 @@ fn a_secret_in_the_environment_wins_over_the_files() {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("c.toml");
     fs::write(&config, "user = 'ann'\nsecret_file = '/nowhere'\n").unwrap();
+    let (_reserved, closed) = closed_address();
     let head = |secret: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
-        command.args(["head", "orders", "--nodes", "127.0.0.1:1", "--config"]).arg(&config);
+        command.args(["head", "orders", "--nodes", &closed, "--config"]).arg(&config);
         let output = command.env("HEADWATER_SECRET", secret).output().unwrap();
         String::from_utf8(output.stderr).unwrap()
     };
     assert!(head("").contains("/nowhere"));
-    assert!(head("s3cret").contains("127.0.0.1:1"));
+    assert!(head("s3cret").contains(&closed));
 }
 
 #[test]
@@ -185,24 +195,23 @@ fn a_folder_without_a_log_is_an_error() {
 
 #[test]
 fn a_node_that_is_not_there_is_named() {
-    // Port 1 is nobody's.
-    let (code, lines) = json(&["head", "orders", "--nodes", "127.0.0.1:1", "--json", "--deadline", "2s"]);
+    let (_reserved, closed) = closed_address();
+    let (code, lines) = json(&["head", "orders", "--nodes", &closed, "--json", "--deadline", "2s"]);
     assert_eq!((code, &lines[0]["error"]["code"]), (1, &"unreachable".into()));
-    assert!(lines[0]["error"]["message"].as_str().unwrap().contains("127.0.0.1:1"));
+    assert!(lines[0]["error"]["message"].as_str().unwrap().contains(&closed));
 
-    let people = headwater(&["head", "orders", "--nodes", "127.0.0.1:1"]);
+    let people = headwater(&["head", "orders", "--nodes", &closed]);
     assert_eq!(people.status.code(), Some(1));
     assert!(people.stdout.is_empty());
-    assert!(String::from_utf8(people.stderr).unwrap().contains("127.0.0.1:1"));
+    assert!(String::from_utf8(people.stderr).unwrap().contains(&closed));
 }
 
 #[test]
 fn what_cannot_be_understood_exits_with_2() {
     for args in [
         &["head"][..],
-        &["head", "orders"],
         &["head", "", "--nodes", "a:1"],
-        &["head", "orders", "--nodes", "a"],
+        &["head", "orders", "--nodes", "a:port"],
         &["head", "orders", "--nodes", "a:1", "--consistency", "bounded"],
         &["cas", "orders", "data", "--nodes", "a:1"],
         &["truncate", "orders", "-1", "--nodes", "a:1"],
@@ -217,6 +226,7 @@ fn what_cannot_be_understood_exits_with_2() {
 
 #[test]
 fn the_doctor_looks_at_the_machine_without_a_cluster() {
+    let (_reserved, closed) = closed_address();
     let dir = tempfile::tempdir().unwrap();
     let (code, lines) = json(&["doctor", "--json", "--data-dir", dir.path().to_str().unwrap()]);
     let checks = lines[0]["checks"].as_array().unwrap();
@@ -224,6 +234,21 @@ fn the_doctor_looks_at_the_machine_without_a_cluster() {
     for check in checks {
         assert!(check["verdict"] == "ok" || !check["advice"].as_str().unwrap().is_empty(), "{check}");
     }
-    let (code, lines) = json(&["doctor", "--json", "--nodes", "127.0.0.1:1", "--deadline", "2s"]);
+    let (code, lines) = json(&["doctor", "--json", "--nodes", &closed, "--deadline", "2s"]);
     assert_eq!((code, &lines[0]["worst"]), (1, &"fail".into()));
+}
+
+#[test]
+fn oversized_input_is_rejected_without_reading_it_all() {
+    let (_reserved, closed) = closed_address();
+    let sparse = tempfile::NamedTempFile::new().unwrap();
+    sparse.as_file().set_len(1 << 30).unwrap();
+    for (file, what) in
+        [(sparse.path().to_str().unwrap(), "(1,073,741,824 bytes)"), ("/dev/zero", "the input")]
+    {
+        let (code, lines) = json(&["append", "s", "--file", file, "--json", "--nodes", &closed]);
+        assert_eq!((code, &lines[0]["error"]["code"]), (1, &"invalid-argument".into()));
+        let message = lines[0]["error"]["message"].as_str().unwrap();
+        assert!([file, what, "64.0 MiB"].iter().all(|part| message.contains(part)), "{message}");
+    }
 }
