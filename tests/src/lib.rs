@@ -1,11 +1,12 @@
 //! Fixtures for the process tests in `tests/`, on top of [`headwater_harness`].
 //!
-//! - [`etcd`] and [`postgresql`] start private servers.
+//! - [`etcd`], [`postgresql`] and [`s3`] start private servers.
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
 
 pub mod etcd;
 pub mod postgresql;
+pub mod s3;
 pub mod faulty_host;
 pub mod browser;
 

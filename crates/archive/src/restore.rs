@@ -153,7 +153,11 @@ impl Archive {
             }
             Ok(ControlFlow::Continue(()))
         };
-        let is_over = self.read_log(&log.history, extents, &mut last, advance, apply).await?.is_break();
+        let is_over = match self.read_log(&log.history, extents, &mut last, advance, apply).await {
+            // The corrupt record comes after the requested point.
+            Err(ArchiveError::Damaged { lsn, .. }) if until == Until::Lsn(lsn) => true,
+            read => read?.is_break(),
+        };
         Ok(Replay { state, last, is_over })
     }
 }

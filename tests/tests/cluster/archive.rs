@@ -1,5 +1,11 @@
 //! Checkpoints and log in an archive: what was restored is what there was, and ROs begin from there.
 
+mod locations;
+mod retention;
+mod s3;
+mod support;
+mod verify;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -8,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use headwater_client::Promotion;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::snapshot::{Snapshot, snapshot};
@@ -90,10 +96,7 @@ fn now_ms() -> u64 {
 
 /// Runs `headwater restore`; gives its exit code and what it says.
 async fn restore(args: &[&str]) -> (i32, Value) {
-    let mut command = std::process::Command::new(program("headwater"));
-    command.args(["--json", "restore"]).args(args);
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap_or_default())
+    support::headwater(&[], &[&["restore"], args].concat()).await
 }
 
 /// An RW in `dir` that is restored from the archive there, with these flags, and what it shows.
@@ -140,8 +143,9 @@ async fn what_there_was_can_be_had_again() {
     let all: Vec<_> = writer.states.iter().enumerate().collect();
     for (i, (lsn, time_ms, expected)) in all.into_iter().step_by(2) {
         let (by_lsn, by_time) = (format!("lsn-{i}"), format!("time-{i}"));
-        let time = UNIX_EPOCH + Duration::from_millis(*time_ms);
-        let time = humantime::format_rfc3339_millis(time).to_string();
+        let (offset, offset_ms) =
+            [("Z", 0), ("+05:30", 19_800_000), ("-01:00", -3_600_000), ("", 0)][i / 2 % 4];
+        let time = support::rfc3339(time_ms.saturating_add_signed(offset_ms)).replace('Z', offset);
         for (name, until) in [(&by_lsn, ["--lsn", &lsn.to_string()]), (&by_time, ["--time", &time])] {
             let (_rw, state) = restored(dir.path(), name, &until).await;
             assert!(state == *expected, "{until:?}");
@@ -264,7 +268,7 @@ async fn an_archive_that_was_away_is_taken_up_again() {
     fs::rename(&archive, &aside).unwrap();
     fs::write(&archive, "").unwrap();
     writer.write(900).await;
-    cluster.rw.logged("the log does not get into the archive").await;
+    cluster.rw.logged("cannot archive the log").await;
     let log_files = || {
         let files = fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
         files.filter(|path| path.extension().is_some_and(|e| e == "wal")).count()

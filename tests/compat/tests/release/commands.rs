@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use headwater_harness::cluster::{Cluster, Node};
+use headwater_harness::cluster::{Cluster, Node, in_new_network, program};
 use headwater_harness::history::{Call, Case};
 use headwater_protocol::ShardName;
 
@@ -129,6 +129,9 @@ fn wal_and_archive() {
         "restore archive",
         "restore archive --to restored",
         "restore empty --to nothing",
+        "restore archive --to timed --time 2100-01-01T01:00:00.5+01:00",
+        "archive verify archive",
+        "archive prune archive --keep 0s",
     ] {
         offline(dir, args);
     }
@@ -139,7 +142,10 @@ fn tools() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     offline(dir, "user ann --role reader");
-    offline(dir, "head without-nodes");
+    // In its own network namespace, because a node may be running on this host.
+    if let Some(mut head) = in_new_network(program("headwater")) {
+        finish("head without-nodes", Process::spawn(head.args(["--json", "head", "without-nodes"])));
+    }
     // The unreachable node makes the verdict the same on every machine.
     let (_reserved, closed) = closed_address();
     finish("doctor", Process::spawn(&mut command(dir, &format!("headwater --json doctor --nodes {closed}"))));

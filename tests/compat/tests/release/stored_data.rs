@@ -128,6 +128,22 @@ async fn the_cluster_resumes_and_accepts_writes() {
     let rw = &nodes[1];
     succeed(&mut cli(dir.path(), rw.address(), "cas orders --expected 259 next --commit flushed~2"));
     rw.until("the write is archived", |status| status.positions.archived >= status.positions.visible).await;
+    // The archive now has log objects from both versions.
+    succeed(&mut command(dir.path(), "headwater archive verify archive"));
+}
+
+#[tokio::test]
+async fn the_archive_restores_after_pruning_and_without_its_history() {
+    let dir = unpack();
+    let (dir, archive) = (dir.path(), dir.path().join("archive"));
+    for epoch in file_names(&archive) {
+        remove_files(&archive.join(epoch), |file| file == "history.json");
+    }
+    succeed(&mut command(dir, "headwater archive prune archive --keep 0s"));
+    succeed(&mut command(dir, "headwater restore archive --to restored"));
+    let mut node = node(dir, "restored");
+    node.start().await;
+    assert_complete(dir, &node).await;
 }
 
 #[tokio::test]
@@ -143,6 +159,16 @@ async fn the_archive_restores_with_and_without_its_checkpoint() {
             remove_files(&archive.join(epoch), |file| file.ends_with(".checkpoint"));
         }
     }
+}
+
+/// Commit 6f236c8 wrote the fixture.
+#[tokio::test]
+async fn an_export_of_format_2_imports_and_exports_unchanged() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (dir, rw) = (cluster.dir.path(), cluster.rw.address());
+    succeed(cli(dir, rw, "import").arg(fixture("export-2")));
+    succeed(&mut cli(dir, rw, "export export"));
+    succeed(Command::new("diff").arg("-r").args([fixture("export-2"), dir.join("export")]));
 }
 
 #[tokio::test]

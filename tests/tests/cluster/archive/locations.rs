@@ -1,0 +1,60 @@
+//! Where an archive can be.
+
+use super::support::*;
+use super::*;
+
+async fn rw(dir: &Path, name: &str, archive: impl ToString) -> Node {
+    let mut node = Node::rw(dir, name);
+    node.set("archive", archive).set("archive-every", "50ms").start().await;
+    node
+}
+
+async fn append(node: &Node) -> Lsn {
+    node.client(PATIENCE).await.append(&ShardName::new(node.name()).unwrap(), "x".into()).await.unwrap().1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_directory_is_reported_and_never_created() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let never_mounted = rw(dir.path(), "first", format!("file://{}/missing", dir.path().display())).await;
+    fs::create_dir(&archive).unwrap();
+    let unmounted = rw(dir.path(), "second", archive.display()).await;
+    archived(&unmounted, append(&unmounted).await).await;
+    fs::rename(&archive, dir.path().join("aside")).unwrap();
+    for node in [never_mounted, unmounted] {
+        let lsn = append(&node).await;
+        node.logged("cannot archive the log").await;
+        let report = node.until_report("it lags", |report| report.archive.as_ref().unwrap().lag_ms > 0).await;
+        assert!(report.positions.archived < Some(lsn));
+        assert!(report.archive.unwrap().error.unwrap().contains("no such directory"));
+    }
+    assert!(!archive.exists() && !dir.path().join("missing").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_in_memory_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::rw(dir.path(), "rw");
+    node.set("archive", "memory://").spawn();
+    assert!(node.serves().await.is_err());
+    assert!(node.log().contains("expected durable storage"), "{}", node.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nested_archive_is_separate_and_a_shared_one_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (outer, inner) = (dir.path().join("archive"), dir.path().join("archive/archive"));
+    fs::create_dir_all(&inner).unwrap();
+    for (name, archive) in [("inner", &inner), ("outer", &inner.join(".."))] {
+        let node = rw(dir.path(), name, archive.display()).await;
+        archived(&node, append(&node).await).await;
+    }
+    for (name, parent) in [("outer", dir.path()), ("inner", &outer)] {
+        let (_, state) = restored(parent, "to", &[]).await;
+        assert_eq!(Vec::from_iter(state.into_keys()), [ShardName::new(name).unwrap()]);
+    }
+    assert_eq!(verify(&outer).await.0, 0);
+    delete(objects(&inner, "history.json"));
+    rw(dir.path(), "third", inner.display()).await.logged("give each cluster its own").await;
+}

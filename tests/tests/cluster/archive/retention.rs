@@ -1,0 +1,162 @@
+//! Deleting old objects, by `archive prune` or by a lifecycle rule.
+
+use headwater_protocol::status::ArchiveStatus;
+
+use super::support::*;
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_checkpoint_and_the_later_log_are_enough() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64MiB", &["shm"]).await;
+    let mut writer = Writer::new(&cluster).await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
+    cluster.crash_rw().await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 2).await;
+    hand_over(&writer.client, "ro0").await;
+    writer.write(10).await;
+    archived(&cluster.ros[0], writer.end).await;
+    cluster.ros[0].kill();
+    cluster.rw.kill();
+
+    delete(objects(&archive, "history.json"));
+    let checkpoints = objects(&archive, ".checkpoint");
+    for checkpoint in &checkpoints {
+        fs::rename(checkpoint, checkpoint.with_extension("aside")).unwrap();
+    }
+    assert!(restored(dir.path(), "log-only", &[]).await.1 == writer.state);
+    for checkpoint in &checkpoints {
+        let from = start_of(checkpoint);
+        fs::rename(checkpoint.with_extension("aside"), checkpoint).unwrap();
+        delete(objects(&archive, ".log").iter().filter(|object| end_of(object) <= from));
+        assert!(restored(dir.path(), &format!("from-{from}"), &[]).await.1 == writer.state);
+        let (code, report) = verify(&archive).await;
+        assert_eq!((code, &report["ranges"][0]["to_lsn"]), (0, &writer.end.get().into()), "{report}");
+        delete([checkpoint]);
+    }
+}
+
+/// Two nodes continue the first epoch at the same LSN, and the branch with the lower epoch survives.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64MiB", &["shm", "shm"]).await;
+    cluster.history().waive("the test forks the log");
+    let mut writer = Writer::new(&cluster).await;
+    writer.write(5).await;
+    let flushed_on = |ros: usize, end: Lsn| {
+        move |status: &NodeStatus| status.replicas.iter().filter(|ro| ro.persisted >= end).count() == ros
+    };
+    cluster.rw.until("both ROs have the log", flushed_on(2, writer.end)).await;
+    cluster.ros[0].kill();
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    writer.client = cluster.rw.client(PATIENCE).await;
+    writer.write(5).await;
+    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until("one RO has the log", flushed_on(1, writer.end)).await;
+    cluster.ros[1].kill();
+    cluster.rw.kill();
+
+    let forced = Promotion { force: true, ..Promotion::default() };
+    let abandoned = &mut cluster.ros[0];
+    abandoned.start().await;
+    let client = abandoned.client(PATIENCE).await;
+    promote(&client, &forced).await;
+    let (_, lsn) = client.append(&ShardName::new("lost").unwrap(), vec![1; 9000].into()).await.unwrap();
+    archived(abandoned, lsn).await;
+    abandoned.kill();
+
+    // The second promotion starts the same epoch as the first, and the restart passes it.
+    let survivor = &mut cluster.ros[1];
+    survivor.set("archive", "none").start().await;
+    writer.client = survivor.client(PATIENCE).await;
+    promote(&writer.client, &forced).await;
+    writer.write(5).await;
+    survivor.kill();
+    survivor.set("archive", archive.display()).start().await;
+    writer.client = survivor.client(PATIENCE).await;
+    writer.write(5).await;
+    archived(survivor, writer.end).await;
+    survivor.kill();
+
+    delete(objects(&archive, "history.json"));
+    // Of two directories of one epoch, the one with the higher node id is tried first.
+    let abandoned = objects(&archive, ".log").into_iter().find(|object| end_of(object) == lsn.get()).unwrap();
+    let abandoned = abandoned.parent().unwrap();
+    let last = format!("{:020}-ffffffff-ffff-ffff-ffff-ffffffffffff", start_of(abandoned));
+    fs::rename(abandoned, archive.join(last)).unwrap();
+    assert!(restored(dir.path(), "to", &[]).await.1 == writer.state);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_keeps_the_retention_period_restorable() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64MiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 3).await;
+    cluster.rw.kill();
+    // The name has a checkpoint's time: make the first two ten and five days old.
+    for (checkpoint, days) in objects(&archive, ".checkpoint").iter().zip([10, 5]) {
+        let (stem, _) = checkpoint.to_str().unwrap().rsplit_once('-').unwrap();
+        fs::rename(checkpoint, format!("{stem}-{:020}.checkpoint", now_ms() - days * 86_400_000)).unwrap();
+    }
+    let checkpoints = objects(&archive, ".checkpoint");
+    let notes = checkpoints[0].with_file_name("notes.txt");
+    fs::write(&notes, "not an object").unwrap();
+    let before = objects(&archive, "");
+
+    assert_eq!(prune(&archive, &["--keep", "30 days"]).await.1["objects"], 0);
+    let (_, planned) = prune(&archive, &["--keep", "3d", "--dry-run"]).await;
+    flip_bit(&checkpoints[1]);
+    assert_eq!(prune(&archive, &["--keep", "3d"]).await.0, 6);
+    flip_bit(&checkpoints[1]);
+    assert_eq!(objects(&archive, ""), before);
+
+    let (_, pruned) = prune(&archive, &["--keep", "3d"]).await;
+    assert_eq!(pruned["objects"], before.len() - objects(&archive, "").len());
+    assert_eq!(pruned["bytes"], planned["bytes"]);
+    assert_eq!(objects(&archive, ".checkpoint"), checkpoints[1..]);
+    assert!(end_of(&objects(&archive, ".log")[0]) >= start_of(&checkpoints[1]) && notes.exists());
+    let (code, report) = verify(&archive).await;
+    assert_eq!(code, 0, "{report}");
+    let oldest = report["ranges"][0]["from_lsn"].as_u64().unwrap();
+    assert!(oldest < start_of(&checkpoints[2]));
+    let (_, time_ms, expected) = writer.states.iter().find(|state| state.0.get() >= oldest).unwrap();
+    assert!(restored(dir.path(), "oldest", &["--time", &rfc3339(*time_ms)]).await.1 == *expected);
+
+    // The RW still has some of the log that this deletes, and must not upload it again.
+    prune(&archive, &["--keep", "0s"]).await;
+    let first = objects(&archive, ".log").remove(0);
+    cluster.rw.start().await;
+    writer.client = cluster.rw.client(PATIENCE).await;
+    writer.write(1).await;
+    archived(&cluster.rw, writer.end).await;
+    assert_eq!(objects(&archive, ".log")[0], first);
+    assert!(restored(dir.path(), "latest", &[]).await.1 == writer.state);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_rw_replaces_expired_objects() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let cluster = start(&archive, "64KiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 2).await;
+    for expired in [&[".log", ".checkpoint", ".json"][..], &[".checkpoint"]] {
+        delete(expired.iter().flat_map(|suffix| objects(&archive, suffix)));
+        let is_repaired = || async {
+            let (_, report) = verify(&archive).await;
+            let reaches_end = report["ranges"].as_array()?.last()?["to_lsn"] == writer.end.get();
+            (reaches_end && report["checkpoints"] != 0).then_some(())
+        };
+        eventually("the latest state is restorable again", is_repaired).await;
+    }
+    assert!(restored(dir.path(), "to", &[]).await.1 == writer.state);
+    let is_healthy =
+        |archive: &ArchiveStatus| !archive.has_gap && archive.error.is_none() && archive.lag_ms == 0;
+    cluster.rw.until_report("it is healthy", |report| report.archive.as_ref().is_some_and(is_healthy)).await;
+}

@@ -1,0 +1,70 @@
+//! `archive verify` finds each kind of damage, and `restore` agrees with it.
+
+use super::support::*;
+use super::*;
+
+/// Asserts that `verify` reports `problem`, and that both ends of each range that it lists can be restored.
+async fn assert_problem(archive: &Path, problem: &str, ranges: usize) {
+    let (code, report) = verify(archive).await;
+    assert!(code == 6 && report["problems"].to_string().contains(problem), "{problem}: {code} {report}");
+    let listed = report["ranges"].as_array().unwrap();
+    assert_eq!(listed.len(), ranges, "{report}");
+    for lsn in listed.iter().flat_map(|range| [&range["from_lsn"], &range["to_lsn"]]) {
+        let (_, restored) = restore_anywhere(archive, &["--lsn", &lsn.to_string()]).await;
+        assert_eq!(restored["lsn"], *lsn, "{report} {restored}");
+    }
+}
+
+async fn restore_anywhere(archive: &Path, until: &[&str]) -> (i32, Value) {
+    let to = tempfile::tempdir().unwrap();
+    restore(&[&[archive.to_str().unwrap(), "--to", to.path().to_str().unwrap()], until].concat()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_truncated_and_missing_objects_are_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    assert_eq!(verify(&archive).await.0, 1);
+    assert_eq!(verify(dir.path()).await.0, 5);
+    let mut cluster = start(&archive, "64MiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
+    cluster.rw.kill();
+    let first_epoch = objects(&archive, ".log").len();
+    cluster.rw.set("checkpoint-bytes", "1GiB").start().await;
+    writer.client = cluster.rw.client(PATIENCE).await;
+    for _ in 0..2 {
+        writer.write(1).await;
+        archived(&cluster.rw, writer.end).await;
+    }
+    cluster.rw.kill();
+    let (log, checkpoints) = (objects(&archive, ".log"), objects(&archive, ".checkpoint"));
+    let (code, report) = verify(&archive).await;
+    assert_eq!((code, &report["checkpoints"]), (0, &checkpoints.len().into()), "{report}");
+    assert_eq!(report["ranges"][0]["to_lsn"], writer.end.get());
+
+    for (object, ranges) in [(&checkpoints[0], 1), (&log[1], 2)] {
+        flip_bit(object);
+        assert_problem(&archive, object.file_name().unwrap().to_str().unwrap(), ranges).await;
+        flip_bit(object);
+    }
+    let last = log.last().unwrap();
+    fs::write(last, &fs::read(last).unwrap()[..8]).unwrap();
+    assert_problem(&archive, &format!("to {} is missing", writer.end), 1).await;
+    assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
+
+    delete([&log[first_epoch], &last.with_file_name("history.json")]);
+    assert_problem(&archive, "nor the start of its log", 1).await;
+    assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
+    assert_eq!(restore_anywhere(&archive, &["--time", &rfc3339(now_ms())]).await.0, 1);
+
+    delete([&log[1]]);
+    assert_problem(
+        &archive,
+        &format!("from LSN {} to {} is missing", start_of(&log[1]), start_of(&log[2])),
+        2,
+    )
+    .await;
+    delete(checkpoints.iter().chain([&log[0]]));
+    assert_problem(&archive, "nothing can be restored", 0).await;
+}
