@@ -33,7 +33,7 @@ pub enum ReadFrom {
 /// How a client behaves.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses (`host:port`) of some nodes. The others are learnt from them.
+    /// Seed addresses: `host:port`, or `host` for port 7600. The client discovers the other nodes.
     pub nodes: Vec<String>,
     /// Who asks, as the nodes know him.
     pub identity: Identity,
@@ -108,7 +108,13 @@ impl Client {
     }
 
     /// The same without asking anybody yet.
-    pub fn of(options: Options) -> Client {
+    pub fn of(mut options: Options) -> Client {
+        for node in &mut options.nodes {
+            // An invalid address is reported when the client connects.
+            if let Ok(address) = headwater_settings::address(node) {
+                *node = address;
+            }
+        }
         let nodes = Arc::new(Nodes::named(&options.nodes, &options.identity));
         Client { options: Arc::new(options), nodes, session: Arc::default(), commit: None }
     }

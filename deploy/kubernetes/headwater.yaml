@@ -80,8 +80,7 @@ spec:
         prometheus.io/port: "7800"
     spec:
       terminationGracePeriodSeconds: 60
-      # Else Kubernetes adds variables for the services above, such as HEADWATER_READ_PORT: a node would take them for settings that it does not know,
-      # and not start.
+      # Release 0.1.0 rejects the HEADWATER_* variables that service links inject.
       enableServiceLinks: false
       securityContext: {runAsUser: 7600, runAsGroup: 7600, fsGroup: 7600, runAsNonRoot: true}
       affinity:

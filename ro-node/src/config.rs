@@ -1,16 +1,18 @@
 use headwater_attach::Choice;
 use headwater_node::config::Setting;
-use serde::de::Error;
+use headwater_settings::{address, de, list};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// What an RO is told.
+/// The settings of the RO role.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
+    #[serde(default, deserialize_with = "rw")]
     pub(crate) rw: Option<String>,
+    #[serde(deserialize_with = "de::keyword")]
     pub(crate) transport: Choice,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "de::keyword")]
     pub(crate) read_lease: Switch,
-    #[serde(default, deserialize_with = "address_list")]
+    #[serde(default, deserialize_with = "peers")]
     peers: String,
 }
 
@@ -26,8 +28,16 @@ pub(crate) enum Switch {
 impl Config {
     /// The settings and their help.
     pub const SETTINGS: [Setting; 2] = [
-        Setting("rw", "HOST:PORT", "the RW to attach to at first, or another node that knows it"),
-        Setting("transport", "auto|shm|verbs|tcp", "how the log and timestamps come"),
+        Setting(
+            "rw",
+            "HOST[:PORT]",
+            "Address of the RW, or of any node that knows it; an RO joins the cluster through it",
+        ),
+        Setting(
+            "transport",
+            "auto|shm|verbs|tcp",
+            "Replication transport of an RO; auto prefers shared memory, then RDMA verbs, then TCP",
+        ),
     ];
 
     /// Further settings. The length of [`Config::SETTINGS`] is part of its released type.
@@ -35,21 +45,21 @@ impl Config {
         Setting(
             "read_lease",
             "on|off",
-            "as an RO over tcp or verbs, serve strong reads without a round trip to the RW; every commit then waits for this node to receive it",
+            "As an RO over tcp or verbs, serve strong reads without a round trip to the RW; every commit then waits for this node to receive it",
         ),
         Setting(
             "peers",
-            "HOST:PORT,...",
-            "advertised addresses of the cluster's nodes; an RO finds the RW through them, and an empty rw-node bootstraps only after all have responded that they are empty too",
+            "HOST[:PORT],...",
+            "Addresses of the cluster's nodes; an RO finds the RW through them, and an empty rw-node bootstraps only after all have responded that they are empty too",
         ),
     ];
 
     /// The addresses in the setting `peers`.
     pub fn peers(&self) -> impl Iterator<Item = &str> {
-        split(&self.peers)
+        list(&self.peers)
     }
 
-    /// Where it is told to attach at first.
+    /// The address in the setting `rw`.
     pub fn rw(&self) -> Option<&str> {
         self.rw.as_deref()
     }
@@ -61,18 +71,10 @@ impl Default for Config {
     }
 }
 
-fn split(addresses: &str) -> impl Iterator<Item = &str> {
-    addresses.split(',').map(str::trim).filter(|address| !address.is_empty())
+fn rw<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    de::optional(input, address)
 }
 
-/// Rejects an address that can never respond: bootstrapping would wait for it forever.
-fn address_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let addresses = String::deserialize(deserializer)?;
-    let is_valid = |(host, port): (&str, &str)| {
-        !host.is_empty() && !host.contains([' ', '/', ';']) && port.parse::<u16>().is_ok_and(|port| port != 0)
-    };
-    if let Some(invalid) = split(&addresses).find(|address| !address.rsplit_once(':').is_some_and(is_valid)) {
-        return Err(D::Error::custom(format!("{invalid:?} is not HOST:PORT")));
-    }
-    Ok(addresses)
+fn peers<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    de::addresses(input).map(|addresses| addresses.join(","))
 }

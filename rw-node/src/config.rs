@@ -6,6 +6,7 @@ use headwater_node::config::{ConfigError, Setting};
 use headwater_protocol::CommitMode;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
+use headwater_settings::de;
 use headwater_timestamp::Layout;
 use serde::{Deserialize, Serialize};
 
@@ -18,21 +19,30 @@ fn default_read_lease_duration() -> Duration {
     Duration::from_millis(100)
 }
 
-/// What an RW is told.
+/// The settings of the RW role.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
+    #[serde(deserialize_with = "de::bytes")]
     pub(crate) segment_bytes: ByteSize,
+    #[serde(deserialize_with = "de::bytes")]
     pub(crate) ring_bytes: ByteSize,
+    #[serde(deserialize_with = "de::bytes")]
     pub(crate) entry_bytes_max: ByteSize,
+    #[serde(deserialize_with = "de::number")]
     pub(crate) in_flight_max: usize,
+    #[serde(deserialize_with = "de::number")]
     pub(crate) shard_slots: u32,
+    #[serde(deserialize_with = "de::number")]
     pub(crate) page_slots: u32,
+    #[serde(deserialize_with = "de::number")]
     pub(crate) page_entries: u32,
-    #[serde(with = "humantime_serde")]
+    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
     pub(crate) lease: Duration,
     pub(crate) commit: CommitMode,
+    #[serde(deserialize_with = "de::keyword")]
     pub(crate) commit_when_short: WhenShort,
-    #[serde(with = "humantime_serde", default = "default_read_lease_duration")]
+    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
+    #[serde(default = "default_read_lease_duration")]
     pub(crate) read_lease_duration: Duration,
 }
 
@@ -52,24 +62,40 @@ impl Config {
         Setting(
             "segment_bytes",
             "SIZE",
-            "size of a new log's segment files: a power of two from 64KiB to 1GiB",
+            "Size of log segment files, fixed at bootstrap: a power of two from 64KiB to 1GiB",
         ),
-        Setting("ring_bytes", "SIZE", "size of the ring, here and on every RO: a power of two"),
-        Setting("entry_bytes_max", "SIZE", "bytes of an entry at most"),
-        Setting("in_flight_max", "N", "writes in flight at most; past it a write is refused at once"),
-        Setting("shard_slots", "N", "slots of the timestamp table for shards"),
-        Setting("page_slots", "N", "slots of the timestamp table for pages"),
-        Setting("page_entries", "N", "seqnos of a page"),
-        Setting("lease", "TIME", "how long an RO may read strongly without hearing from the RW"),
+        Setting(
+            "ring_bytes",
+            "SIZE",
+            "Size of the ring buffer on the RW and every RO: a power of two from 64KiB to 16GiB",
+        ),
+        Setting("entry_bytes_max", "SIZE", "Maximum size of an entry"),
+        Setting(
+            "in_flight_max",
+            "N",
+            "Maximum number of uncommitted writes; further writes fail as overloaded",
+        ),
+        Setting(
+            "shard_slots",
+            "N",
+            "Slots for the shards' modification timestamps; with more, fewer reads wait",
+        ),
+        Setting(
+            "page_slots",
+            "N",
+            "Slots for the pages' modification timestamps; with more, fewer reads wait",
+        ),
+        Setting("page_entries", "N", "Consecutive seqnos that share one page timestamp"),
+        Setting("lease", "TIME", "How long an RO may serve strong reads without contact with the RW"),
         Setting(
             "commit",
             "MODE",
-            "what a write waits for that does not say: local, received N, flushed N or applied N",
+            "Default commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs",
         ),
         Setting(
             "commit_when_short",
             "wait|refuse",
-            "what a write does that waits for more ROs than are attached",
+            "What happens to a write that needs more ROs than are attached",
         ),
     ];
 
@@ -77,25 +103,25 @@ impl Config {
     pub const MORE_SETTINGS: &[Setting] = &[Setting(
         "read_lease_duration",
         "TIME",
-        "duration of the read leases that this node grants as the RW; a crashed holder pauses writes for up to 1.25 times as long",
+        "Duration of the read leases that this node grants as the RW; a crashed holder pauses writes for up to 1.25 times as long",
     )];
 
-    /// Bytes of the segments of a log that this node begins.
+    /// The segment size of a log that this node bootstraps.
     pub fn segment_bytes(&self) -> u64 {
         self.segment_bytes.as_u64()
     }
 
-    /// Bytes of the ring, unless the log needs a larger one.
+    /// The size of the ring buffer, unless the log needs a larger one.
     pub fn ring_bytes(&self) -> u64 {
         self.ring_bytes.as_u64()
     }
 
-    /// Bytes of an entry at most.
+    /// The maximum size of an entry.
     pub fn entry_bytes_max(&self) -> usize {
         self.entry_bytes_max.as_u64() as usize
     }
 
-    /// How long an RO may read strongly without hearing from this node.
+    /// How long an RO may serve strong reads without contact with this node.
     pub fn lease(&self) -> Duration {
         self.lease
     }
@@ -105,34 +131,37 @@ impl Config {
         Layout { shard_slots: self.shard_slots, page_slots: self.page_slots, page_entries: self.page_entries }
     }
 
-    /// Checks what types cannot.
+    /// Checks the ranges of values.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let wrong = |text: String| Err(ConfigError(text));
         let segment = self.segment_bytes.as_u64();
         if !segment.is_power_of_two() || !SEGMENT_BYTES.contains(&segment) {
-            return wrong(format!("segment_bytes: a power of two from 64KiB to 1GiB, not {segment}"));
+            return wrong(format!("segment_bytes: must be a power of two from 64KiB to 1GiB, not {segment}"));
         }
         let entry = self.entry_bytes_max.as_u64();
         if entry == 0 || entry > ENTRY_BYTES_MAX as u64 {
-            return wrong(format!("entry_bytes_max: 1 to {ENTRY_BYTES_MAX} bytes, not {entry}"));
+            return wrong(format!("entry_bytes_max: must be 1 to {ENTRY_BYTES_MAX} bytes, not {entry}"));
         }
         let ring = self.ring_bytes.as_u64();
         if !ring.is_power_of_two() || !RING_BYTES.contains(&ring) {
-            return wrong(format!("ring_bytes: a power of two from 64KiB to 16GiB, not {ring}"));
+            return wrong(format!("ring_bytes: must be a power of two from 64KiB to 16GiB, not {ring}"));
         }
         if ring < entry * RING_ENTRIES_MIN {
             return wrong(format!(
-                "ring_bytes: at least {RING_ENTRIES_MIN} times entry_bytes_max ({entry}), not {ring}"
+                "ring_bytes: must be at least {RING_ENTRIES_MIN} times entry_bytes_max, which is {entry}, not {ring}"
             ));
         }
         if self.in_flight_max == 0 {
-            return wrong("in_flight_max: at least 1".into());
+            return wrong("in_flight_max: must be at least 1".into());
         }
         if !LEASE.contains(&self.lease) {
-            return wrong(format!("lease: 20ms to 60s, not {:?}", self.lease));
+            return wrong(format!("lease: must be 20ms to 60s, not {:?}", self.lease));
         }
         if !READ_LEASE_DURATION.contains(&self.read_lease_duration) {
-            return wrong(format!("read_lease_duration: 20ms to 10s, not {:?}", self.read_lease_duration));
+            return wrong(format!(
+                "read_lease_duration: must be 20ms to 10s, not {:?}",
+                self.read_lease_duration
+            ));
         }
         self.layout().validate().map_err(|e| ConfigError(e.to_string()))
     }

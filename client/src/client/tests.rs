@@ -333,8 +333,17 @@ async fn one_reachable_node_is_enough_and_a_wrong_address_is_told() {
     assert_eq!(open(&[&gone, &web.address, &main.address()]).await, None);
     assert!(matches!(open(&[&gone]).await, Some(ClientError::Unreachable { .. })));
     assert!(matches!(open(&[&gone, &web.address]).await, Some(ClientError::NotHeadwater { .. })));
-    assert!(matches!(open(&["nowhere", &main.address()]).await, Some(ClientError::InvalidArgument(_))));
+    assert!(matches!(open(&["nowhere:port", &main.address()]).await, Some(ClientError::InvalidArgument(_))));
     assert!(matches!(open(&[]).await, Some(ClientError::InvalidArgument(_))));
+}
+
+#[tokio::test]
+async fn seed_addresses_are_trimmed_and_default_to_port_7600() {
+    let nodes = ["a", " b:1", "::1"].map(String::from).into();
+    assert_eq!(
+        Client::of(Options { nodes, ..Options::default() }).options.nodes,
+        ["a:7600", "b:1", "[::1]:7600"]
+    );
 }
 
 /// A node that others know by another name than it has itself.

@@ -2,11 +2,12 @@ mod report;
 
 use std::time::Duration;
 
+use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::{Client, Connection, ReadFrom};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, ShardName};
-use headwater_security::Identity;
+use headwater_settings::{InvalidValue, address, bytes, duration};
 
 use crate::cluster::{self, ClusterArgs, CommitArgs};
 use crate::exit::Exit;
@@ -19,32 +20,31 @@ use report::Report;
 /// What to measure.
 #[derive(Subcommand, Debug)]
 pub(crate) enum BenchCommand {
-    /// Compare-and-sets: one stream for each shard
+    /// Measure compare-and-set, with one writer per shard
     Cas(CasBench),
-    /// Reads
+    /// Measure reads
     Read(ReadBench),
-    /// Reads and compare-and-sets by the same clients
+    /// Measure a mix of reads and compare-and-set
     Mixed(MixedBench),
 }
 
 /// How long and how hard.
 #[derive(Args, Debug)]
 struct LoadArgs {
-    /// Seconds that are measured
-    #[arg(long, value_name = "N", default_value_t = 10.0, value_parser = positive)]
+    /// Duration of the measurement, in seconds
+    #[arg(long, value_name = "N", default_value_t = 10.0, value_parser = seconds.try_map(positive))]
     seconds: f64,
-    /// Seconds before that, which are not
-    #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = not_negative)]
+    /// Duration of the warm-up, in seconds
+    #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = seconds.try_map(in_range))]
     warmup: f64,
-    /// Start so many operations a second, whether earlier ones are done or not, and count each from when it should have
-    /// started [default: each client starts one when its last is done]
-    #[arg(long, value_name = "N", value_parser = positive)]
+    /// Operations per second, in an open loop; latency counts from the scheduled start [default: closed loop]
+    #[arg(long, value_name = "N", value_parser = str::parse::<f64>.try_map(positive))]
     rate: Option<f64>,
     /// Connections to each node
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
-    /// Bytes of each entry
-    #[arg(long, value_name = "BYTES", default_value_t = 256)]
+    /// Size of each entry
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = bytes.try_map(usize::try_from))]
     payload: usize,
     #[command(flatten)]
     commit: CommitArgs,
@@ -54,10 +54,10 @@ struct LoadArgs {
 pub(crate) struct CasBench {
     #[command(flatten)]
     load: LoadArgs,
-    /// Shards that are written: bench/cas/0, 1, 2, …
+    /// Number of shards to write: bench/cas/0, 1, 2, …
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     shards: u32,
-    /// After so many writes of a shard, remove the entries before them
+    /// Truncate each shard after every N writes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     truncate_every: Option<u64>,
 }
@@ -66,26 +66,26 @@ pub(crate) struct CasBench {
 pub(crate) struct ReadBench {
     #[command(flatten)]
     load: LoadArgs,
-    /// Shards that are read: bench/read/0, 1, 2, …
+    /// Number of shards to read: bench/read/0, 1, 2, …
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     shards: u32,
-    /// What is asked
-    #[arg(long, value_enum, default_value_t = Op::Head)]
+    /// The read operation
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Op::Head)]
     op: Op,
-    /// Entries of a scan, which are a shard's last
+    /// Number of newest entries that each scan reads
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     scan_limit: u32,
     /// Clients, each with one read in flight
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     clients: u32,
-    /// strong, eventual, at-least:LSN, or bounded:TIME
+    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME
     #[arg(long, default_value = "strong")]
     consistency: Consistency,
     /// Read on this node only
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = address)]
     node: Option<String>,
-    /// A client writes beside: to other shards than are read, or to the same
-    #[arg(long, value_enum)]
+    /// Run a concurrent writer
+    #[arg(long, value_enum, ignore_case = true)]
     while_writing: Option<Beside>,
 }
 
@@ -96,10 +96,10 @@ pub(crate) struct MixedBench {
     /// Clients, each with one operation in flight; each writes a shard of its own and reads any
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     clients: u32,
-    /// Reads among a hundred operations
+    /// Percentage of operations that are reads
     #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = clap::value_parser!(u32).range(0..=100))]
     reads: u32,
-    /// strong, eventual, at-least:LSN, or bounded:TIME
+    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME
     #[arg(long, default_value = "strong")]
     consistency: Consistency,
 }
@@ -116,19 +116,23 @@ enum Op {
 /// Where the client beside writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Beside {
-    /// To a shard that nobody reads
+    /// To a shard that is not read
     Other,
     /// To the shards that are read
     Same,
 }
 
-fn positive(text: &str) -> Result<f64, String> {
-    not_negative(text).and_then(|number| if number > 0.0 { Ok(number) } else { Err("more than 0".into()) })
+/// A number of seconds, or a duration with a unit.
+fn seconds(text: &str) -> Result<f64, InvalidValue> {
+    text.trim().parse().or_else(|_| duration(text).map(|time| time.as_secs_f64()))
 }
 
-fn not_negative(text: &str) -> Result<f64, String> {
-    let number: f64 = text.parse().map_err(|_| format!("a number, not {text:?}"))?;
-    if (0.0..=1e9).contains(&number) { Ok(number) } else { Err("from 0 to 1,000,000,000".into()) }
+fn positive(number: f64) -> Result<f64, &'static str> {
+    if number > 0.0 { in_range(number) } else { Err("must be more than 0") }
+}
+
+fn in_range(number: f64) -> Result<f64, &'static str> {
+    if (0.0..=1e9).contains(&number) { Ok(number) } else { Err("must be from 0 to 1,000,000,000") }
 }
 
 impl LoadArgs {
@@ -140,17 +144,17 @@ impl LoadArgs {
         }
     }
 
-    /// Clients with connections of their own.
-    async fn clients(
-        &self,
-        nodes: &[String],
-        identity: &Identity,
-        deadline: Duration,
-    ) -> Result<Vec<Client>, Failure> {
+    /// Clients with their own connections. `node` replaces the local node as the default seed.
+    async fn clients(&self, cluster: &ClusterArgs, node: Option<&str>) -> Result<Vec<Client>, Failure> {
         let mut clients = Vec::new();
         for _ in 0..self.connections {
-            let client =
-                cluster::connect(nodes.to_vec(), identity.clone(), deadline, ReadFrom::Replicas).await?;
+            let client = match node {
+                Some(node) if cluster.nodes_if_any()?.is_empty() => {
+                    let (identity, deadline) = (cluster.identity()?, cluster.deadline()?);
+                    cluster::connect(vec![node.into()], identity, deadline, ReadFrom::Replicas).await?
+                }
+                _ => cluster.client(ReadFrom::Replicas).await?,
+            };
             clients.push(client.with_commit(self.commit.commit));
         }
         Ok(clients)
@@ -175,7 +179,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, command: BenchComman
 }
 
 async fn cas(out: Output, cluster: &ClusterArgs, args: &CasBench) -> Result<Report, Failure> {
-    let clients = args.load.clients(&cluster.nodes()?, &cluster.identity()?, cluster.deadline()?).await?;
+    let clients = args.load.clients(cluster, None).await?;
     let streams = streams(&clients, shard_names("cas", args.shards)?, args.load.payload, args.truncate_every);
     let before = statuses(&clients[0], None).await;
     let measured = shown(out, load::run(streams, args.load.schedule()), &args.load).await;
@@ -187,7 +191,7 @@ async fn cas(out: Output, cluster: &ClusterArgs, args: &CasBench) -> Result<Repo
 }
 
 async fn mixed(out: Output, cluster: &ClusterArgs, args: &MixedBench) -> Result<Report, Failure> {
-    let clients = args.load.clients(&cluster.nodes()?, &cluster.identity()?, cluster.deadline()?).await?;
+    let clients = args.load.clients(cluster, None).await?;
     let own = shard_names("mixed", args.clients)?;
     fill(&clients[0], &own, 1, args.load.payload).await?;
     let streams = streams(&clients, own.clone(), args.load.payload, None);
@@ -208,12 +212,8 @@ async fn mixed(out: Output, cluster: &ClusterArgs, args: &MixedBench) -> Result<
 
 async fn read(out: Output, cluster: &ClusterArgs, args: &ReadBench) -> Result<Report, Failure> {
     let deadline = cluster.deadline()?;
-    let nodes = match (cluster.nodes_if_any()?, &args.node) {
-        (nodes, Some(node)) if nodes.is_empty() => vec![node.clone()],
-        _ => cluster.nodes()?,
-    };
     let identity = cluster.identity()?;
-    let clients = args.load.clients(&nodes, &identity, deadline).await?;
+    let clients = args.load.clients(cluster, args.node.as_deref()).await?;
     let shards = shard_names("read", args.shards)?;
     let scan = (args.op == Op::Scan).then_some(args.scan_limit);
     fill(&clients[0], &shards, scan.unwrap_or(1).into(), args.load.payload).await?;

@@ -1,11 +1,12 @@
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{ArgAction, Args, value_parser};
+use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
+use clap::{Arg, ArgAction, Args, Command, value_parser};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use headwater_harness::accidents::Recovery;
@@ -46,7 +47,7 @@ const JUDGING_PART: u32 = 30;
 /// What to do to a cluster, and for how long.
 #[derive(Args, Debug)]
 pub(crate) struct ChaosArgs {
-    /// How long to do it
+    /// Duration of the run, in seconds
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
     /// How many times to inject each fault, instead of running for --seconds
@@ -55,36 +56,53 @@ pub(crate) struct ChaosArgs {
     /// Each client's pause between operations, in ms; a longer one saves CPU time and memory
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u64).range(1..=1000))]
     pace_ms: u64,
-    /// What the faults are drawn from [default: another one each time]
+    /// Seed of the fault schedule [default: random]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// What writes wait for; without ROs to wait for, nobody is promoted by force, as writes would be lost
+    /// Commit mode; local skips the promotions that would lose writes
     #[arg(long, value_name = "MODE", default_value_t = CommitMode::Received(2))]
     commit: CommitMode,
     /// Whether the ROs on tcp links request read leases
     #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
-    #[arg(value_parser = PossibleValuesParser::new(["on", "off"]).map(|value| value == "on"))]
+    #[arg(value_parser = headwater_settings::switch)]
     read_lease: bool,
-    /// Only these faults
-    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_enum)]
+    /// Inject only these faults
+    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', ignore_case = true, value_parser = Trimmed(EnumValueParser::new()))]
     only: Vec<Fault>,
-    /// Keep logs, files and history also if all was right
+    /// Keep logs, files and history even if the run passes
     #[arg(long)]
     keep: bool,
 }
 
-/// Starts a cluster, does what can befall one, and verifies what its clients were told.
+/// Allows spaces around the items of a list.
+#[derive(Clone)]
+struct Trimmed(EnumValueParser<Fault>);
+
+impl TypedValueParser for Trimmed {
+    type Value = Fault;
+
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Fault, clap::Error> {
+        self.0.parse_ref(command, arg, value.to_string_lossy().trim().as_ref())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
+    }
+}
+
+/// Starts a cluster, injects faults, and verifies the clients' history.
 pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     for program in ["rw-node", "ro-node"] {
         if headwater_harness::cluster::find_program(program).is_none() {
-            let why = format!("{program} is not beside headwater: build or install all three");
+            let why =
+                format!("{program} was not found next to headwater; build or install all three programs");
             return Err(Failure::Failed(why));
         }
     }
     let temporary = std::env::temp_dir();
     let dir = tempfile::Builder::new().prefix("headwater-chaos-").tempdir();
-    let dir = dir.map_err(Failure::file("create a folder in", &temporary))?;
+    let dir = dir.map_err(Failure::file("create a directory in", &temporary))?;
     let archive = cluster::archive(dir.path());
     fs::create_dir(&archive).map_err(Failure::file("create", &archive))?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
@@ -190,7 +208,7 @@ impl Chaos {
         self.began = Instant::now();
         if let Err(why) = self.cluster.disk() {
             self.report.skipped.insert(Fault::FullDisk, why.clone());
-            self.say(format!("no disk is filled: {why}"));
+            self.say(format!("skipping full-disk: {why}"));
         }
         let (mut round, mut judged) = (0, Duration::ZERO);
         let mut faults: Vec<Fault> = Vec::new();
@@ -244,7 +262,7 @@ impl Chaos {
         self.pause(0..500).await;
         while progress.committed() < wanted {
             if began.elapsed() > PATIENCE {
-                return Err(format!("with nothing wrong, hardly a write is accepted in {PATIENCE:?}"));
+                return Err(format!("too few writes committed in {PATIENCE:?} without a fault"));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -282,7 +300,7 @@ impl Chaos {
                     asked = Instant::now();
                 }
                 Err(why) => {
-                    last = format!(", until when {why}");
+                    last = format!(" (last obstacle: {why})");
                     tokio::time::sleep(health::poll_interval(began.elapsed())).await;
                 }
             }
@@ -305,12 +323,12 @@ impl Chaos {
             let case = violations.first().map(|first| history.case(first));
             (counts, violations, case)
         });
-        let judged = judged.await.map_err(|error| format!("the history cannot be judged: {error}"));
+        let judged = judged.await.map_err(|error| format!("cannot check the history: {error}"));
         let (counts, violations, case) = judged?;
         self.report.judged(counts, &violations, case);
         if !self.report.is_right() {
             let first = self.report.first_violation().to_owned();
-            self.say(format!("the history is not right: {first}"));
+            self.say(format!("consistency violation: {first}"));
         }
         Ok(())
     }
@@ -325,11 +343,11 @@ impl Chaos {
             }
         }
         if self.cluster.restored(rw).await? != expected {
-            differing.push("what the archive gives back");
+            differing.push("the restored archive");
         }
         self.report.diverged = differing.len() as u64;
         self.say(match &differing[..] {
-            [] => "all nodes hold the same, and the archive gives it back".into(),
+            [] => "all nodes and the restored archive are identical".into(),
             _ => format!("{} differ from the RW", differing.join(", ")),
         });
         Ok(expected)

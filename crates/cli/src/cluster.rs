@@ -1,177 +1,138 @@
-use std::path::{Path, PathBuf};
+//! The flags that select a cluster, and the connection to it.
+
+mod settings;
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use figment::Figment;
-use figment::providers::{Format, Toml};
-use headwater_client::{Client, Options, ReadFrom};
-use headwater_protocol::{CommitMode, Consistency, InvalidConsistency, Seqno, ShardName};
-use headwater_security::{Identity, SecurityError};
+use headwater_client::{Client, ClientError, Options, ReadFrom};
+use headwater_protocol::{CommitMode, Consistency, Seqno, ShardName};
+use headwater_security::Identity;
+use headwater_settings::{DEFAULT_PORT, duration, number};
 use serde::Deserialize;
 
 use crate::failure::Failure;
+use settings::Settings;
 
-/// A secret given as a flag would be seen by everybody on the host.
-const SECRET_VARIABLE: &str = "HEADWATER_SECRET";
-
-/// Which cluster, and how long to wait for it.
+/// Connection options.
 #[derive(Args, Debug)]
 pub(crate) struct ClusterArgs {
-    /// Nodes of the cluster; one that answers is enough, the others are learnt from it
-    #[arg(long, global = true, env = "HEADWATER_NODES", value_name = "HOST:PORT,…", value_delimiter = ',')]
+    #[arg(long, global = true, value_name = "HOST[:PORT],…")]
+    #[arg(help = "Seed addresses; one responding node is enough to discover the rest \
+        [env: HEADWATER_NODES] [default: 127.0.0.1:7600]")]
     nodes: Vec<String>,
-    /// Who asks, where nodes want to know; his secret is in HEADWATER_SECRET or --secret-file [default with --secret-file: a
-    /// node of the cluster, by its own secret]
-    #[arg(long, global = true, env = "HEADWATER_USER", value_name = "NAME")]
+    /// User to authenticate as, with the secret from HEADWATER_SECRET or --secret-file [env: HEADWATER_USER]
+    #[arg(long, global = true, value_name = "NAME")]
     user: Option<String>,
-    /// The file with the user's secret, or the cluster's
-    #[arg(long, global = true, env = "HEADWATER_SECRET_FILE", value_name = "FILE")]
+    /// File with the user's secret or, without --user, the cluster secret [env: HEADWATER_SECRET_FILE]
+    #[arg(long, global = true, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Speak TLS, with nodes for whose certificates one in this file (PEM) vouches
-    #[arg(long, global = true, env = "HEADWATER_TLS_CA", value_name = "FILE")]
+    /// Certificate authorities of the nodes (PEM); enables TLS [env: HEADWATER_TLS_CA]
+    #[arg(long, global = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// A TOML file with any of nodes, user, secret_file, tls_ca, deadline, consistency, from; flags win
+    /// TOML file with defaults for nodes, user, secret_file, tls_ca, deadline, consistency and from
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// How long one operation may take, retries included [default: 5s]
-    #[arg(long, global = true, value_name = "TIME", value_parser = humantime::parse_duration)]
+    /// Time limit per operation, including retries [default: 5s]
+    #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,
+    /// Loaded once, because `config` may be a pipe.
+    #[arg(skip)]
+    settings: OnceLock<Settings>,
 }
 
-/// How a read is made.
+/// Read options.
 #[derive(Args, Debug)]
 pub(crate) struct ReadArgs {
-    /// strong, eventual, at-least:LSN, or bounded:TIME [default: strong]
+    /// Consistency level: strong, eventual, at-least:LSN or bounded:TIME [default: strong]
     #[arg(long)]
     consistency: Option<Consistency>,
-    /// Which nodes answer [default: replicas]
-    #[arg(long = "from", value_name = "NODES")]
+    /// Nodes that serve the read [default: replicas]
+    #[arg(long = "from", value_name = "NODES", ignore_case = true)]
     readers: Option<Readers>,
 }
 
-/// What a write waits for.
+/// Write options.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct CommitArgs {
-    /// What a write waits for beside the RW's flush: local (nothing), "received N", "flushed N" or "applied N" ROs
-    /// [default: the RW's]
+    /// Commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs [default: the RW's]
     #[arg(long = "commit", value_name = "MODE")]
     pub(crate) commit: Option<CommitMode>,
 }
 
-/// Which nodes answer reads.
+/// The nodes that serve reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Readers {
-    /// The ROs; the RW where there is none, or where none could in time
+    /// The ROs, with the RW as a fallback
     Replicas,
     /// The RW
     Rw,
 }
 
-/// What the file of `--config` may hold.
-#[derive(Deserialize, Default, Debug)]
-#[serde(deny_unknown_fields, default)]
-struct File {
-    nodes: Vec<String>,
-    user: Option<String>,
-    secret_file: Option<PathBuf>,
-    tls_ca: Option<PathBuf>,
-    deadline: Option<String>,
-    consistency: Option<String>,
-    from: Option<Readers>,
-}
-
 impl ClusterArgs {
-    /// The nodes that were named; an error if none was.
+    fn settings(&self) -> Result<&Settings, Failure> {
+        if let Some(settings) = self.settings.get() {
+            return Ok(settings);
+        }
+        let settings = Settings::load(self, std::env::vars_os())?;
+        Ok(self.settings.get_or_init(|| settings))
+    }
+
+    /// The configured nodes, or else the local node.
     pub(crate) fn nodes(&self) -> Result<Vec<String>, Failure> {
         let nodes = self.nodes_if_any()?;
-        if nodes.is_empty() {
-            let ways = "--nodes HOST:PORT, HEADWATER_NODES, or `nodes` in the file of --config";
-            return Err(Failure::Usage(format!("no node is named: use {ways}")));
-        }
-        Ok(nodes)
+        Ok(if nodes.is_empty() { vec![format!("127.0.0.1:{DEFAULT_PORT}")] } else { nodes })
     }
 
-    /// The nodes that were named, maybe none.
+    /// The configured nodes; may be empty.
     pub(crate) fn nodes_if_any(&self) -> Result<Vec<String>, Failure> {
-        let nodes = if self.nodes.is_empty() { self.file()?.nodes } else { self.nodes.clone() };
-        nodes.iter().try_for_each(|node| check_address(node))?;
-        Ok(nodes)
+        Ok(self.settings()?.nodes()?)
     }
 
-    /// Who asks.
+    /// The credentials and certificate authorities.
     pub(crate) fn identity(&self) -> Result<Identity, Failure> {
-        let file = self.file()?;
-        let user = self.user.clone().or(file.user).filter(|user| !user.is_empty());
-        // The secret itself is a user's, and never the cluster's.
-        let secret = std::env::var(SECRET_VARIABLE).ok().filter(|secret| !secret.is_empty());
-        let secret = secret.filter(|_| user.is_some() && self.secret_file.is_none());
-        let secret_file = self.secret_file.clone().or(file.secret_file);
-        let unusable = |error: SecurityError| Failure::Usage(error.to_string());
-        let mut identity = Identity::default();
-        identity = match (user, secret, secret_file) {
-            (Some(user), Some(secret), _) => identity.user(&user, &secret),
-            (Some(user), None, Some(path)) => {
-                let secret = std::fs::read_to_string(&path).map_err(Failure::file("read", &path))?;
-                identity.user(&user, secret.trim())
-            }
-            (Some(user), None, None) => {
-                let ways = format!("{SECRET_VARIABLE} or --secret-file");
-                return Err(Failure::Usage(format!("{user}'s secret is missing: {ways}")));
-            }
-            (None, _, Some(path)) => identity.node(&path).map_err(unusable)?,
-            (None, _, None) => identity,
-        };
-        if let Some(authorities) = self.tls_ca.clone().or(file.tls_ca) {
-            identity = identity.trusting(&authorities).map_err(unusable)?;
-        }
-        Ok(identity)
+        self.settings()?.identity()
     }
 
-    /// How long one operation may take.
+    /// The time limit per operation.
     pub(crate) fn deadline(&self) -> Result<Duration, Failure> {
-        match (self.deadline, self.file()?.deadline) {
-            (Some(deadline), _) => Ok(deadline),
-            (None, Some(text)) => {
-                humantime::parse_duration(&text).map_err(|e| self.wrong("deadline", &text, &e.to_string()))
-            }
-            (None, None) => Ok(Duration::from_secs(5)),
-        }
+        self.deadline.map_or_else(|| Ok(self.settings()?.deadline()?), Ok)
     }
 
     /// A client, and the consistency of its reads.
     pub(crate) async fn connect(&self, read: &ReadArgs) -> Result<(Client, Consistency), Failure> {
-        let file = self.file()?;
-        let consistency = match (read.consistency, file.consistency) {
-            (Some(consistency), _) => consistency,
-            (None, Some(text)) => text
-                .parse()
-                .map_err(|e: InvalidConsistency| self.wrong("consistency", &text, &e.to_string()))?,
-            (None, None) => Consistency::Strong,
-        };
-        let read_from = match read.readers.or(file.from).unwrap_or(Readers::Replicas) {
+        let settings = self.settings()?;
+        let consistency = read.consistency.map_or_else(|| settings.consistency(), Ok)?;
+        let read_from = match read.readers.map_or_else(|| settings.readers(), Ok)? {
             Readers::Replicas => ReadFrom::Replicas,
             Readers::Rw => ReadFrom::Rw,
         };
         Ok((self.client(read_from).await?, consistency))
     }
 
-    /// A client that reads from there.
+    /// A client of the configured cluster.
     pub(crate) async fn client(&self, read_from: ReadFrom) -> Result<Client, Failure> {
-        connect(self.nodes()?, self.identity()?, self.deadline()?, read_from).await
+        let connected = connect(self.nodes()?, self.identity()?, self.deadline()?, read_from).await;
+        connected.map_err(|failure| self.suggest_nodes(failure))
     }
 
-    fn file(&self) -> Result<File, Failure> {
-        self.config.as_deref().map_or_else(|| Ok(File::default()), read_file)
-    }
-
-    fn wrong(&self, key: &str, value: &str, why: &str) -> Failure {
-        let file = self.config.as_deref().unwrap_or(Path::new("")).display();
-        Failure::Usage(format!("{file}: {key} = {value:?}: {why}"))
+    /// Omitting `--nodes` is a usage error if there is no local node.
+    fn suggest_nodes(&self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Client { source: source @ ClientError::Unreachable { .. }, .. }
+                if self.nodes_if_any().is_ok_and(|nodes| nodes.is_empty()) =>
+            {
+                Failure::Usage(format!("{source}; start a local node, pass --nodes or set HEADWATER_NODES"))
+            }
+            failure => failure,
+        }
     }
 }
 
-/// A client of the cluster that those nodes are of.
+/// A client of the cluster that `nodes` belong to.
 pub(crate) async fn connect(
     nodes: Vec<String>,
     identity: Identity,
@@ -183,21 +144,6 @@ pub(crate) async fn connect(
     Client::connect(options).await.map_err(Failure::of(named))
 }
 
-fn read_file(path: &Path) -> Result<File, Failure> {
-    let text = std::fs::read_to_string(path).map_err(Failure::file("read", path))?;
-    Figment::from(Toml::string(&text))
-        .extract()
-        .map_err(|e| Failure::Usage(format!("{}: {e}", path.display())))
-}
-
-fn check_address(address: &str) -> Result<(), Failure> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-    match port.map(str::parse::<u16>) {
-        Some(Ok(port)) if port > 0 => Ok(()),
-        _ => Err(Failure::Usage(format!("a node is named HOST:PORT, not {address:?}"))),
-    }
-}
-
 /// For clap: a shard's name.
 pub(crate) fn shard_name(text: &str) -> Result<ShardName, String> {
     ShardName::new(text).map_err(|e| e.to_string())
@@ -205,45 +151,9 @@ pub(crate) fn shard_name(text: &str) -> Result<ShardName, String> {
 
 /// For clap: a seqno.
 pub(crate) fn seqno(text: &str) -> Result<Seqno, String> {
-    let number = text.parse().map_err(|_| format!("a seqno is a number from 0 to {}", Seqno::MAX))?;
+    let number = number(text).map_err(|_| format!("a seqno is a number from 0 to {}", Seqno::MAX))?;
     Seqno::new(number).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::exit::Exit;
-
-    fn args(nodes: &[&str], file: Option<&str>) -> (ClusterArgs, tempfile::TempDir) {
-        let dir = tempfile::tempdir().unwrap();
-        let config = file.map(|text| {
-            std::fs::write(dir.path().join("c.toml"), text).unwrap();
-            dir.path().join("c.toml")
-        });
-        let nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
-        (ClusterArgs { nodes, user: None, secret_file: None, tls_ca: None, config, deadline: None }, dir)
-    }
-
-    #[test]
-    fn flags_win_over_the_file() {
-        let (args, _dir) = args(&["a:1"], Some("nodes = ['b:2', 'c:3']\ndeadline = '250ms'\n"));
-        assert_eq!(args.nodes().unwrap(), ["a:1"]);
-        assert_eq!(args.deadline().unwrap(), Duration::from_millis(250));
-    }
-
-    #[test]
-    fn what_is_wrong_is_named() {
-        let error = |nodes: &[&str], file| {
-            let (args, _dir) = args(nodes, file);
-            let failure = args.nodes().unwrap_err();
-            assert_eq!(failure.exit(), Exit::Usage);
-            failure.to_string()
-        };
-        assert!(error(&[], None).contains("--nodes"));
-        assert!(error(&["localhost"], None).contains("\"localhost\""));
-        assert!(error(&["a:0"], None).contains("\"a:0\""));
-        assert!(error(&[":7"], None).contains("\":7\""));
-        let unknown = error(&[], Some("node = ['a:1']\n"));
-        assert!(unknown.contains("c.toml") && unknown.contains("node"), "{unknown}");
-    }
-}
+mod tests;

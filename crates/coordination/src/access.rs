@@ -6,7 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
+use headwater_settings::Address;
 use percent_encoding::percent_decode_str;
+
+/// etcd's client port. A URL without a port has that of its scheme instead.
+const DEFAULT_PORT: u16 = 2379;
 
 /// TLS and authentication settings. The files are read again for each new connection.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -41,31 +45,37 @@ impl Access {
         for (number, endpoint) in (1..).zip(endpoints) {
             access.add(endpoint).map_err(|why| format!("endpoint {number} {why}"))?;
         }
+        // Release 0.1.0 reached a proxy on port 80 by its name alone.
+        if let [endpoint] = endpoints
+            && let Ok(host @ Address { port: None, .. }) = Address::parse(endpoint)
+            && access.security == Security::default()
+        {
+            access.addresses.push(host.with_port(80).to_string());
+        }
         access.credentials()?;
         access.tls()?;
         Ok(access)
     }
 
     fn add(&mut self, endpoint: &str) -> Result<(), &'static str> {
-        let rest = match (endpoint.split_once("://"), &self.security.ca) {
-            (None, _) => endpoint,
-            (Some(("http", rest)), None) | (Some(("https", rest)), Some(_)) => rest,
-            (Some(("http", _)), Some(_)) => return Err("uses http, but etcd_tls_ca is set: use https"),
-            (Some(("https", _)), None) => return Err("uses https: set etcd_tls_ca"),
-            (Some(_), _) => return Err("has a scheme other than http or https"),
+        let (scheme, rest) = endpoint.split_once("://").unwrap_or(("", endpoint));
+        let default_port = match (&*scheme.to_ascii_lowercase(), &self.security.ca) {
+            ("", _) => DEFAULT_PORT,
+            ("http", None) => 80,
+            ("https", Some(_)) => 443,
+            ("http", Some(_)) => return Err("uses http, but etcd_tls_ca is set: use https"),
+            ("https", None) => return Err("uses https: set etcd_tls_ca"),
+            _ => return Err("has a scheme other than http or https"),
         };
         let (userinfo, location) = rest.rsplit_once('@').unwrap_or(("", rest));
         let address = location.split_once('/').map_or(location, |(address, _)| address);
-        let port = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
-        if address.is_empty()
-            || port.is_some_and(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
-        {
+        let Ok(address) = Address::parse(address) else {
             return Err("is not [http[s]://][USER:PASSWORD@]HOST:PORT; write a comma in a password as %2C");
-        }
+        };
         let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
         merge(&mut self.security.user, user)?;
         merge(&mut self.password, password)?;
-        self.addresses.push(address.into());
+        self.addresses.push(address.or_port(default_port).to_string());
         Ok(())
     }
 
@@ -141,8 +151,15 @@ mod tests {
     #[test]
     fn credentials_are_decoded_and_removed_from_addresses() {
         let access = access("a:1,http://ann:p@s/s:%2C@b:2/,[::1]:3,c", &Security::default()).unwrap();
-        assert_eq!(access.addresses, ["a:1", "b:2", "[::1]:3", "c"]);
+        assert_eq!(access.addresses, ["a:1", "b:2", "[::1]:3", "c:2379"]);
         assert_eq!(access.credentials(), Ok(Some(("ann", "p@s/s:,".into()))));
+    }
+
+    #[test]
+    fn default_ports() {
+        let addresses = |endpoints| access(endpoints, &Security::default()).unwrap().addresses;
+        assert_eq!(addresses("a,::1,HTTP://b"), ["a:2379", "[::1]:2379", "b:80"]);
+        assert_eq!(addresses("proxy"), ["proxy:2379", "proxy:80"]);
     }
 
     #[test]

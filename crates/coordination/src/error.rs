@@ -5,40 +5,40 @@ use thiserror::Error;
 
 use crate::Holder;
 
-/// Why etcd could not be asked, or not be understood.
+/// Why an etcd operation failed.
 #[derive(Debug, Error)]
 pub enum Error {
-    /// An argument cannot be used: correct it.
+    /// An argument is invalid.
     #[error("{0}")]
     Invalid(String),
     /// No endpoint responded, or etcd rejected the request. It may have been executed nevertheless.
     #[error("etcd request to {endpoint} failed: {source}")]
     Unavailable {
-        /// Who was asked last.
+        /// The last endpoint tried.
         endpoint: String,
-        /// What came of it.
+        /// Its error.
         source: Failure,
     },
-    /// A key has a value that Headwater did not write: somebody must see what wrote it.
-    #[error("the value of {key} in etcd is none of Headwater's: {source}")]
+    /// A key has a value that Headwater did not write.
+    #[error("the value of {key} in etcd was not written by Headwater: {source}")]
     Malformed {
-        /// Which.
+        /// The key.
         key: String,
         /// What is wrong with it.
         source: serde_json::Error,
     },
-    /// The reign is over; [`crate::Reign::lost`] has returned or is about to.
+    /// The leader lease has ended; [`crate::Reign::lost`] has returned or is about to.
     #[error("the etcd leader lease has ended")]
     Over,
 }
 
-/// What became of one question to one endpoint.
+/// Why a request to one endpoint failed.
 #[derive(Debug, Error)]
 pub enum Failure {
-    /// Nothing came.
+    /// The request timed out.
     #[error("no response within {0:?}")]
     Timeout(Duration),
-    /// The connection failed, or etcd refuses.
+    /// The connection failed, or etcd rejected the request.
     #[error("{}", describe(.0))]
     Etcd(#[from] etcd_client::Error),
 }
@@ -118,13 +118,13 @@ fn describe(error: &etcd_client::Error) -> String {
     }
 }
 
-/// Why a node does not reign.
+/// Why a node did not acquire the leader lease.
 #[derive(Debug, Error)]
 pub enum NotAcquired {
-    /// Somebody does. It may be this node's own earlier process: its lease must run out like anybody's.
+    /// The lease is held, possibly by an earlier process of this node. It must expire first.
     #[error("{} at {} holds the etcd leader lease for epoch {}", .0.name, .0.address, .0.epoch)]
     Held(Holder),
-    /// It could not be settled. If `rw` was acquired all the same, it is gone after a TTL.
+    /// The outcome is unknown. If `rw` was acquired, it expires after a TTL.
     #[error(transparent)]
     Etcd(#[from] Error),
 }

@@ -3,6 +3,7 @@
 mod error;
 mod lease_reads;
 mod local;
+mod namespace;
 mod node;
 mod ports;
 mod programs;
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 pub use self::error::LaunchError;
 pub use self::lease_reads::{LeaseReadTally, lease_reads};
 pub use self::local::{LocalCluster, Member};
+pub use self::namespace::in_new_network;
 pub use self::node::{Node, rdma_addresses};
 pub use self::ports::free_port;
 pub use self::programs::{find_program, program};

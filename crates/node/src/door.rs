@@ -1,4 +1,4 @@
-//! Other ways in than the native protocol. They are open as long as the process runs, whatever role it plays.
+//! The PostgreSQL and HTTP listeners, which stay open across role changes, and the accept loop of all listeners.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,25 +15,26 @@ use tokio::task::{AbortHandle, JoinSet};
 use tracing::{debug, info, warn};
 
 use crate::config::{Common, ConfigError};
-use crate::host::check_reach;
+use crate::host::address::{name_or_ip, parse};
+use crate::host::security::check_exposure;
 use crate::server::{ACCEPT_PAUSE, Server, ServerError};
 use crate::{Place, Places, Stop};
 
-/// How far above the native port the others are, where they are not told.
+/// The default offsets from the native port.
 const PG_PORTS_ABOVE: u16 = 100;
 const HTTP_PORTS_ABOVE: u16 = 200;
-/// How long nothing may come on a connection before its peer's host is asked whether it is still there; and how long it may then say nothing.
+/// The idle time before TCP keepalive probes start, and the time for which they may go unanswered.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// One that is open: whoever connects waits until he is accepted.
+/// An open listener.
 pub struct Door {
-    /// Where connections come.
+    /// The socket.
     pub listener: TcpListener,
-    /// What others are told to connect to.
+    /// The advertised address.
     pub address: String,
 }
 
-/// Those that a node has.
+/// A node's optional listeners.
 pub struct Doors {
     /// For PostgreSQL's protocol.
     pub pg: Option<Door>,
@@ -46,10 +47,21 @@ impl Doors {
         common: &Common,
         guard: &Guard,
         listen: SocketAddr,
+        advertised: &str,
     ) -> Result<Doors, ServerError> {
         Ok(Doors {
-            pg: open(common, guard, "pg_listen", &common.pg_listen, listen, PG_PORTS_ABOVE).await?,
-            http: open(common, guard, "http_listen", &common.http_listen, listen, HTTP_PORTS_ABOVE).await?,
+            pg: open(common, guard, "pg_listen", &common.pg_listen, listen, advertised, PG_PORTS_ABOVE)
+                .await?,
+            http: open(
+                common,
+                guard,
+                "http_listen",
+                &common.http_listen,
+                listen,
+                advertised,
+                HTTP_PORTS_ABOVE,
+            )
+            .await?,
         })
     }
 
@@ -65,40 +77,46 @@ async fn open(
     setting: &str,
     value: &str,
     native: SocketAddr,
+    advertised: &str,
     above: u16,
 ) -> Result<Option<Door>, ServerError> {
-    let address = match value {
-        "off" => return Ok(None),
-        // Where the native port is any free one, so is this.
-        "auto" if common.listen.ends_with(":0") => SocketAddr::new(native.ip(), 0).to_string(),
-        "auto" => {
-            let port = native.port().checked_add(above).ok_or_else(|| {
-                ConfigError(format!("{setting}: there is no port {above} above {}; name one", native.port()))
-            })?;
-            SocketAddr::new(native.ip(), port).to_string()
-        }
-        address => address.to_owned(),
+    let automatic_port = || match native.port().checked_add(above) {
+        _ if common.listen.ends_with(":0") => Ok(0),
+        Some(port) => Ok(port),
+        None => Err(ConfigError(format!(
+            "{setting}: port {} + {above} exceeds 65535; specify a port",
+            native.port()
+        ))),
     };
-    let server = Server::bind(&address).await?;
+    let configured = match value {
+        "off" => return Ok(None),
+        "auto" => None,
+        address => Some(parse(setting, address)?),
+    };
+    let address = match configured {
+        Some(address) => address.with_port(address.port.map_or_else(automatic_port, Ok)?).to_string(),
+        None => SocketAddr::new(native.ip(), automatic_port()?).to_string(),
+    };
+    let unusable = |error| ConfigError(format!("{setting}: {error}"));
+    let server = Server::bind(&address).await.map_err(unusable)?;
     let bound = server.address();
     if bound.ip() != native.ip() {
-        check_reach(common, guard, bound.ip())?;
+        check_exposure(common, guard, setting, bound.ip())?;
     }
-    let address = match common.advertise.as_deref().and_then(|advertised| advertised.rsplit_once(':')) {
-        Some((host, _)) => format!("{host}:{}", bound.port()),
-        // Others cannot reach it there, but where they reach the node.
-        None if bound.ip().is_unspecified() => SocketAddr::new(native.ip(), bound.port()).to_string(),
-        None => bound.to_string(),
+    let address = match configured {
+        Some(own) if common.advertise.is_none() && !bound.ip().is_unspecified() => {
+            name_or_ip(own, guard, bound)
+        }
+        _ => parse("advertise", advertised)?.with_port(bound.port()).to_string(),
     };
-    Ok(Some(Door { listener: server.listen()?.0, address }))
+    Ok(Some(Door { listener: server.listen().map_err(unusable)?.0, address }))
 }
 
-/// Accepts connections until `stop`, each served by a task of its own, which holds its place; then waits for these tasks, which heed `stop`
-/// themselves. Where all `places` are taken there are so many more, `kept` for this door. `counted` hears how many connections there are whenever that
-/// changes.
+/// Serves each connection in its own task until `stop`, then waits for the tasks, which must observe `stop` themselves.
 ///
-/// With `most` there are so many of them at once, and the oldest makes room for who finds none: strangers can hold what they have, and cannot keep others
-/// out.
+/// A connection holds a permit from `places`, or one of `kept` permits reserved for this listener. `counted` receives the
+/// number of connections whenever it changes. With a limit of `most`, a new connection evicts the oldest, so that idle
+/// clients cannot lock others out.
 pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
     places: &Places,
@@ -138,8 +156,8 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                     places.turn_away(peer);
                     continue;
                 };
-                if let Err(error) = ask_when_idle(&stream) {
-                    debug!(%peer, %error, "should its host vanish, nobody would see it");
+                if let Err(error) = enable_keepalive(&stream) {
+                    debug!(%peer, %error, "cannot enable TCP keepalive");
                 }
                 let session = sessions.spawn(serve(stream, peer, place));
                 if most.is_some() {
@@ -148,20 +166,20 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                 counted(sessions.len());
             }
             Err(error) => {
-                warn!(%error, "cannot accept a connection; raise the limit of open files if it is that");
+                warn!(%error, "cannot accept a connection; check the open file limit");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
     drop(listener);
     if !sessions.is_empty() {
-        info!(sessions = sessions.len(), "waiting for what is in flight");
+        info!(sessions = sessions.len(), "waiting for sessions to finish");
     }
     while sessions.join_next().await.is_some() {}
 }
 
-/// Has a connection end whose other host has vanished, however little is said on it.
-fn ask_when_idle(stream: &TcpStream) -> io::Result<()> {
+/// Detects a lost peer on an idle connection.
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let asked = TcpKeepalive::new().with_time(IDLE_MAX).with_interval(IDLE_MAX / 4).with_retries(4);
     SockRef::from(stream).set_tcp_keepalive(&asked)
 }

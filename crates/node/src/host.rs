@@ -1,65 +1,64 @@
-//! What a process has whatever its node's role is: threads for sessions, an address, and when it is to stop.
+//! The process state that outlives a role: the runtime, the listeners and the shutdown signal.
+
+pub(crate) mod address;
+pub(crate) mod security;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZero;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_protocol::status;
-use headwater_security::{Certificate, Guard, Identity, SecurityError, Users};
+use headwater_security::{Guard, Identity};
 use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
-use crate::config::{Anonymous, Common, ConfigError};
+use crate::config::Common;
 use crate::server::held_port::HeldPort;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
 use crate::{Current, Doors, Places, Service, Stop, Timer, terminated};
 
-/// Room for what is looked at by recursion: a statement's syntax tree takes up to 3 MiB in a debug build. It is memory only once it is used.
+/// Recursion over a statement's syntax tree needs up to 3 MiB in a debug build. Unused stack costs no memory.
 const STACK_BYTES: usize = 8 << 20;
 /// How long the sessions' threads may take to end.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// The process that a node lives in. A role serves by it until it ends; the next one serves at the same address.
+/// A node's process. Its roles serve one after another at the same address.
 pub struct Host {
-    /// What it was told.
+    /// The settings.
     pub common: Common,
-    /// Where sessions run.
+    /// The runtime for client sessions.
     pub runtime: Runtime,
-    /// What others are told to connect to.
+    /// The advertised address.
     pub address: String,
-    /// Where others than native clients are told to connect to.
+    /// The advertised addresses of the PostgreSQL and HTTP listeners.
     pub doors: status::Doors,
-    /// The node as it is now, for these.
+    /// The current role, for those listeners.
     pub current: Current,
-    /// Room for whoever comes in, by whatever door.
+    /// The connection permits, shared by all listeners.
     pub places: Places,
-    /// What whoever comes in is asked for, by whatever door.
+    /// Authentication and TLS for incoming connections.
     pub guard: Guard,
-    /// Who this node is to others, and whom it takes for one.
+    /// Credentials and certificate authorities for outgoing connections.
     pub identity: Identity,
-    /// The process was asked to stop.
+    /// The shutdown signal.
     pub stop: Stop,
-    /// Since when it runs.
+    /// The uptime.
     pub timer: Timer,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
 
 impl Host {
-    /// Starts the sessions' threads, finds out where to listen, and heeds SIGTERM and SIGINT from here on.
+    /// Starts the runtime, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
-    /// The address is bound first of all, and not listened on: to fail on it after a long recovery would be a waste. The other doors are open
-    /// from here on.
+    /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
     pub fn start(mut common: Common) -> Result<(Host, Server, Doors), ServerError> {
         if common.rdma == "auto" && (common.tls_cert.is_some() || common.tls_ca.is_some()) {
-            info!(
-                "RDMA is not used, as it would not encrypt; name a device in `rdma` to use it all the same"
-            );
+            info!("RDMA disabled because it bypasses TLS; set `rdma` to a device to enable it");
             common.rdma = "off".into();
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
@@ -72,22 +71,19 @@ impl Host {
             .thread_name("sessions")
             .thread_stack_size(STACK_BYTES)
             .build()
-            .map_err(failed("cannot start the sessions' threads"))?;
+            .map_err(failed("cannot start the session threads"))?;
         let server = runtime.block_on(Server::bind(&common.listen))?;
         let listen = server.address();
-        let (guard, identity) = (guard_of(&common)?, identity_of(&common)?);
-        check_reach(&common, &guard, listen.ip())?;
-        let address = common.advertise.clone().unwrap_or_else(|| listen.to_string());
-        if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-            return Err(ConfigError(format!(
-                "advertise: others would be told that this node is at {address}, where each finds itself: say by which address they reach it"
-            ))
-            .into());
+        let (guard, identity) = security::open(&common)?;
+        security::check_exposure(&common, &guard, "listen", listen.ip())?;
+        let address = address::advertised(&common, &guard, listen)?;
+        for error in guard.certificate_errors(&address, &identity) {
+            warn!(%error, "clients will reject this node's TLS certificate");
         }
-        let doors = runtime.block_on(Doors::open(&common, &guard, listen))?;
+        let doors = runtime.block_on(Doors::open(&common, &guard, listen, &address))?;
         let stop = Stop::default();
         let signalled =
-            runtime.block_on(async { terminated() }).map_err(failed("cannot wait for signals"))?;
+            runtime.block_on(async { terminated() }).map_err(failed("cannot install signal handlers"))?;
         let stopping = stop.clone();
         runtime.spawn(async move {
             signalled.await;
@@ -115,18 +111,17 @@ impl Host {
         ))
     }
 
-    /// Removes the ready file that an earlier process has left: whoever waits for it waits for this one. To be called once it is certain that no other
-    /// process is this node.
+    /// Removes a stale ready file. Call it only after the data directory is locked.
     pub fn remove_ready_file(&self) -> Result<(), ServerError> {
         self.common.ready_file.as_deref().map_or(Ok(()), remove_ready_file)
     }
 
-    /// Ends the sessions' threads. What blocks on a disk or a network that does not answer ends with the process.
+    /// Shuts down the runtime. Threads blocked on I/O end with the process.
     pub fn end(self) {
         self.runtime.shutdown_timeout(END_MAX);
     }
 
-    /// What ends a role: when the process is to stop, or earlier if somebody stops it.
+    /// A stop signal for one role. Process shutdown also triggers it.
     pub fn role_stop(&self) -> Stop {
         let (role, process) = (Stop::default(), self.stop.clone());
         let ends = role.clone();
@@ -139,7 +134,7 @@ impl Host {
         role
     }
 
-    /// Where the node is reached on its own host, whatever others have to go by.
+    /// The address at which processes on the same host reach the node.
     pub fn near(&self) -> SocketAddr {
         let ip = match self.listen.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -181,7 +176,7 @@ impl Host {
         Ok(listener)
     }
 
-    /// Serves until `ended`, then answers what is in flight.
+    /// Serves until `ended`, then completes the requests in flight.
     pub fn serve<S: Service>(
         &self,
         server: Server,
@@ -196,7 +191,7 @@ impl Host {
             }
             // A service manager waits for it, where there is one.
             if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-                warn!(%error, "the service manager cannot be told that this node serves");
+                warn!(%error, "cannot notify the service manager of readiness");
             }
             info!(address = %self.address, "serving");
             self.current.begin(service.clone());
@@ -208,64 +203,10 @@ impl Host {
     }
 }
 
-fn guard_of(common: &Common) -> Result<Guard, ConfigError> {
-    let unusable = |error: SecurityError| ConfigError(error.to_string());
-    let users = match (&common.users, &common.secret_file) {
-        (list, Some(secret)) => {
-            Some(Users::open(list.as_ref().map(Path::new), Path::new(secret)).map_err(unusable)?)
-        }
-        (Some(_), None) => {
-            return Err(ConfigError("users: the nodes must know each other, too: give secret_file".into()));
-        }
-        (None, None) => None,
-    };
-    let certificate = match (&common.tls_cert, &common.tls_key) {
-        (Some(chain), Some(key)) => {
-            Some(Certificate::open(Path::new(chain), Path::new(key)).map_err(unusable)?)
-        }
-        (None, None) => None,
-        _ => return Err(ConfigError("tls_cert and tls_key: both or none".into())),
-    };
-    Ok(Guard { users: users.map(Arc::new), certificate })
-}
-
-fn identity_of(common: &Common) -> Result<Identity, ConfigError> {
-    let unusable = |error: SecurityError| ConfigError(error.to_string());
-    let mut identity = Identity::default();
-    if let Some(secret) = &common.secret_file {
-        identity = identity.node(Path::new(secret)).map_err(unusable)?;
-    }
-    if let Some(authorities) = &common.tls_ca {
-        identity = identity.trusting(Path::new(authorities)).map_err(unusable)?;
-    }
-    Ok(identity)
-}
-
-/// A node that strangers may reach must know whom it lets in.
-pub(crate) fn check_reach(common: &Common, guard: &Guard, listens: IpAddr) -> Result<(), ConfigError> {
-    if listens.is_loopback() {
-        return Ok(());
-    }
-    match (&guard.users, common.anonymous) {
-        (None, Anonymous::Local) => {
-            return Err(ConfigError(format!(
-                "it would listen on {listens} and let anybody do anything: give secret_file, or say that this is meant by anonymous = \"on\""
-            )));
-        }
-        (None, Anonymous::On) => {
-            warn!(%listens, "UNSAFE: whoever reaches this node may do anything: it asks nobody who he is");
-        }
-        (Some(_), _) if guard.certificate.is_none() => {
-            warn!(%listens, "what goes over the network is not encrypted: give tls_cert and tls_key");
-        }
-        (Some(_), _) => {}
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Anonymous;
 
     fn listening(listen: &str) -> Common {
         let anonymous = Anonymous::On;

@@ -4,25 +4,32 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::config::LogFilter;
+
+mod fields;
 mod queue;
 pub(crate) mod stderr;
 #[cfg(feature = "otlp")]
 mod traces;
 
-/// Sends log lines at or above `filter` (`info`, `warn,headwater_ro_node=debug`, …) to standard error; and with the feature `otlp` spans to a
-/// collector, if the environment names one, until what is returned is dropped.
+/// Sends log lines at or above `filter` (`info`, `warn,headwater_ro_node=debug`, …) to standard error. With the feature `otlp`,
+/// also exports spans to the collector named in the environment, until the returned value is dropped.
 ///
 /// If standard error stops accepting lines, they are dropped and [counted](crate::log_lines_dropped). Dropping the returned value flushes
 /// the queued lines.
 pub fn init_logging(filter: &str) -> Result<impl Sized + use<>, String> {
-    let filter = EnvFilter::try_new(filter).map_err(|e| format!("log filter {filter:?}: {e}"))?;
+    let LogFilter { directives, unknown } = LogFilter::parse(filter).map_err(|e| format!("log: {e}"))?;
     stderr::start();
     let lines = tracing_subscriber::fmt::layer()
+        .fmt_fields(fields::EscapedFields)
         .with_writer(stderr::Stderr)
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
-        .with_filter(filter);
+        .with_filter(EnvFilter::new(directives));
     let (spans, exporter) = traces::export()?;
     tracing_subscriber::registry().with(lines).with(spans).try_init().map_err(|e| format!("log: {e}"))?;
+    for module in unknown {
+        tracing::warn!(module, "the log filter names an unknown module");
+    }
     Ok((exporter, stderr::FlushGuard))
 }
 

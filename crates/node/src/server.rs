@@ -1,4 +1,4 @@
-//! The listener: accepts, learns from the opening who is there, and hands the connection on.
+//! The native listener: runs the handshake, then passes the connection to a session or to replication.
 
 pub(crate) mod held_port;
 
@@ -42,39 +42,39 @@ const BACKLOG: u32 = 4096;
 /// How long accepting rests when the process is out of descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why a node does not listen.
+/// Why a node cannot start serving.
 #[derive(Debug, Error)]
 pub enum ServerError {
-    /// The address is none, or cannot be listened on.
+    /// The address cannot be resolved or bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// As configured.
         address: String,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The process has no threads for sessions, or cannot wait for signals.
+    /// The runtime or the signal handlers cannot be set up.
     #[error("{doing}: {source}")]
     Threads {
         /// What failed.
         doing: &'static str,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A setting asks for an address that cannot be.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The file that says where the node listens cannot be written.
+    /// The ready file cannot be written.
     #[error("cannot write the ready file {path}: {source}")]
     ReadyFile {
         /// As configured.
         path: String,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// A bound address on which nothing listens yet: whoever connects is refused, and knows at once that the node is not up.
+/// A bound address that still refuses connections, so that clients fail fast.
 pub struct Server {
     /// `None` if the [`Host`](crate::Host) still holds the port from the previous role.
     socket: Option<TcpSocket>,
@@ -85,11 +85,12 @@ pub struct Server {
 pub struct Listener(pub(crate) TcpListener);
 
 impl Server {
-    /// Binds `address`, so that a wrong one, or one that somebody listens at, is found out early.
+    /// Binds `address`, so that an invalid or occupied one fails early.
     pub async fn bind(address: &str) -> Result<Server, ServerError> {
         let failed = |source| ServerError::Listen { address: address.to_owned(), source };
         let resolved = tokio::net::lookup_host(address).await.map_err(failed)?.next();
-        let resolved = resolved.ok_or_else(|| failed(io::Error::other("the name has no address")))?;
+        let resolved =
+            resolved.ok_or_else(|| failed(io::Error::other("the host name resolves to no address")))?;
         let socket = bind_socket(resolved).map_err(failed)?;
         Ok(Server { address: socket.local_addr().map_err(failed)?, socket: Some(socket) })
     }
@@ -99,7 +100,7 @@ impl Server {
         Server { socket: None, address }
     }
 
-    /// Where it will listen, the port as the system gave it.
+    /// The bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -146,9 +147,9 @@ impl Listener {
             async move {
                 match reception.receive(stream, peer, place).await {
                     Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                        warn!(%peer, %error, "somebody is not let in");
+                        warn!(%peer, %error, "connection rejected");
                     }
-                    Err(error) => debug!(%peer, %error, "a connection ended"),
+                    Err(error) => debug!(%peer, %error, "connection failed"),
                     Ok(()) => {}
                 }
             }
@@ -227,7 +228,7 @@ impl<S: Service> Reception<S> {
         stream.read_exact(&mut bytes).await?;
         let (protocol, theirs) = read_opening(&bytes);
         if protocol != CLIENT && protocol != REPLICATION {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the opening is of no protocol of ours"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown protocol preamble"));
         }
         // An RO finds its place however many clients there are.
         if protocol == CLIENT && !self.places.include(place) {
@@ -244,16 +245,19 @@ impl<S: Service> Reception<S> {
         stream.write_all(&ours).await?;
         stream.flush().await?;
         let refused = match VERSIONS.common(theirs) {
-            None => Some(format!("it speaks {theirs} of the protocol, this node {VERSIONS}")),
+            None => Some(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
             Some(_) => admitted.err().map(str::to_owned),
         };
         if let Some(why) = refused {
             stream.shutdown().await?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
-        let principal = self.guard.log_in(&mut stream).await?;
+        let principal = self.guard.authenticate(&mut stream).await?;
         if protocol == REPLICATION && !principal.may_attach() {
-            let why = format!("{} is no node of the cluster, nor an admin of all shards", principal.name);
+            let why = format!(
+                "{} may not replicate: that needs the cluster secret or an admin of all shards",
+                principal.name
+            );
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         Ok(Some((stream, protocol, principal)))

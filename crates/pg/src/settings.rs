@@ -1,9 +1,10 @@
-//! What a session is told by its first message and by `SET`.
+//! Session settings, from the startup message and `SET`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_protocol::Consistency;
+use headwater_settings::{duration, keyword};
 
 use crate::error::{SqlError, sqlstate};
 use crate::value::ByteaOutput;
@@ -92,7 +93,7 @@ impl Settings {
             return Err(unknown(name));
         };
         if value.len() > VALUE_BYTES_MAX {
-            let why = format!("a value for parameter \"{name}\" has at most {VALUE_BYTES_MAX} bytes here");
+            let why = format!("the value of parameter \"{name}\" exceeds {VALUE_BYTES_MAX} bytes");
             return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
         }
         let value = if name == SEARCH_PATH { value } else { value.trim_matches('"') };
@@ -111,20 +112,20 @@ impl Settings {
                 self.timeout = Some(time(value).ok_or_else(invalid)?).filter(|time| !time.is_zero());
             }
             "bytea_output" => {
-                self.bytea_output = match &*value.to_lowercase() {
-                    "hex" => ByteaOutput::Hex,
-                    "escape" => ByteaOutput::Escape,
-                    _ => return Err(invalid()),
-                };
+                let output =
+                    keyword(value, &["hex", "escape"]).map_err(|error| invalid().hint(error.to_string()))?;
+                self.bytea_output = if output == "hex" { ByteaOutput::Hex } else { ByteaOutput::Escape };
             }
             // As PostgreSQL compares them: asyncpg has it in quotes. SQL_ASCII is no conversion.
             "client_encoding" => match &*value.replace(|c: char| !c.is_alphanumeric(), "").to_uppercase() {
                 "UTF8" | "UNICODE" => shown = "UTF8".into(),
                 "SQLASCII" => shown = "SQL_ASCII".into(),
-                _ => return Err(invalid().hint("Headwater speaks UTF8.")),
+                _ => return Err(invalid().hint("Only UTF8 and SQL_ASCII are supported.")),
             },
             "standard_conforming_strings" if switch(value) != Some(true) => {
-                return Err(SqlError::unsupported("backslashes are no escapes in '...'; write E'...'"));
+                return Err(SqlError::unsupported(
+                    "standard_conforming_strings must be on; use E'...' for backslash escapes",
+                ));
             }
             "default_transaction_read_only" => {
                 self.reads_only = switch(value).ok_or_else(invalid)?;
@@ -181,18 +182,18 @@ fn schemas(list: &str) -> Vec<String> {
     list.split(ends).filter_map(schema).collect()
 }
 
-/// Whether something is on.
+/// A switch, with PostgreSQL's abbreviations.
 fn switch(text: &str) -> Option<bool> {
-    match &*text.to_lowercase() {
-        "on" | "true" | "t" | "yes" | "y" | "1" => Some(true),
-        "off" | "false" | "f" | "no" | "n" | "0" => Some(false),
-        _ => None,
+    match text.trim() {
+        "t" | "T" | "y" | "Y" => Some(true),
+        "f" | "F" | "n" | "N" => Some(false),
+        text => headwater_settings::switch(text).ok(),
     }
 }
 
 /// Milliseconds, or a number with a unit.
 fn time(text: &str) -> Option<Duration> {
-    text.trim().parse().map(Duration::from_millis).ok().or_else(|| humantime::parse_duration(text).ok())
+    text.trim().parse().map(Duration::from_millis).ok().or_else(|| duration(text).ok())
 }
 
 /// Settings as on a server's command line; a backslash keeps a space from ending one.

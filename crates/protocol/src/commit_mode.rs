@@ -1,36 +1,36 @@
 use std::fmt;
 use std::str::FromStr;
 
+use headwater_settings::with_argument;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
-/// ROs that a commit can wait for at most.
+/// The largest number of ROs that a commit can wait for.
 pub const COMMIT_REPLICAS_MAX: u8 = 16;
 
-/// What a write waits for before anybody sees it, beside the flush on the RW's own disk, which all of them wait for and which goes on
-/// at the same time.
+/// The acknowledgements that a write needs before it becomes visible. Every mode also waits for the RW's own flush.
 ///
-/// Its text, in settings and on command lines, is `local`, `received 1`, `flushed 2`, `applied 1`.
+/// Written `local`, `received 1`, `flushed 2` or `applied 1`. Parsing ignores letter case and also accepts `received:1`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum CommitMode {
-    /// Nothing else.
+    /// Only the RW's flush.
     #[default]
     Local,
-    /// So many ROs have received and verified the record; 1 to [`COMMIT_REPLICAS_MAX`].
+    /// This number of ROs have received and verified the record; 1 to [`COMMIT_REPLICAS_MAX`].
     Received(u8),
-    /// So many ROs have the record on their own disks; 1 to [`COMMIT_REPLICAS_MAX`].
+    /// This number of ROs have the record on their own disks; 1 to [`COMMIT_REPLICAS_MAX`].
     Flushed(u8),
-    /// As `Received`; the answer, but not the write's visibility, waits also until so many ROs show the write to their readers.
+    /// As `Received`; the response also waits until the write is visible on this number of ROs.
     Applied(u8),
 }
 
-/// Why a commit mode is none.
+/// An invalid commit mode.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum InvalidCommitMode {
-    /// It waits for none, or for too many.
+    /// The number of ROs is out of range.
     #[error("a commit waits for 1 to {COMMIT_REPLICAS_MAX} ROs, not {0}")]
     Replicas(u8),
-    /// A text that is not one of those.
+    /// The text is not a commit mode.
     #[error(
         "expected local, received N, flushed N or applied N, with N from 1 to {COMMIT_REPLICAS_MAX}, not {0:?}"
     )]
@@ -48,7 +48,7 @@ impl CommitMode {
         }
     }
 
-    /// The mode, if the number of ROs in it is one that a node takes.
+    /// Returns the mode if its number of ROs is in range.
     pub fn checked(self) -> Result<CommitMode, InvalidCommitMode> {
         match self.replicas() {
             0 if self == CommitMode::Local => Ok(self),
@@ -73,19 +73,15 @@ impl FromStr for CommitMode {
     type Err = InvalidCommitMode;
 
     fn from_str(text: &str) -> Result<CommitMode, InvalidCommitMode> {
-        let unknown = || InvalidCommitMode::Text(text.into());
-        if text == "local" {
+        if with_argument(text, "local") == Some("") {
             return Ok(CommitMode::Local);
         }
-        let (level, replicas) = text.split_once(' ').ok_or_else(unknown)?;
-        let replicas = replicas.parse().map_err(|_| unknown())?;
-        let mode = match level {
-            "received" => CommitMode::Received(replicas),
-            "flushed" => CommitMode::Flushed(replicas),
-            "applied" => CommitMode::Applied(replicas),
-            _ => return Err(unknown()),
-        };
-        mode.checked()
+        let replicas = |level| with_argument(text, level)?.parse().ok();
+        let mode = replicas("received")
+            .map(CommitMode::Received)
+            .or_else(|| replicas("flushed").map(CommitMode::Flushed))
+            .or_else(|| replicas("applied").map(CommitMode::Applied));
+        mode.ok_or_else(|| InvalidCommitMode::Text(text.into()))?.checked()
     }
 }
 

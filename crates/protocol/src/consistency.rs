@@ -2,6 +2,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use headwater_settings::{duration, number, with_argument};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -9,7 +10,7 @@ use crate::Lsn;
 
 /// How fresh a read must be.
 ///
-/// Its text, in settings and on command lines, is `strong`, `at-least:LSN`, `bounded:TIME`, `eventual`.
+/// Written `strong`, `at-least:LSN`, `bounded:TIME` or `eventual`. Parsing ignores letter case and also accepts `bounded 50ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
     /// Linearizable: everything acknowledged before the read was sent is in it (R1–R6).
@@ -23,7 +24,7 @@ pub enum Consistency {
     Eventual,
 }
 
-/// Why a text is no consistency, and what would be one.
+/// An invalid consistency level. The message gives the expected syntax.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{0}")]
 pub struct InvalidConsistency(String);
@@ -32,27 +33,21 @@ impl FromStr for Consistency {
     type Err = InvalidConsistency;
 
     fn from_str(text: &str) -> Result<Consistency, InvalidConsistency> {
-        let (word, value) = text.split_once(':').map_or((text, None), |(word, value)| (word, Some(value)));
-        let expected = match (word, value) {
-            ("strong", None) => return Ok(Consistency::Strong),
-            ("eventual", None) => return Ok(Consistency::Eventual),
-            ("at-least", Some(lsn)) => match lsn.parse() {
-                Ok(lsn) => return Ok(Consistency::AtLeast(Lsn::new(lsn))),
-                Err(_) => {
-                    format!("at-least takes an LSN, a number from an earlier answer's `lsn`, not {lsn:?}")
-                }
-            },
-            ("bounded", Some(age)) => match humantime::parse_duration(age) {
-                Ok(age) => return Ok(Consistency::Bounded(age)),
-                Err(error) => {
-                    format!("bounded takes a time with a unit, as in bounded:50ms, not {age:?}: {error}")
-                }
-            },
-            ("at-least", None) => "at-least needs an LSN, as in at-least:4096".into(),
-            ("bounded", None) => "bounded needs a time, as in bounded:50ms".into(),
-            _ => "expected strong, eventual, at-least:LSN or bounded:TIME".into(),
-        };
-        Err(InvalidConsistency(expected))
+        let invalid = |expected: &str| InvalidConsistency(format!("expected {expected}, not \"{text}\""));
+        if with_argument(text, "strong") == Some("") {
+            Ok(Consistency::Strong)
+        } else if with_argument(text, "eventual") == Some("") {
+            Ok(Consistency::Eventual)
+        } else if let Some(lsn) = with_argument(text, "at-least") {
+            let lsn =
+                number(lsn).map_err(|_| invalid("the LSN of an earlier response, as in at-least:4096"))?;
+            Ok(Consistency::AtLeast(Lsn::new(lsn)))
+        } else if let Some(age) = with_argument(text, "bounded") {
+            let age = duration(age).map_err(|_| invalid("a duration with a unit, as in bounded:50ms"))?;
+            Ok(Consistency::Bounded(age))
+        } else {
+            Err(invalid("strong, eventual, at-least:LSN or bounded:TIME"))
+        }
     }
 }
 
@@ -67,14 +62,14 @@ impl fmt::Display for Consistency {
     }
 }
 
-/// How a read was served: what let it be as strong as it was asked to be.
+/// How a node satisfied a read's consistency level.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum Served {
     /// By the RW, from what is visible there.
     Rw = 0,
-    /// By an RO that was asked for no more than it had (`eventual`, or `at-least` a position it had reached).
+    /// By an RO from its current state (`eventual`, or `at-least` a position it had reached).
     Local = 1,
     /// The global timestamp sufficed, and another read's fetch was reused.
     ReusedGlobal = 2,
@@ -89,7 +84,7 @@ pub enum Served {
 }
 
 impl Served {
-    /// Every way, in the order of their codes.
+    /// All variants, in the order of their codes.
     pub const ALL: [Served; 7] = [
         Served::Rw,
         Served::Local,
@@ -100,7 +95,7 @@ impl Served {
         Served::Waited,
     ];
 
-    /// The way with that code on the wire.
+    /// The variant with this wire code.
     pub fn from_code(code: u8) -> Option<Served> {
         Served::ALL.get(usize::from(code)).copied()
     }
@@ -128,7 +123,9 @@ mod tests {
         for text in ["strong", "eventual", "at-least:4096", "bounded:50ms", "bounded:1s"] {
             assert_eq!(text.parse::<Consistency>().unwrap().to_string(), text);
         }
-        assert_eq!("bounded:50ms".parse(), Ok(Consistency::Bounded(Duration::from_millis(50))));
+        for text in ["bounded:50ms", "bounded 50ms", " Bounded = 50 MS "] {
+            assert_eq!(text.parse(), Ok(Consistency::Bounded(Duration::from_millis(50))));
+        }
     }
 
     #[test]
@@ -140,7 +137,7 @@ mod tests {
             ("bounded", "bounded:50ms"),
             ("bounded:50", "unit"),
             ("strong:1", "expected strong"),
-            ("Strong", "expected strong"),
+            ("stronger", "expected strong"),
             ("", "expected strong"),
         ] {
             let error = text.parse::<Consistency>().unwrap_err().to_string();

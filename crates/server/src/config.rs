@@ -1,9 +1,17 @@
+//! All settings of a node.
+
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_coordination::{DEFAULT_TTL, Security};
-use headwater_node::config::{Common, ConfigError, Setting};
-use serde::{Deserialize, Serialize};
+use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
+use headwater_settings::{Given, de, is_off};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+use tracing::warn;
+
+use crate::Program;
 
 /// A node's settings for every role. Not `Debug`: `etcd` may contain a password.
 #[derive(Clone, Serialize, Deserialize)]
@@ -14,58 +22,93 @@ pub(crate) struct Config {
     pub(crate) rw: headwater_rw_node::Config,
     #[serde(flatten)]
     pub(crate) ro: headwater_ro_node::Config,
+    #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
-    #[serde(with = "humantime_serde")]
+    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
     pub(crate) etcd_ttl: Duration,
-    etcd_user: Option<Text>,
-    etcd_password_file: Option<Text>,
-    etcd_tls_ca: Option<Text>,
-    etcd_tls_cert: Option<Text>,
-    etcd_tls_key: Option<Text>,
+    #[serde(deserialize_with = "de::optional_text")]
+    etcd_user: Option<String>,
+    #[serde(deserialize_with = "etcd_file")]
+    etcd_password_file: Option<PathBuf>,
+    #[serde(deserialize_with = "etcd_file")]
+    etcd_tls_ca: Option<PathBuf>,
+    #[serde(deserialize_with = "etcd_file")]
+    etcd_tls_cert: Option<PathBuf>,
+    #[serde(deserialize_with = "etcd_file")]
+    etcd_tls_key: Option<PathBuf>,
 }
 
-/// A name or a path. Flags and variables that look like numbers arrive as numbers.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(untagged, expecting = "expected a string")]
-enum Text {
-    String(String),
-    Number(u64),
+/// May be empty, like `etcd` itself.
+fn etcd_file<'de, D: Deserializer<'de>>(input: D) -> Result<Option<PathBuf>, D::Error> {
+    de::optional_text(input)?
+        .map_or(Ok(None), |path| de::file(serde_json::Value::from(path)).map_err(Error::custom))
 }
 
-impl Text {
-    /// An empty value unsets a setting.
-    fn get(setting: &Option<Text>) -> Option<String> {
-        match setting.as_ref()? {
-            Text::String(text) => (!text.is_empty()).then(|| text.clone()),
-            Text::Number(number) => Some(number.to_string()),
-        }
-    }
-}
+const ALL_SETTINGS: &[&[Setting]] = &[
+    &Common::SETTINGS,
+    &headwater_rw_node::Config::SETTINGS,
+    headwater_rw_node::Config::MORE_SETTINGS,
+    &headwater_ro_node::Config::SETTINGS,
+    headwater_ro_node::Config::MORE_SETTINGS,
+    &Config::SETTINGS,
+];
 
 impl Config {
-    pub(crate) const SETTINGS: [Setting; 7] = [
+    const SETTINGS: [Setting; 7] = [
         Setting(
             "etcd",
-            "HOST:PORT,...",
-            "etcd endpoints, each [http[s]://][USER:PASSWORD@]HOST:PORT; enables automatic failover",
+            "HOST[:PORT],...",
+            "etcd endpoints, each HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT; enables automatic failover",
         ),
         Setting(
             "etcd_ttl",
             "TIME",
-            "the TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it",
+            "TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it",
         ),
-        Setting("etcd_user", "NAME", "the etcd user, unless a URL in `etcd` names it"),
-        Setting("etcd_password_file", "FILE", "the etcd user's password"),
+        Setting("etcd_user", "NAME", "etcd user, unless a URL in `etcd` names it"),
+        Setting("etcd_password_file", "FILE", "File with the etcd user's password"),
         Setting(
             "etcd_tls_ca",
             "FILE",
-            "the certificate authorities of etcd's servers (PEM); enables TLS to etcd",
+            "Certificate authorities of etcd's servers (PEM); enables TLS to etcd",
         ),
-        Setting("etcd_tls_cert", "FILE", "the client certificate for etcd (PEM)"),
-        Setting("etcd_tls_key", "FILE", "the private key of `etcd_tls_cert` (PEM)"),
+        Setting("etcd_tls_cert", "FILE", "Client certificate for etcd (PEM)"),
+        Setting("etcd_tls_key", "FILE", "Private key of `etcd_tls_cert` (PEM)"),
     ];
 
-    pub(crate) fn new(name: &str, listen: &str) -> Config {
+    /// Reads and validates the settings of `program`.
+    pub(crate) fn load(
+        program: Program,
+        args: impl IntoIterator<Item = OsString>,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<(Config, Given), ConfigError> {
+        let (action, defaults) = match program {
+            Program::Rw => ("bootstraps a cluster as the primary (RW)", Config::new("rw", "127.0.0.1:7600")),
+            Program::Ro => ("joins a cluster as a read replica (RO)", Config::new("ro", "127.0.0.1:0")),
+        };
+        let about = format!("A Headwater node. With an empty data directory, it {action}.");
+        let command = clap::Command::new(program.name()).about(about);
+        let (config, given) = load_with_sources(command, args, variables, ALL_SETTINGS, &defaults)?;
+        config.validate().map_err(|error| ConfigError(given.annotate(&error.0)))?;
+        Ok((config, given))
+    }
+
+    /// Logs each word for off that [`headwater_settings::path`] has kept as a path.
+    pub(crate) fn warn_of_ambiguous_paths(&self) {
+        let values = serde_json::to_value(self).unwrap_or_default();
+        for &Setting(setting, placeholder, _) in ALL_SETTINGS.iter().copied().flatten() {
+            if let Some(path) = values[setting].as_str().filter(|path| is_off(path))
+                && (placeholder == "FILE" || placeholder.starts_with("DIR") && path != "none")
+            {
+                warn!(
+                    setting,
+                    path, "setting not disabled, because this path exists; prefix it with ./ or move it away"
+                );
+            }
+        }
+    }
+
+    fn new(name: &str, listen: &str) -> Config {
         Config {
             common: Common::new(name, listen),
             rw: Default::default(),
@@ -82,25 +125,33 @@ impl Config {
 
     /// Empty without etcd. An endpoint may contain a password.
     pub(crate) fn etcd_endpoints(&self) -> impl Iterator<Item = &str> {
-        self.etcd.split(',').map(str::trim).filter(|endpoint| !endpoint.is_empty())
+        // Only a password can contain a space.
+        let spaces_separate = !self.etcd.contains('@');
+        let endpoints = self.etcd.split(move |c: char| c == ',' || spaces_separate && c.is_whitespace());
+        endpoints.map(str::trim).filter(|endpoint| !endpoint.is_empty())
     }
 
     pub(crate) fn etcd_security(&self) -> Security {
-        let path = |setting| Text::get(setting).map(PathBuf::from);
         let mut security = Security::default();
-        security.user = Text::get(&self.etcd_user);
-        security.password_file = path(&self.etcd_password_file);
-        security.ca = path(&self.etcd_tls_ca);
-        security.cert = path(&self.etcd_tls_cert);
-        security.key = path(&self.etcd_tls_key);
+        security.user = self.etcd_user.clone();
+        security.password_file = self.etcd_password_file.clone();
+        security.ca = self.etcd_tls_ca.clone();
+        security.cert = self.etcd_tls_cert.clone();
+        security.key = self.etcd_tls_key.clone();
         security
     }
 
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    fn validate(&self) -> Result<(), ConfigError> {
         self.common.validate()?;
         if self.etcd_endpoints().next().is_none() && self.etcd_security() != Security::default() {
-            return Err(ConfigError("etcd_user, etcd_password_file and etcd_tls_* need `etcd`".into()));
+            return Err(ConfigError(
+                "etcd_user, etcd_password_file, etcd_tls_ca, etcd_tls_cert and etcd_tls_key need `etcd`"
+                    .into(),
+            ));
         }
         self.rw.validate()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,19 +1,19 @@
-//! The ways in beside the native protocol: each is a task, from when the process starts until it ends.
+//! Runs the PostgreSQL and HTTP listeners for the lifetime of the process.
 
 use headwater_node::{Doors, Host};
 use tokio::task::JoinSet;
 use tracing::info;
 
-/// The doors that are open.
+/// The listeners' tasks.
 pub(crate) struct Open(JoinSet<()>);
 
 impl Open {
-    /// Has whoever comes to a door served. `entry_bytes_max`: the largest entry that a write may have.
+    /// Starts a task for each listener.
     pub(crate) fn start(doors: Doors, host: &Host, entry_bytes_max: usize) -> Open {
         let _guard = host.runtime.enter();
         let mut tasks = JoinSet::new();
         if let Some(pg) = doors.pg {
-            info!(address = pg.address, "PostgreSQL's clients can connect");
+            info!(address = pg.address, "listening for PostgreSQL clients");
             tasks.spawn(headwater_pg::serve(pg.listener, host, entry_bytes_max));
         }
         if let Some(http) = doors.http {
@@ -22,7 +22,7 @@ impl Open {
         Open(tasks)
     }
 
-    /// Waits until what goes on there has ended, as it does once the process is to stop.
+    /// Waits for the tasks, which end at shutdown.
     pub(crate) fn end(self, host: &Host) {
         host.runtime.block_on(self.0.join_all());
     }

@@ -1,12 +1,12 @@
-//! The process that a node lives in: what its data directory holds decides which role it begins with, and roles follow one another in it.
+//! The node process. It chooses its first role from its data directory, and changes roles without restarting.
 //!
-//! `rw-node` and `ro-node` are the same program. They differ in what they do with an empty data directory: the one begins a cluster, the other
-//! joins one.
+//! `rw-node` and `ro-node` differ only when the data directory is empty: the first bootstraps a cluster, the second joins one.
 
 mod config;
 mod coordinate;
 mod data_dir_watch;
 mod doors;
+mod error;
 mod peers;
 mod rollback;
 mod startup;
@@ -16,23 +16,23 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use headwater_archive::{Archive, ArchiveError};
-use headwater_node::config::{Common, ConfigError, Fsync, load};
-use headwater_node::{Host, Server, ServerError, Stop, exit_on_panic, init_logging, raise_open_files};
+use headwater_archive::Archive;
+use headwater_node::config::{ConfigError, Fsync};
+use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_ro_node::{Beginning, Ended, Kept, RoError};
-use headwater_rw_node::ReignError;
+use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::{
-    DataDir, FileError, LogIdentity, OpenError, Record, Recovered, ReignOptions, Standing, turn_flushing_off,
+    DataDir, LogIdentity, OpenError, Record, Recovered, ReignOptions, Standing, turn_flushing_off,
 };
-use thiserror::Error;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use crate::config::Config;
 use crate::coordinate::Coordination;
 use crate::doors::Open;
+use crate::error::RunError;
 use crate::peers::Peers;
 
 /// Which program was started.
@@ -44,38 +44,11 @@ pub enum Program {
     Ro,
 }
 
-/// Why the process ends.
-#[derive(Debug, Error)]
-enum RunError {
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error(transparent)]
-    Server(#[from] ServerError),
-    #[error(transparent)]
-    Log(#[from] OpenError),
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Archive(#[from] ArchiveError),
-    #[error("etcd: {0}")]
-    Etcd(#[from] headwater_coordination::Error),
-    #[error(
-        "cannot bootstrap: this cluster already exists in etcd. Join it with `ro-node` or `--peers`, or choose another name with `--cluster`"
-    )]
-    AlreadyBootstrapped,
-    #[error("{0}")]
-    Short(String),
-    #[error(transparent)]
-    Reign(#[from] ReignError),
-    #[error(transparent)]
-    Ro(#[from] RoError),
-}
-
-/// The program's whole life.
+/// Runs a node with the process's arguments, until it shuts down.
 pub fn main(program: Program) -> ExitCode {
-    let ran = configure(program, std::env::args_os()).and_then(|config| {
-        let _traces = init_logging(&config.common.log).map_err(ConfigError)?;
-        run(program, config)
+    let ran = configure(program, std::env::args_os()).and_then(|(config, given)| {
+        let _traces = init_logging(&config.common.log)?;
+        run(program, config).map_err(|error| error.explain(&given))
     });
     match ran {
         Ok(()) => ExitCode::SUCCESS,
@@ -86,9 +59,10 @@ pub fn main(program: Program) -> ExitCode {
     }
 }
 
-/// The same for who has a process already, and sees to its logging: `args` begin with the program's name. An error says why the node ends.
+/// Like [`main`], for a caller that sets up logging itself. `args` starts with the program name.
 pub fn run_with(program: Program, args: impl IntoIterator<Item = OsString>) -> Result<(), String> {
-    configure(program, args).and_then(|config| run(program, config)).map_err(|error| error.to_string())
+    let (config, given) = configure(program, args)?;
+    run(program, config).map_err(|error| error.explain(&given))
 }
 
 impl Program {
@@ -100,26 +74,8 @@ impl Program {
     }
 }
 
-fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Result<Config, RunError> {
-    let (about, defaults) = match program {
-        Program::Rw => (
-            "A Headwater node. With an empty data directory it begins a cluster, as its read-write node.",
-            Config::new("rw", "127.0.0.1:7600"),
-        ),
-        Program::Ro => (
-            "A Headwater node. With an empty data directory it joins a cluster, as a read-only node.",
-            Config::new("ro", "127.0.0.1:0"),
-        ),
-    };
-    let settings = [
-        &Common::SETTINGS[..],
-        &headwater_rw_node::Config::SETTINGS,
-        headwater_rw_node::Config::MORE_SETTINGS,
-        &headwater_ro_node::Config::SETTINGS,
-        headwater_ro_node::Config::MORE_SETTINGS,
-        &Config::SETTINGS,
-    ];
-    Ok(load(clap::Command::new(program.name()).about(about), args, &settings, &defaults)?)
+fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Result<(Config, Given), String> {
+    Config::load(program, args, std::env::vars_os()).map_err(|error| error.to_string())
 }
 
 /// What a node does next.
@@ -129,20 +85,22 @@ enum Role {
 }
 
 fn run(program: Program, config: Config) -> Result<(), RunError> {
-    config.validate()?;
+    config.warn_of_ambiguous_paths();
     exit_on_panic();
     raise_open_files();
     if config.common.fsync == Fsync::Off {
         turn_flushing_off();
-        error!("UNSAFE: fsync is off. A crash of this host, or of its power, loses what was acknowledged.");
+        error!("UNSAFE: fsync is off; a host crash or power failure loses acknowledged writes");
     }
     let (host, server, doors) = Host::start(config.common.clone())?;
     let doors = Open::start(doors, &host, config.rw.entry_bytes_max());
     let dir = match config.common.data_dir() {
-        Some(path) => Some(Arc::new(DataDir::open(&path)?)),
+        Some(path) => {
+            Some(Arc::new(DataDir::open(&path).map_err(|error| ConfigError(format!("data_dir: {error}")))?))
+        }
         None if program == Program::Rw => {
             return Err(ConfigError(
-                "data_dir: an RW keeps its log; say where, e.g. --data-dir ./data".into(),
+                "data_dir: rw-node needs a data directory, such as --data-dir ./data".into(),
             )
             .into());
         }
@@ -366,7 +324,7 @@ impl Node {
     fn set_aside(&self, what: &str, why: &str) -> Result<(), OpenError> {
         let folder = self.dir.as_ref().map(|dir| dir.set_aside(what)).transpose()?.flatten();
         let folder = folder.unwrap_or_default();
-        warn!(%why, kept_in = %folder.display(), "this node begins anew from its RW");
+        warn!(%why, kept_in = %folder.display(), "log quarantined; resynchronizing from the RW");
         Ok(())
     }
 }

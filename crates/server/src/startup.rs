@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use headwater_failover::NodeView;
 use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, objection};
 use headwater_node::Host;
@@ -22,14 +23,14 @@ const RW_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// F1. Whether a node with an empty data directory creates the cluster. False if the process stops first.
 pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> bool {
-    let own = [host.address.clone(), host.common.listen.clone(), host.near().to_string()];
-    let others = |address: &String| !own.contains(address);
-    let required: Vec<_> = config.peers().map(str::to_owned).filter(others).collect();
-    let optional = config.rw().map(str::to_owned).filter(others);
-    let (peers, addresses) = (Peers::of(host), [&required, optional.as_slice()].concat());
+    let peers = Peers::of(host);
     let decide = async {
         let (began, mut reported) = (Instant::now(), None);
         loop {
+            // In every round, because this node's name may not resolve yet.
+            let required = others(host, config.peers()).await;
+            let optional = others(host, config.rw()).await.pop();
+            let addresses = [&required, optional.as_slice()].concat();
             let responses = peers.ask(&addresses).await;
             let awaited = match &optional {
                 Some(rw) if began.elapsed() < RW_TIMEOUT && may_be_up(rw).await => &addresses,
@@ -62,6 +63,12 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
         }
     };
     until_stopped(host, decide).unwrap_or(false)
+}
+
+/// The addresses that do not lead to this node.
+async fn others(host: &Host, addresses: impl IntoIterator<Item = &str>) -> Vec<String> {
+    let other = async |address: &str| (!host.is_at(address).await).then(|| address.to_owned());
+    join_all(addresses.into_iter().map(other)).await.into_iter().flatten().collect()
 }
 
 async fn may_be_up(address: &str) -> bool {

@@ -1,7 +1,7 @@
 //! The syntax of settings, shared by flags, environment variables, TOML files and SQL `SET`.
 //!
 //! Each value parser takes text and can be used as a clap `value_parser`. Parsers ignore surrounding whitespace, and the
-//! letter case of keywords and units.
+//! letter case of keywords and units. With the feature `sources`, `Given` merges a program's file, variables and flags.
 //!
 //! ```
 //! assert_eq!(headwater_settings::address(" ::1")?, "[::1]:7600");
@@ -11,7 +11,14 @@
 //! ```
 
 mod address;
+#[cfg(feature = "sources")]
+pub mod de;
+#[cfg(feature = "sources")]
+mod given;
+pub mod path;
 mod value;
 
 pub use address::{Address, DEFAULT_PORT, address, addresses};
+#[cfg(feature = "sources")]
+pub use given::{Given, SettingError, Source};
 pub use value::{InvalidValue, bytes, duration, is_off, keyword, list, number, switch, with_argument};

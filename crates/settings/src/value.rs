@@ -13,7 +13,11 @@ pub struct InvalidValue(String);
 impl InvalidValue {
     /// The error "expected `what`, not `text`".
     pub fn expected(what: &str, text: &str) -> InvalidValue {
-        InvalidValue(format!("expected {what}, not {text:?}"))
+        InvalidValue(format!("expected {what}, not \"{text}\""))
+    }
+
+    pub(crate) fn not_one_of(keywords: &[&str], text: &str) -> InvalidValue {
+        InvalidValue::expected(&keywords.join(" or "), text)
     }
 }
 
@@ -36,9 +40,11 @@ pub fn bytes(text: &str) -> Result<u64, InvalidValue> {
     size.map(|size| size.0).map_err(|_| InvalidValue::expected("a size, such as 4096, 64KiB or 1GiB", text))
 }
 
-/// Parses a non-negative integer: `20000` or `20_000`.
+/// Parses a non-negative integer: `20000`, `20_000` or `20,000`.
 pub fn number(text: &str) -> Result<u64, InvalidValue> {
-    text.trim().replace('_', "").parse().map_err(|_| InvalidValue::expected("a non-negative integer", text))
+    let is_grouped = text.trim().split(',').skip(1).all(|group| group.len() == 3);
+    let number = text.trim().replace(['_', ','], "").parse().ok().filter(|_| is_grouped);
+    number.ok_or_else(|| InvalidValue::expected("a non-negative integer", text))
 }
 
 /// Parses `on`, `true`, `yes` or `1`, and `off`, `false`, `no` or `0`.
@@ -56,8 +62,7 @@ pub fn is_off(text: &str) -> bool {
 
 /// Returns the keyword that `text` spells.
 pub fn keyword<'k>(text: &str, keywords: &[&'k str]) -> Result<&'k str, InvalidValue> {
-    find(text, keywords)
-        .ok_or_else(|| InvalidValue::expected(&format!("one of {}", keywords.join(", ")), text))
+    find(text, keywords).ok_or_else(|| InvalidValue::not_one_of(keywords, text))
 }
 
 fn find<'k>(text: &str, keywords: &[&'k str]) -> Option<&'k str> {
@@ -92,7 +97,7 @@ mod tests {
         for (text, size) in [("4_096", 4096), (" 64 kib ", 65_536), ("1Mi", 1 << 20), ("1.5MB", 1_500_000)] {
             assert_eq!(bytes(text), Ok(size), "{text}");
         }
-        assert_eq!(number(" 20_000 "), Ok(20_000));
+        assert_eq!([" 20_000 ", "20,000"].map(number), [Ok(20_000), Ok(20_000)]);
         for text in ["", "-1", "1,5", "1,5s", "1,5MB", "soon"] {
             assert!(duration(text).is_err() && bytes(text).is_err() && number(text).is_err(), "{text}");
         }

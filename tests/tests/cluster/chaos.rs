@@ -66,5 +66,5 @@ fn chaos_rejects_an_invalid_read_lease_value() {
         Command::new(program("headwater")).args(["chaos", "--read-lease", "maybe"]).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(2), "{error}");
-    assert!(error.contains("--read-lease") && error.contains("on, off"), "{error}");
+    assert!(error.contains("--read-lease") && error.contains("on or off"), "{error}");
 }

@@ -97,7 +97,7 @@ impl Report {
     pub(crate) fn people(&self, out: Output) -> String {
         let header = ["operation", "rate", "p50", "p90", "p99", "p99.9", "max", "count"];
         let mut table = out.table(header, &header[1..]);
-        let rows = [("compare-and-set", self.cas), ("read", self.read), ("write beside", self.beside)];
+        let rows = [("compare-and-set", self.cas), ("read", self.read), ("concurrent write", self.beside)];
         for (what, summary) in rows.into_iter().filter_map(|(what, summary)| Some((what, summary?))) {
             let time = |us: f64| units::time(Duration::from_secs_f64(us / 1e6));
             let quantiles = [summary.p50_us, summary.p90_us, summary.p99_us, summary.p999_us, summary.max_us];
@@ -110,7 +110,7 @@ impl Report {
         if self.read.is_some() {
             let fetches = self.fetches_per_strong_read.map_or_else(|| "no".into(), |f| format!("{f:.3}"));
             text += &format!(
-                "served: {} lease, {} reused, {} global, {} shard, {} page, {} waited, {} local, {} rw; {fetches} fetches a strong read\n",
+                "served: {} lease, {} reused, {} global, {} shard, {} page, {} waited, {} local, {} rw; {fetches} fetches per strong read\n",
                 units::count(served.lease),
                 units::count(served.reused),
                 units::count(served.global),
@@ -123,9 +123,7 @@ impl Report {
         }
         if self.unstarted > 0 {
             let unstarted = units::count(self.unstarted);
-            text += &format!(
-                "{unstarted} operations were not even started: the rate is more than these clients get\n"
-            );
+            text += &format!("{unstarted} operations were never started; lower --rate or add clients\n");
         }
         if let Some(error) = &self.first_error {
             text += &format!(
@@ -144,7 +142,7 @@ impl Report {
         let commit = self.commit.map_or_else(String::new, |mode| format!(", commit {mode}"));
         let node = self.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
         format!(
-            "{}{node}{consistency}{commit}: {}, {}, {}, {} a payload, {loop_kind}, {} s",
+            "{}{node}{consistency}{commit}: {}, {}, {}, {} per entry, {loop_kind}, {} s",
             self.workload,
             units::of(self.clients.into(), "client", "clients"),
             units::of(self.shards.into(), "shard", "shards"),

@@ -39,7 +39,7 @@ pub(super) struct Cluster {
     /// Opens the network before a node that was started, once it listens.
     opens: [Option<JoinHandle<()>>; NODES_MAX],
     paused: [bool; NODES_MAX],
-    /// Whether the node is to run: one that does not, and should, has ended by itself.
+    /// Whether the node is to run: one that does not, and should, exited unexpectedly.
     running: [bool; NODES_MAX],
     /// Who did, in words, since that was asked last.
     ended: Vec<String>,
@@ -160,10 +160,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills it as a crash would, unless it has ended by itself.
+    /// Kills it as a crash would, unless it exited unexpectedly.
     pub(super) fn kill(&mut self, node: usize) {
         if self.running[node] && !self.nodes[node].is_running() {
-            self.ended.push(format!("{} has ended by itself", self.nodes[node].name()));
+            self.ended.push(format!("{} exited unexpectedly", self.nodes[node].name()));
         }
         self.nodes[node].kill();
         if let Some(opens) = self.opens[node].take() {
@@ -309,7 +309,7 @@ impl Cluster {
 
 /// All that it holds. On a busy machine an RW may not hear from its ROs in time for a moment, and refuses then.
 pub(super) async fn contents(node: &Node) -> Result<Snapshot, String> {
-    let gives = |error| format!("{} does not give all that it holds: {error}", node.name());
+    let gives = |error| format!("cannot read the contents of {}: {error}", node.name());
     let connection = node.open(PATIENCE).await.map_err(gives)?;
     let began = Instant::now();
     loop {
@@ -342,6 +342,6 @@ mod tests {
         }
         cluster.kill(2);
         cluster.kill(2);
-        assert_eq!(cluster.ended(), ["n3 has ended by itself"]);
+        assert_eq!(cluster.ended(), ["n3 exited unexpectedly"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What befalls the cluster. Each fault begins with all well, and what it leaves is put right after it.
+//! The injected faults. Each starts from a healthy cluster, which is repaired afterwards.
 
 use std::{fmt, fs};
 
@@ -24,25 +24,25 @@ pub(super) enum Fault {
     KillRwAndRo,
     /// All nodes are killed together
     KillAll,
-    /// The RW is stopped for a while
+    /// The RW is paused for a while
     PauseRw,
-    /// An RO is stopped for a while
+    /// An RO is paused for a while
     PauseRo,
-    /// The network between the RW and all others is cut or held up
+    /// The network between the RW and all others is cut or stalled
     CutRw,
-    /// The network between the RW and one RO is cut or held up
+    /// The network between the RW and one RO is cut or stalled
     CutRo,
-    /// The RW hands over to an RO
+    /// A switchover makes an RO the RW
     Switchover,
     /// An RO is promoted after the RW was killed
     Promotion,
-    /// An RO is promoted although the RW may be alive, which is stopped and goes on later
+    /// An RO is promoted with --force while the RW is paused
     ForcedPromotion,
-    /// The RW is lost and succeeded, is started again and again, cut off from all others, and comes back
+    /// A superseded RW restarts repeatedly behind a partition, then rejoins
     OutdatedRw,
-    /// The RW and too few ROs go on without the others, then these without them, having one of them promoted
+    /// The RW runs with a minority of the ROs; then the majority promotes an RO
     Minority,
-    /// A killed node's log ends with what is no record
+    /// A killed node's log gets a torn tail
     TornTail,
     /// An RO loses a file
     LostFile,
@@ -50,7 +50,7 @@ pub(super) enum Fault {
     DamagedFile,
     /// A node's disk is full for a while
     FullDisk,
-    /// Nodes are killed, stopped and cut off as it comes, for some seconds
+    /// Nodes are killed, paused and partitioned at random for a few seconds
     Storm,
     /// The RW restarts from an older snapshot of its disk
     RolledBackRw,
@@ -89,7 +89,7 @@ impl Chaos {
             }
             // The others must be enough for a promotion, and those that stay with the RW too few for a write.
             Fault::Minority if self.commit.replicas() != 2 => {
-                Some(format!("it takes a commit mode that waits for 2 ROs, not {}", self.commit))
+                Some(format!("needs a commit mode that waits for 2 ROs, not {}", self.commit))
             }
             Fault::FullDisk => self.cluster.disk().err().cloned(),
             _ => None,
@@ -185,7 +185,7 @@ impl Chaos {
         self.cluster.pause(node);
         let waited = self.pause_by_the_lease().await;
         self.cluster.resume(node);
-        self.say(format!("   {} goes on after {waited:?}", self.name(node)));
+        self.say(format!("   {} resumes after {waited:?}", self.name(node)));
     }
 
     async fn pause_by_the_lease(&mut self) -> std::time::Duration {
@@ -208,14 +208,14 @@ impl Chaos {
         let whom = only.map_or_else(|| "all others".into(), |ro| self.name(ro));
         let what = match mode {
             Mode::Cut | Mode::CutOf(_) => "cut",
-            Mode::HeldFromUpstream(_) => "held up, one connection in one direction",
-            _ => "held up",
+            Mode::HeldFromUpstream(_) => "stalled, one connection in one direction",
+            _ => "stalled",
         };
         self.say(format!("the network between {} and {whom} is {what}", self.name(rw)));
         self.cluster.set_network(rw, mode);
         let waited = self.pause_by_the_lease().await;
         self.cluster.set_network(rw, Mode::Open);
-        self.say(format!("   it is open after {waited:?}"));
+        self.say(format!("   network restored after {waited:?}"));
     }
 
     async fn switch_over(&mut self, ro: usize) {
@@ -273,7 +273,7 @@ impl Chaos {
         let promotion = Promotion { force: self.rng.bool(), ..Promotion::default() };
         self.promote(&promotion).await;
         self.pause(0..500).await;
-        self.say(format!("   {} goes on", self.name(rw)));
+        self.say(format!("   {} resumes", self.name(rw)));
         self.cluster.resume(rw);
         self.pause(0..800).await;
     }
@@ -292,7 +292,7 @@ impl Chaos {
             self.cluster.nodes[rw].serves().await?;
             self.pause(0..500).await;
         }
-        self.say(format!("   {} is cut off no more", self.name(rw)));
+        self.say(format!("   {} is reconnected", self.name(rw)));
         Ok(())
     }
 
@@ -318,11 +318,11 @@ impl Chaos {
                 self.say(format!("   kill {}", self.name(node)));
                 self.cluster.kill(node);
             } else {
-                self.say(format!("   stop {}", self.name(node)));
+                self.say(format!("   pause {}", self.name(node)));
                 self.cluster.pause(node);
             }
         }
-        self.say(format!("   {} go on", self.names(majority)));
+        self.say(format!("   {} resume", self.names(majority)));
         majority.iter().for_each(|ro| self.cluster.resume(*ro));
         self.pause(0..300).await;
         self.promote(&Promotion::default()).await;
@@ -364,7 +364,7 @@ impl Chaos {
         self.say(format!("the disk of {} is full", self.name(node)));
         self.pause(200..2000).await;
         fs::remove_file(&ballast).map_err(|error| format!("{}: {error}", ballast.display()))?;
-        self.say("   there is room again".into());
+        self.say("   disk space freed".into());
         Ok(())
     }
 
@@ -385,11 +385,11 @@ impl Chaos {
                     self.cluster.spawn(node);
                 }
                 1 => {
-                    self.say(format!("   stop {name}"));
+                    self.say(format!("   pause {name}"));
                     self.cluster.pause(node);
                 }
                 2 => {
-                    self.say(format!("   {name} goes on"));
+                    self.say(format!("   {name} resumes"));
                     self.cluster.resume(node);
                 }
                 3 => {
@@ -399,7 +399,7 @@ impl Chaos {
                     self.cluster.set_network(rw, mode);
                 }
                 _ => {
-                    self.say("   the network is open".into());
+                    self.say("   network restored".into());
                     self.cluster.set_network(rw, Mode::Open);
                 }
             }

@@ -151,7 +151,7 @@ impl Report {
             table.add_row([what.into(), out.verdict(verdict, text)]);
         };
         row("acknowledged writes lost", self.lost_writes, units::count(self.lost_writes));
-        row("answers that were stale", self.stale_strong_reads, units::count(self.stale_strong_reads));
+        row("stale reads", self.stale_strong_reads, units::count(self.stale_strong_reads));
         row("nodes that differ", self.diverged, units::count(self.diverged));
         row("other violations", self.other_violations, units::count(self.other_violations));
         for violation in &self.violations {
@@ -160,7 +160,7 @@ impl Report {
         let rebuilt = format!("{}, {} for divergence", self.rebuilt, self.rebuilt_diverged);
         row("nodes rebuilt", 0, rebuilt);
         let ended = self.ended_by_themselves.len() as u64;
-        row("nodes that ended by themselves", ended, units::count(ended));
+        row("unexpected node exits", ended, units::count(ended));
         if let Some(stuck) = &self.stuck {
             row("stuck", 1, stuck.clone());
         }

@@ -101,9 +101,17 @@ fn a_commit_mode_is_written_as_it_is_read() {
         assert_eq!(serde_json::to_string(&mode).unwrap(), format!("{text:?}"));
         assert_eq!(serde_json::from_str::<CommitMode>(&format!("{text:?}")).unwrap(), mode);
     }
-    for wrong in
-        ["", "Local", "received", "received 0", "received 17", "received -1", "flushed  1", "on 1", "local 1"]
-    {
+    for wrong in [
+        "",
+        "locally",
+        "received",
+        "received 0",
+        "received 17",
+        "received -1",
+        "flushed 1 2",
+        "on 1",
+        "local 1",
+    ] {
         let error = wrong.parse::<CommitMode>().unwrap_err().to_string();
         assert!(error.contains("16"), "{wrong}: {error}");
     }

@@ -46,14 +46,10 @@ async fn f1_an_empty_node_waits_for_peers_that_are_down() {
 }
 
 #[tokio::test]
-async fn a_peer_without_a_port_is_named() {
+async fn a_peer_with_an_invalid_port_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::rw(dir.path(), "rw");
-    node.set("peers", "localhost").spawn();
+    node.set("peers", "localhost:port").spawn();
     assert!(!node.exited().await.success());
-    assert!(
-        node.log().contains("peers") && node.log().contains("\"localhost\" is not HOST:PORT"),
-        "{}",
-        node.log()
-    );
+    assert!(node.log().contains("peers") && node.log().contains("not \"localhost:port\""), "{}", node.log());
 }

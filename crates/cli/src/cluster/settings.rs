@@ -1,0 +1,94 @@
+//! Merges the connection settings from flags, variables and the `--config` file.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use headwater_protocol::Consistency;
+use headwater_security::Identity;
+use headwater_settings::{Given, SettingError, Source, de};
+
+use super::{ClusterArgs, Readers};
+use crate::failure::Failure;
+
+const KEYS: [&str; 7] = ["nodes", "user", "secret_file", "tls_ca", "deadline", "consistency", "from"];
+/// The settings that have a variable. `HEADWATER_DEADLINE` and `HEADWATER_CONFIG` belong to the nodes.
+const VARIABLES: [&str; 4] = ["nodes", "user", "secret_file", "tls_ca"];
+/// Not a flag, because other users of the host can read command lines.
+const SECRET_VARIABLE: &str = "HEADWATER_SECRET";
+
+impl From<SettingError> for Failure {
+    fn from(error: SettingError) -> Failure {
+        Failure::Usage(error.to_string())
+    }
+}
+
+/// Each value is parsed when a command needs it.
+#[derive(Debug)]
+pub(super) struct Settings(Given);
+
+impl Settings {
+    pub(super) fn load(
+        args: &ClusterArgs,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Settings, Failure> {
+        let mut given = Given::new(KEYS);
+        if let Some(path) = &args.config {
+            given.add_file(path, &std::fs::read_to_string(path).map_err(Failure::file("read", path))?)?;
+        }
+        given.add_variables(variables, |key| !VARIABLES.contains(&key), |key| key == "user")?;
+        given.add_flag("nodes", (!args.nodes.is_empty()).then(|| args.nodes.join(",")));
+        given.add_flag("user", args.user.as_ref());
+        given.add_flag("secret_file", args.secret_file.as_ref());
+        given.add_flag("tls_ca", args.tls_ca.as_ref());
+        Ok(Settings(given))
+    }
+
+    pub(super) fn nodes(&self) -> Result<Vec<String>, SettingError> {
+        let nodes = self.0.get("nodes", de::addresses)?.unwrap_or_default();
+        // `--nodes "$UNSET"` must not send a write to the local node.
+        if nodes.is_empty() && matches!(self.0.source("nodes"), Some(Source::Flag(_))) {
+            return Err(self.0.invalid("nodes", "expected at least one HOST or HOST:PORT"));
+        }
+        Ok(nodes)
+    }
+
+    pub(super) fn deadline(&self) -> Result<Duration, SettingError> {
+        Ok(self.0.get("deadline", de::duration)?.unwrap_or(Duration::from_secs(5)))
+    }
+
+    pub(super) fn consistency(&self) -> Result<Consistency, SettingError> {
+        Ok(self.0.get("consistency", |value| de::parsed(value, str::parse))?.unwrap_or_default())
+    }
+
+    pub(super) fn readers(&self) -> Result<Readers, SettingError> {
+        Ok(self.0.get("from", de::keyword)?.unwrap_or(Readers::Replicas))
+    }
+
+    pub(super) fn identity(&self) -> Result<Identity, Failure> {
+        let Settings(given) = self;
+        let (user, secret_file) =
+            (given.get("user", de::optional_text)?.flatten(), given.file("secret_file")?);
+        let file_wins =
+            secret_file.is_some() && !matches!(given.source("secret_file"), Some(Source::File(..)));
+        let secret = std::env::var(SECRET_VARIABLE).ok().filter(|secret| !secret.is_empty() && !file_wins);
+        let identity = Identity::default();
+        let identity = match (user, secret, secret_file) {
+            (Some(user), Some(secret), _) => identity.user(&user, &secret),
+            (Some(user), None, Some(path)) => identity.user_from_file(&user, &path).map_err(|error| {
+                Failure::file("read", &path)(std::io::Error::other(given.invalid("secret_file", error.why)))
+            })?,
+            (Some(_), None, None) => {
+                let why = format!("the secret is missing; set {SECRET_VARIABLE} or pass --secret-file");
+                return Err(given.invalid("user", why).into());
+            }
+            (None, _, Some(path)) => {
+                identity.node(&path).map_err(|error| given.invalid("secret_file", error))?
+            }
+            (None, _, None) => identity,
+        };
+        match given.file("tls_ca")? {
+            Some(path) => Ok(identity.trusting(&path).map_err(|error| given.invalid("tls_ca", error))?),
+            None => Ok(identity),
+        }
+    }
+}

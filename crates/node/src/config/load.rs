@@ -1,0 +1,97 @@
+//! Reads a node's command line, environment and configuration file.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::Path;
+
+use clap::{Arg, ArgAction, Command};
+use headwater_settings::{Given, de};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::{ConfigError, Setting};
+
+/// `HEADWATER_*` variables that are not node settings.
+const FOREIGN_VARIABLES: [&str; 5] = ["nodes", CONFIG, "shared", "user", "secret"];
+const CONFIG: &str = "config";
+const MAN: &str = "man";
+
+const AFTER_HELP: &str = "The RW is the primary; an RO is a read replica. Write a SIZE as 64MiB and a TIME as 500ms. \
+    A node's port defaults to 7600. `off` or `none` disables an optional path or address.\n\n\
+    Each setting is also a variable (HEADWATER_DATA_DIR) and a key in the TOML file (data_dir). \
+    Flags override variables, and variables override the file.";
+
+/// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, the environment and `args`.
+///
+/// Exits the process on `--help` or an unknown flag.
+pub fn load<C: Serialize + DeserializeOwned>(
+    command: Command,
+    args: impl IntoIterator<Item = OsString>,
+    settings: &[&[Setting]],
+    defaults: &C,
+) -> Result<C, ConfigError> {
+    load_with_sources(command, args, std::env::vars_os(), settings, defaults).map(|(config, _)| config)
+}
+
+/// Like [`load`], with an explicit environment. Also returns the source of each value, for later errors.
+pub fn load_with_sources<C: Serialize + DeserializeOwned>(
+    command: Command,
+    args: impl IntoIterator<Item = OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    settings: &[&[Setting]],
+    defaults: &C,
+) -> Result<(C, Given), ConfigError> {
+    let shown = serde_json::to_value(defaults).map_err(|error| ConfigError(error.to_string()))?;
+    let command = with_flags(command, settings, &shown);
+    let flags = command.clone().get_matches_from(args);
+    if flags.get_flag(MAN) {
+        let mut page = Vec::new();
+        let printed =
+            clap_mangen::Man::new(command).render(&mut page).and_then(|()| io::stdout().write_all(&page));
+        std::process::exit(i32::from(printed.is_err()));
+    }
+    let variables = Vec::from_iter(variables);
+    let mut file = Given::new([CONFIG]);
+    file.add_variables(variables.clone(), |key| key != CONFIG, |_| false)?;
+    file.add_flag(CONFIG, flags.get_one::<String>(CONFIG));
+
+    let keys = settings.iter().copied().flatten().map(|setting| setting.0);
+    let mut given = Given::new(keys.clone());
+    if let Some(path) = file.file(CONFIG)? {
+        let unreadable = |error| file.invalid(CONFIG, format!("cannot read {}: {error}", path.display()));
+        given.add_file(&path, &read(&path).map_err(unreadable)?)?;
+    }
+    given.add_variables(variables, |key| FOREIGN_VARIABLES.contains(&key), may_be_empty)?;
+    keys.for_each(|key| given.add_flag(key, flags.get_one::<String>(key)));
+    Ok((given.apply(defaults)?, given))
+}
+
+/// The empty variables that had an effect in release 0.1.0: disabling etcd, and selecting a data directory.
+fn may_be_empty(key: &str) -> bool {
+    key == "etcd" || key == "name" && Path::new("headwater-").is_dir()
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    std::fs::read_to_string(path)
+}
+
+fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Command {
+    let flags = settings.iter().copied().flatten().map(|&Setting(key, value_name, help)| {
+        let help = match de::optional_text(&defaults[key]) {
+            Ok(Some(default)) => format!("{help} [default: {default}]"),
+            _ => help.into(),
+        };
+        Arg::new(key).long(key.replace('_', "-")).value_name(value_name).help(help)
+    });
+    let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
+    command
+        .version(env!("CARGO_PKG_VERSION"))
+        .arg(config.help("TOML file with any of the settings below [env: HEADWATER_CONFIG]"))
+        .arg(Arg::new(MAN).long(MAN).hide(true).action(ArgAction::SetTrue).help("Print the man page"))
+        .args(flags)
+        .after_help(AFTER_HELP)
+}

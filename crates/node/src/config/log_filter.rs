@@ -1,0 +1,76 @@
+//! The syntax of the setting `log`.
+//!
+//! `EnvFilter` reads any unknown word as a module name, and then logs nothing.
+
+use headwater_settings::{InvalidValue, is_off};
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::EnvFilter;
+
+/// Headwater's crates in a node, without the prefix `headwater_`.
+const CRATES: &str = "archive attach client coordination failover http node pg protocol rdma ro_node rw_node \
+    security server settings shard_log sync timestamp wal";
+/// The prefixes of the libraries that log.
+const LIBRARIES: &str =
+    "axum h2 hyper mio object_store opentelemetry pgwire reqwest rustls sqlparser tokio tonic tower tracing";
+
+/// A filter that selects some log lines, unless it is explicitly off.
+pub(crate) struct LogFilter {
+    /// In the syntax of `EnvFilter`.
+    pub(crate) directives: String,
+    /// The targets that match no crate.
+    pub(crate) unknown: Vec<String>,
+}
+
+impl LogFilter {
+    pub(crate) fn parse(text: &str) -> Result<LogFilter, InvalidValue> {
+        let expected = "off, error, warn, info, debug, trace, or a filter such as warn,headwater_wal=debug";
+        let invalid = || InvalidValue::expected(expected, text);
+        let (mut directives, mut unknown, mut selects) = (Vec::new(), Vec::new(), false);
+        for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+            if directive.contains('[') {
+                // Selects by span or field.
+                selects = true;
+                directives.push(directive.to_owned());
+            } else if let Some(level) = level(directive) {
+                selects |= level != LevelFilter::OFF;
+                directives.push(level.to_string());
+            } else {
+                let (target, word) = directive.split_once('=').unwrap_or((directive, ""));
+                let target = target.trim().to_ascii_lowercase().replace('-', "_");
+                let level = level(word).ok_or_else(invalid)?;
+                directives.push(format!("{target}={level}"));
+                match is_known(&target) {
+                    true => selects |= level != LevelFilter::OFF,
+                    false => unknown.push(target),
+                }
+            }
+        }
+        if !selects && !unknown.is_empty() {
+            return Err(invalid());
+        }
+        // A filter such as `h2=off` only makes exceptions to the default level.
+        if !selects && !directives.iter().any(|directive| directive == "off") {
+            directives.insert(0, "info".into());
+        }
+        let directives = directives.join(",");
+        EnvFilter::try_new(&directives).map_err(|_| invalid())?;
+        Ok(LogFilter { directives, unknown })
+    }
+}
+
+fn level(word: &str) -> Option<LevelFilter> {
+    match &*word.trim().to_ascii_lowercase() {
+        "" => Some(LevelFilter::TRACE),
+        "warning" => Some(LevelFilter::WARN),
+        "err" | "fatal" | "critical" => Some(LevelFilter::ERROR),
+        word if is_off(word) => Some(LevelFilter::OFF),
+        word => word.parse().ok(),
+    }
+}
+
+/// A target matches every module path that starts with it.
+fn is_known(target: &str) -> bool {
+    let matches = |path: String| path.starts_with(target) || target.starts_with(&path);
+    target.starts_with("headwater") && CRATES.split(' ').any(|name| matches(format!("headwater_{name}::")))
+        || LIBRARIES.split(' ').any(|library| target.starts_with(library))
+}
