@@ -117,7 +117,7 @@ impl Search {
         match Listing::read(dir) {
             Ok(listing) => {
                 if listing.padded_versions() > 0 && !listing.contains(LOG_DIR) && !delta::is_partition(dir) {
-                    self.skip(dir, "it is not a Delta table; if it is a log, import it separately");
+                    self.skip(dir, "not a Delta table; if it is a plain log, import its parent directory");
                 }
                 self.search_tables(&name, &listing)
             }

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Command;
 
 use headwater_harness::cluster::{Cluster, Node, in_new_network, program};
 use headwater_harness::history::{Call, Case};
@@ -57,10 +58,15 @@ async fn reads_and_writes() {
         "truncate missing 1",
         "append s --file missing",
         "append a/b text",
-        "export out",
     ] {
         online(dir, rw, args);
     }
+    // A file size limit makes the export of one shard fail.
+    succeed(cli(dir, rw.address(), "append large").arg("x".repeat(10_000)));
+    let export = cli(dir, rw.address(), "export out");
+    let mut limited = Command::new("/bin/sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$@\"", "sh"]).env_clear().current_dir(dir);
+    finish("export out", Process::spawn(limited.arg(export.get_program()).args(export.get_args())));
     let mut watch = Process::spawn(&mut cli(dir, rw.address(), "watch new --start 0"));
     pins::check(PINS, "watch", &fields(&watch.next_json().unwrap()));
 }
