@@ -3,13 +3,13 @@ use std::time::Duration;
 use headwater_protocol::{Error, ErrorKind, Seqno};
 use thiserror::Error;
 
-/// Why an operation gave no answer. [`ClientError::kind`] says whether it may have happened all the same.
+/// Why an operation failed. [`ClientError::kind`] tells whether it may still have taken effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ClientError {
-    /// The node said no. What to do is in the [`Error`](enum@Error).
+    /// The node rejected the request. The [`Error`](enum@Error) gives the reason.
     #[error(transparent)]
     Refused(#[from] Error),
-    /// The node could not be asked; nothing was sent. Retry, or ask another node.
+    /// The connection could not be opened, so nothing was sent. Retry, or use another node.
     #[error("{address} cannot be reached: {why}")]
     Unreachable {
         /// The node's address.
@@ -17,27 +17,27 @@ pub enum ClientError {
         /// What went wrong.
         why: String,
     },
-    /// The connection ended before the answer came. A read can be asked again; a write may have happened.
+    /// The connection closed before the response arrived. A read can be retried; a write may have committed.
     #[error("the connection to {address} was lost: {why}{}", unknown_outcome(*.in_flight_write))]
     ConnectionLost {
         /// The node's address.
         address: String,
         /// What ended it.
         why: String,
-        /// Whether it was a write that was under way.
+        /// Whether the request was a write in flight.
         in_flight_write: bool,
     },
-    /// No answer in time. A read can be asked again; a write that was sent may have happened, or may yet.
+    /// The deadline passed. A read can be retried; a write that was sent may have committed, or may still commit.
     #[error("{address} gave no answer within {after:?}{}", unknown_outcome(*.in_flight_write))]
     Timeout {
         /// The node's address.
         address: String,
-        /// How long was waited.
+        /// The time waited.
         after: Duration,
-        /// Whether it was a write that was under way.
+        /// Whether the request was a write in flight.
         in_flight_write: bool,
     },
-    /// What listens there is no node, speaks another version, or belongs to another cluster. Check the address.
+    /// The peer is not a node, has an incompatible version, or belongs to another cluster. Check the address.
     #[error("{address} {why}")]
     NotHeadwater {
         /// The address.
@@ -45,18 +45,18 @@ pub enum ClientError {
         /// What it is instead.
         why: String,
     },
-    /// The node and whoever asks do not know each other: correct user, secret or certificate.
-    #[error("{address} does not let this client in: {why}")]
+    /// Authentication or TLS verification failed. Check the user, secret and certificates.
+    #[error("cannot connect to {address}: {why}")]
     NotAdmitted {
         /// The address.
         address: String,
-        /// What is missing.
+        /// The cause and the remedy.
         why: String,
     },
     /// No node that could be reached knows an RW. Retry when there is one.
     #[error("none of {nodes} is an RW or knows one")]
     NoRw {
-        /// The addresses that were asked, for people.
+        /// The addresses tried, for display.
         nodes: String,
     },
     /// The response is invalid, or contradicts earlier ones ([`ClientError::is_history_changed`]). A write may have happened.
@@ -69,7 +69,7 @@ pub enum ClientError {
         /// Whether it was the answer to a write.
         in_flight_write: bool,
     },
-    /// The request is wrong in itself and was not sent. The text says how.
+    /// The request is invalid and was not sent.
     #[error("invalid argument: {0}")]
     InvalidArgument(String),
 }
@@ -105,7 +105,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same request may succeed later, unchanged. Of a write look at [`ClientError::kind`] first.
+    /// Whether the same request may succeed later. Before retrying a write, check [`ClientError::kind`].
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Refused(error) => error.is_transient(),

@@ -48,7 +48,7 @@ pub(crate) async fn open(
         .map_err(|e| unreachable(e.to_string()))?;
     let greeted = timeout_at(expires, greet(stream, address, CLIENT, identity))
         .await
-        .map_err(|_| unreachable("it accepts connections, but does not say what it is".into()))?;
+        .map_err(|_| unreachable("the handshake timed out".into()))?;
     let stream = greeted.map_err(|error| match error {
         GreetingError::Io(error) => unreachable(error.to_string()),
         GreetingError::NotAdmitted(why) => ClientError::NotAdmitted { address: address.into(), why },

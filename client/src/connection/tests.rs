@@ -201,7 +201,7 @@ async fn answers_that_cannot_be_are_told() {
     })
     .await;
     let error = open(&node).await.call(head_request(), LONG).await.unwrap_err();
-    assert!(error.to_string().contains("4294967295 bytes cannot be"), "{error}");
+    assert!(error.to_string().contains("invalid frame length: 4294967295 bytes"), "{error}");
 }
 
 #[tokio::test]
@@ -236,7 +236,10 @@ async fn what_is_no_node_is_told() {
 
     let silent = Listener::raw(async |mut stream| drop(stream.read_to_end(&mut Vec::new()).await));
     let (silent, text) = error(silent.await, SHORT).await;
-    assert!(matches!(silent, ClientError::Unreachable { .. }) && text.contains("does not say"), "{text}");
+    assert!(
+        matches!(silent, ClientError::Unreachable { .. }) && text.contains("handshake timed out"),
+        "{text}"
+    );
 
     let (leaves, text) = error(Listener::raw(async |stream| drop(stream)).await, LONG).await;
     assert!(matches!(leaves, ClientError::Unreachable { .. }), "{text}");

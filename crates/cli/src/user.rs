@@ -1,65 +1,124 @@
+//! `headwater user`: creates a user, rotates its secret, or removes it.
+
+mod store;
+
+use std::path::{Path, PathBuf};
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, ValueEnum};
+use headwater_protocol::text::Name;
 use headwater_security::{NODE, Role, User};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Who, and what he may do.
+/// A user and its permissions.
 #[derive(Args, Debug)]
 pub(crate) struct UserArgs {
-    /// His name, for every door
+    /// User name, for the native, PostgreSQL and HTTP endpoints
     name: String,
-    /// What he may do
-    #[arg(long)]
-    role: RoleArg,
-    /// Only shards whose names begin so [default: all]
-    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    shards: String,
+    /// The user's permissions [default: the current role in --file]
+    #[arg(long, ignore_case = true, required_unless_present = "file")]
+    role: Option<RoleArg>,
+    /// Prefix of the shards that the user can access; '' for all [default: the current prefix in --file, or all]
+    #[arg(long, value_name = "PREFIX")]
+    shards: Option<String>,
+    /// Users file to create or edit; prints the new secret instead of the entry
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Remove the user from --file
+    #[arg(long, requires = "file", conflicts_with_all = ["role", "shards"])]
+    remove: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum RoleArg {
-    /// Read, watch, and see how the nodes do
+    /// Read, watch, list, and view status and metrics
     Reader,
-    /// The same, and write
+    /// Also write
     Writer,
-    /// The same, and give nodes orders: change the RW, forget a node
+    /// Also promote and remove members
     Admin,
 }
 
-#[derive(Serialize, Debug)]
-struct Made {
-    name: String,
-    secret: String,
-    /// For the file that the nodes' setting `users` names.
+#[derive(Serialize)]
+struct Credentials<'a> {
+    name: &'a str,
+    secret: &'a str,
+    /// The user's table in the users file.
     entry: String,
 }
 
-/// Makes a user with a new secret, for the nodes' list. Changes nothing itself.
 pub(crate) fn run(out: Output, args: UserArgs) -> Result<Exit, Failure> {
-    if args.name.is_empty() || args.name == NODE || args.name.contains(['\0', ':']) {
-        let why = format!("a user's name is not empty, not {NODE:?}, and has no colon");
+    match &args.file {
+        Some(path) if args.remove => remove(out, &args.name, path),
+        _ => generate(out, &args),
+    }
+}
+
+fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
+    let name = args.name.as_str();
+    if name.is_empty() || name == NODE || name.contains(['\0', ':']) {
+        let why = format!("invalid user name: it must not be empty, contain a colon, or be \"{NODE}\"");
         return Err(Failure::Usage(why));
     }
-    let role = match args.role {
-        RoleArg::Reader => Role::Reader,
-        RoleArg::Writer => Role::Writer,
-        RoleArg::Admin => Role::Admin,
-    };
     // 244 random bits.
     let random = [uuid::Uuid::new_v4().into_bytes(), uuid::Uuid::new_v4().into_bytes()].concat();
-    let secret = URL_SAFE_NO_PAD.encode(random);
-    let user = std::collections::BTreeMap::from([(&args.name, User::new(role, &args.shards, &secret))]);
-    let entry = toml::to_string(&user).map_err(|e| Failure::Failed(e.to_string()))?;
-    let made = Made { secret, entry, name: args.name };
-    if !out.is_json() {
-        // Not to where the entry goes: that may be the list itself.
-        eprintln!("{}'s secret, shown only now: {}", made.name, made.secret);
+    let secret = &URL_SAFE_NO_PAD.encode(random);
+    let (entry, note, text);
+    if let Some(path) = &args.file {
+        (entry, note) = store::edit(path, |file| {
+            let done = if file.get(name).is_some() { "replaced the secret of" } else { "added" };
+            let user = args.user(file.get(name), secret)?;
+            let entry = user.entry(name);
+            file.set(name, user);
+            Ok((entry, edited(done, name, path)))
+        })?;
+        text = format!("{secret}\n");
+    } else {
+        entry = args.user(None, secret)?.entry(name);
+        note = format!("{}'s secret, shown only now: {secret}", Name(name));
+        // The file that this is appended to may lack its final newline.
+        text = format!("\n{entry}");
     }
-    out.emit(&made, || format!("{}\n", made.entry))?;
+    if out.is_json() {
+        out.emit(&Credentials { name, secret, entry }, String::new)?;
+    } else {
+        eprintln!("{note}");
+        out.raw(text.as_bytes())?;
+    }
     Ok(Exit::Done)
+}
+
+fn remove(out: Output, name: &str, path: &Path) -> Result<Exit, Failure> {
+    let unknown = || Failure::Failed(format!("{} has no user {}", path.display(), Name(name)));
+    store::edit(path, |file| file.remove(name).then_some(()).ok_or_else(unknown))?;
+    Ok(out.outcome(Exit::Done, &json!({ "name": name, "removed": true }), || edited("removed", name, path)))
+}
+
+fn edited(done: &str, name: &str, path: &Path) -> String {
+    format!("{done} user {}; copy {} to every node", Name(name), Name(&path.to_string_lossy()))
+}
+
+impl UserArgs {
+    /// The new entry. Permissions that the flags omit stay as in `current`.
+    fn user(&self, current: Option<&User>, secret: &str) -> Result<User, Failure> {
+        let current = current.map(|user| user.principal(&self.name));
+        let role = match (self.role, &current) {
+            (Some(RoleArg::Reader), _) => Role::Reader,
+            (Some(RoleArg::Writer), _) => Role::Writer,
+            (Some(RoleArg::Admin), _) => Role::Admin,
+            (None, Some(current)) => current.role,
+            (None, None) => {
+                let name = Name(&self.name);
+                return Err(Failure::Usage(format!("the file has no user {name}; pass --role to add one")));
+            }
+        };
+        let shards = self.shards.clone().or(current.map(|current| current.shards));
+        Ok(User::new(role, &shards.unwrap_or_default(), secret))
+    }
 }

@@ -191,7 +191,7 @@ async fn serve<S: Service>(
             leave_at = Instant::now() + FAREWELL_MAX;
         } else if session.stopping && Instant::now() >= leave_at {
             // Asked here, as a client can have something to read or to write for ever.
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not come to an end"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the shutdown grace period expired"));
         }
         tokio::select! {
             biased;
@@ -229,7 +229,7 @@ async fn serve<S: Service>(
             () = until(stall_at), if unsent => {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("the client took nothing for {} s", stall_max.as_secs()),
+                    format!("the client read no response for {} s", stall_max.as_secs()),
                 ));
             }
         }
@@ -283,7 +283,9 @@ impl<S: Service> Session<S> {
             input.advance(passed);
             self.pass_over -= passed;
             if let Some((id, bytes)) = frame::oversized(input, frame_bytes_max) {
-                let error = format!("a request of {bytes} bytes; this node takes {frame_bytes_max} at most");
+                let error = format!(
+                    "the request has {bytes} bytes, but this node's limit is {frame_bytes_max}; see entry_bytes_max"
+                );
                 self.refuse(id, Error::InvalidArgument(error));
                 self.pass_over = bytes;
                 continue;
@@ -304,7 +306,7 @@ impl<S: Service> Session<S> {
     }
 
     fn start(&mut self, frame: RequestFrame, arrival: Instant) {
-        let RequestFrame { id, deadline_ms, request } = frame;
+        let RequestFrame { id, deadline_ms, mut request } = frame;
         if let Request::Unwatch { watch } = request {
             // It stays on the list until it has ended, so that its number is not taken again before.
             if let Some(watch) = self.watches.get(&watch) {
@@ -315,7 +317,7 @@ impl<S: Service> Session<S> {
         if self.stopping {
             return self.refuse(id, Error::Stopping);
         }
-        if let Err(denied) = self.principal.permits(&request) {
+        if let Err(denied) = self.principal.authorize(&mut request) {
             return self.refuse(id, denied);
         }
         let patience = match deadline_ms {
@@ -324,7 +326,7 @@ impl<S: Service> Session<S> {
         };
         let asked = Asked { id, kind: Kind::of(&request), arrival };
         if matches!(request, Request::Watch { .. }) && self.watches.contains_key(&id) {
-            let error = format!("a watch with the number {id} is under way on this connection");
+            let error = format!("watch id {id} is already in use on this connection");
             return self.refuse(id, Error::InvalidArgument(error));
         }
         let call = Call { request, arrival, deadline: arrival + patience };
@@ -393,7 +395,7 @@ impl<S: Service> Session<S> {
 }
 
 fn garbled(malformed: &Malformed) -> io::Error {
-    debug!(%malformed, "a client's frame makes no sense; its connection is closed");
+    debug!(%malformed, "malformed frame; closing the connection");
     io::Error::new(io::ErrorKind::InvalidData, malformed.to_string())
 }
 

@@ -68,13 +68,13 @@ impl Cancel {
 }
 
 impl Node {
-    /// The answer to a request, if he who asks may have it.
-    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response, SqlError> {
-        self.principal.permits(&request)?;
+    /// Executes a request with the user's permissions.
+    pub(crate) async fn ask(&mut self, mut request: Request) -> Result<Response, SqlError> {
+        self.principal.authorize(&mut request)?;
         self.ask_for_door(request).await
     }
 
-    /// The same for what the door itself must know.
+    /// Executes a request without authorization, for the listener's own needs.
     ///
     /// A write is waited for whatever the client or the node wants meanwhile: it may have happened. It ends by its deadline.
     pub(crate) async fn ask_for_door(&mut self, request: Request) -> Result<Response, SqlError> {

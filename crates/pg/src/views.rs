@@ -34,7 +34,7 @@ pub(crate) async fn rows(
     let options = Options { nodes, identity, deadline: ANSWER_MAX, ..Options::default() };
     let client = Client::connect(options)
         .await
-        .map_err(|error| SqlError::new(sqlstate::RETRY, format!("the nodes cannot be asked: {error}")))?;
+        .map_err(|error| SqlError::new(sqlstate::RETRY, format!("cannot query the nodes: {error}")))?;
     let mut rows: Vec<Row> = Vec::new();
     let mut answers = client.status().await;
     // The RW first.

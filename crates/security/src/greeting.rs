@@ -1,4 +1,4 @@
-//! How a connection to a node begins: TLS, if it is spoken; the openings of both sides; and who the one that connects is.
+//! The client side of the connection handshake: TLS, the protocol preambles, then authentication.
 
 use std::io;
 use std::net::TcpStream;
@@ -6,32 +6,34 @@ use std::net::TcpStream;
 use headwater_protocol::frame::{
     FLAGS_AT, LOGIN, LOGIN_BYTES_MAX, OPENING_BYTES, TLS_ONLY, VERSIONS, Versions, opening, read_opening,
 };
+use headwater_protocol::text::{Message, Name};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::stream::Blocking;
+use crate::tls_error::explain;
 use crate::{Identity, Stream, Wire};
 
-/// Why a connection does not begin. Nothing was asked on it.
+/// Why the connection handshake failed. No request was sent.
 #[derive(Debug, Error)]
 pub enum GreetingError {
     /// The connection failed. Try again.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// Something else listens there, and says so. Check the address.
-    #[error("it says \"{0}\"")]
+    /// The peer is not a Headwater node, and sent these bytes. Check the address.
+    #[error("it sent \"{0}\"")]
     Stranger(String),
-    /// The two sides have no version in common: a release talks with the one before it and the one after it.
-    #[error("it speaks {0} of the protocol, this program {VERSIONS}")]
+    /// The node supports only these protocol versions, and this program none of them.
+    #[error("the node supports protocol {0}, but this program supports {VERSIONS}; upgrade the older one")]
     Version(Versions),
-    /// One of the two does not want the other. Check secrets and certificates.
+    /// Authentication or TLS verification failed. Check the secrets and certificates.
     #[error("{0}")]
     NotAdmitted(String),
 }
 
-/// Begins a connection to the node at `address`: `stream` leads there, and nothing has been said on it.
+/// Performs the handshake on `stream`, a new connection to the node at `address`.
 pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: &str,
@@ -41,7 +43,7 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     let mut stream = match identity.tls(address) {
         None => Stream::Plain(stream),
         Some((config, name)) => {
-            let encrypted = TlsConnector::from(config).connect(name, stream).await.map_err(no_tls)?;
+            let encrypted = TlsConnector::from(config).connect(name, stream).await.map_err(tls_failed)?;
             Stream::Encrypted(Box::new(TlsStream::Client(encrypted)))
         }
     };
@@ -50,7 +52,7 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     ours[FLAGS_AT] = if credentials.is_some() { LOGIN } else { 0 };
     stream.write_all(&ours).await?;
     stream.flush().await?;
-    let theirs = hear_opening(&mut stream, protocol).await?;
+    let theirs = receive_preamble(&mut stream, protocol).await?;
     let (_, versions) = read_opening(&theirs);
     if VERSIONS.common(versions).is_none() {
         return Err(GreetingError::Version(versions));
@@ -58,22 +60,24 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     let refused = |why: &str| Err(GreetingError::NotAdmitted(why.into()));
     match (theirs[FLAGS_AT], credentials) {
         (wants, _) if wants & TLS_ONLY != 0 => {
-            refused("it speaks with other hosts by TLS only: say whom to trust")
+            refused("the node requires TLS from other hosts. Set tls_ca (--tls-ca) to its CA certificate")
         }
-        (wants, None) if wants & LOGIN != 0 => {
-            refused("it wants to know who asks: give a user and his secret")
-        }
+        (wants, None) if wants & LOGIN != 0 => refused(
+            "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
+        ),
         (_, None) => Ok(stream),
         (wants, Some((name, secret))) if wants & LOGIN != 0 => {
             log_in(&mut stream, name, &secret).await?;
             Ok(stream)
         }
-        // Somebody could have taken the node's place, and would know no secret.
-        (_, Some(_)) => refused("it asks nobody for a secret, and so does not show that it knows ours"),
+        // An impostor would also skip authentication.
+        (_, Some(_)) => refused(
+            "the node has authentication off, so it cannot prove its identity. Set secret_file on the node, or connect without credentials",
+        ),
     }
 }
 
-/// The same for who uses a connection by calls that block, for as long as the socket is told.
+/// Like [`greet`], with blocking I/O. The socket's timeouts apply.
 pub fn greet_blocking(
     stream: TcpStream,
     address: &str,
@@ -90,7 +94,7 @@ pub fn greet_blocking(
     })
 }
 
-/// The connection below and the state of the encryption.
+/// The underlying stream and the TLS state.
 pub(crate) fn parts<S>(encrypted: TlsStream<S>) -> (S, rustls::Connection) {
     match encrypted {
         TlsStream::Client(stream) => {
@@ -104,15 +108,22 @@ pub(crate) fn parts<S>(encrypted: TlsStream<S>) -> (S, rustls::Connection) {
     }
 }
 
-/// A failed handshake: the peer speaks no TLS, or nobody vouches for it.
-fn no_tls(error: io::Error) -> GreetingError {
+fn tls_failed(error: io::Error) -> GreetingError {
+    if let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        return GreetingError::NotAdmitted(format!("TLS handshake failed: {}", Message(explain(cause))));
+    }
     match error.kind() {
-        io::ErrorKind::InvalidData => GreetingError::NotAdmitted(format!("no TLS with it: {error}")),
+        // Transient, because a node also closes connections while it changes its role.
+        kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+            let why = "connection closed during the TLS handshake: the node is changing roles, is overloaded, or has TLS off. \
+                       If this persists, set tls_cert and tls_key on the node, or connect without tls_ca (--tls-ca)";
+            io::Error::new(kind, why).into()
+        }
         _ => hung_up(error),
     }
 }
 
-async fn hear_opening(
+async fn receive_preamble(
     stream: &mut (impl AsyncRead + Unpin),
     protocol: [u8; 8],
 ) -> Result<[u8; OPENING_BYTES], GreetingError> {
@@ -123,7 +134,7 @@ async fn hear_opening(
             0 => return Err(hung_up(io::ErrorKind::UnexpectedEof.into())),
             more => more,
         };
-        // At the first wrong byte: what greets with less than an opening would be waited for in vain.
+        // Fail at the first wrong byte: another protocol's banner may be shorter than a preamble.
         let known = got.min(protocol.len());
         if bytes[..known] != protocol[..known] {
             return Err(GreetingError::Stranger(bytes[..got].escape_ascii().to_string()));
@@ -132,29 +143,34 @@ async fn hear_opening(
     Ok(bytes)
 }
 
-/// As a node does that stops, or has too many connections, and as many do that speak something else.
+/// The peer is shutting down, has too many connections, or uses another protocol.
 fn hung_up(error: io::Error) -> GreetingError {
     let what = match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it hangs up; is that a Headwater node?",
-        io::ErrorKind::WouldBlock => "it says nothing; is that a Headwater node?",
+        io::ErrorKind::UnexpectedEof => "connection closed during the handshake; is that a Headwater node?",
+        io::ErrorKind::WouldBlock => "the handshake timed out; is that a Headwater node?",
         _ => return GreetingError::Io(error),
     };
     GreetingError::Io(io::Error::new(error.kind(), what))
 }
 
-/// SCRAM-SHA-256: each side shows the other that it knows the secret, and neither says it.
+/// Mutual authentication with SCRAM-SHA-256, which does not transmit the secret.
 async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     name: &str,
     secret: &str,
 ) -> Result<(), GreetingError> {
-    let refused = |_| GreetingError::NotAdmitted(format!("it does not take {name:?} with that secret"));
+    let refused = |_| {
+        GreetingError::NotAdmitted(format!(
+            "authentication failed for user {}. Check the name and the secret",
+            Name(name)
+        ))
+    };
     let mut scram = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
     let first = [name.as_bytes(), &[0], scram.message()].concat();
-    say(stream, &first).await?;
-    scram.update(&hear(stream).await.map_err(interrupted)?).map_err(refused)?;
-    say(stream, scram.message()).await?;
-    match hear(stream).await {
+    send(stream, &first).await?;
+    scram.update(&receive(stream).await.map_err(interrupted)?).map_err(refused)?;
+    send(stream, scram.message()).await?;
+    match receive(stream).await {
         Ok(signature) => scram.finish(&signature).map_err(refused),
         // A node rejects credentials by closing the connection here, and nowhere else.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(refused(error)),
@@ -167,20 +183,20 @@ fn interrupted(error: io::Error) -> GreetingError {
     io::Error::new(error.kind(), format!("connection lost during authentication: {error}")).into()
 }
 
-/// Sends one message of a login.
-pub(crate) async fn say(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
+/// Sends one authentication message.
+pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let bytes = u16::try_from(message.len()).ok().filter(|bytes| usize::from(*bytes) <= LOGIN_BYTES_MAX);
     let bytes =
-        bytes.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a name or secret is too long"))?;
+        bytes.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the user name is too long"))?;
     stream.write_all(&[&bytes.to_le_bytes(), message].concat()).await?;
     stream.flush().await
 }
 
-/// Takes one message of a login.
-pub(crate) async fn hear(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+/// Receives one authentication message.
+pub(crate) async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let bytes = usize::from(stream.read_u16_le().await?);
     if bytes > LOGIN_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a login's message is too long"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "an authentication message is too long"));
     }
     let mut message = vec![0; bytes];
     stream.read_exact(&mut message).await?;
@@ -206,15 +222,15 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let node = async {
             let mut stream = listener.accept().await.unwrap().0;
-            let first = String::from_utf8(hear(&mut stream).await.unwrap()).unwrap();
+            let first = String::from_utf8(receive(&mut stream).await.unwrap()).unwrap();
             if matches!(close, Close::BeforeChallenge) {
                 return;
             }
             let nonce = first.split_once(",r=").unwrap().1;
-            say(&mut stream, format!("r={nonce}x,s=c2FsdA==,i=1").as_bytes()).await.unwrap();
+            send(&mut stream, format!("r={nonce}x,s=c2FsdA==,i=1").as_bytes()).await.unwrap();
             stream.peek(&mut [0]).await.unwrap();
             if matches!(close, Close::AfterProof) {
-                hear(&mut stream).await.unwrap();
+                receive(&mut stream).await.unwrap();
             }
         };
         tokio::join!(log_in(&mut client, "user", "secret"), node).0.unwrap_err()

@@ -1,29 +1,44 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_protocol::frame::{FLAGS_AT, LOGIN, OPENING_BYTES, TLS_ONLY};
+use headwater_protocol::text::Name;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use crate::greeting::{hear, parts, say};
-use crate::{Certificate, Principal, Stream, Users, Wire};
+use crate::greeting::{parts, receive, send};
+use crate::{Certificate, Identity, Principal, SecurityError, Stream, Users, Wire};
 
-/// What a connection begins with that speaks TLS: a record of a handshake (RFC 8446, 5.1). Nothing else that comes to a node does.
+/// The first byte of a TLS connection (RFC 8446, 5.1). No other protocol of a node starts with it.
 const HANDSHAKE: u8 = 22;
 
-/// What a node asks of whoever comes in, by whatever door.
+/// The authentication and TLS requirements of all of a node's listeners.
 #[derive(Clone, Default)]
 pub struct Guard {
-    /// Whom it lets in; without them nobody is asked who he is, and anybody may do anything.
+    /// The users. If none, authentication is off and every client has full access.
     pub users: Option<Arc<Users>>,
-    /// By which it encrypts: whoever comes from another host must want that.
+    /// The node's certificate. If set, clients on other hosts must use TLS.
     pub certificate: Option<Certificate>,
 }
 
 impl Guard {
-    /// What the node's opening says to someone whose own was `theirs`; an error if he is not to come in.
+    /// The changed files that cannot be reloaded. Their previous contents still apply. Checks the files at most once a second.
+    pub fn reload_errors(&self) -> Vec<SecurityError> {
+        let users = self.users.iter().flat_map(|users| users.reload_errors());
+        users.chain(self.certificate.as_ref().and_then(Certificate::reload_error)).collect()
+    }
+
+    /// Why a client that connects to `address` now would reject the certificate. Checks the issuer only if `identity` has trusted CAs.
+    pub fn certificate_errors(&self, address: &str, identity: &Identity) -> Vec<SecurityError> {
+        let roots = identity.roots.as_deref();
+        self.certificate.iter().flat_map(|certificate| certificate.errors(address, roots)).collect()
+    }
+
+    /// The flags of the node's preamble in response to `theirs`, and an error if the node refuses the client.
     pub fn flags(
         &self,
         stream: &Stream<TcpStream>,
@@ -34,41 +49,57 @@ impl Guard {
             && self.certificate.is_some()
             && !is_of_this_host(socket, peer)
         {
-            return (TLS_ONLY, Err("it comes from another host, and does not speak TLS"));
+            return (TLS_ONLY, Err("plaintext connection from another host; the client needs tls_ca"));
         }
         match &self.users {
             None => (0, Ok(())),
-            Some(_) if theirs[FLAGS_AT] & LOGIN == 0 => (LOGIN, Err("it does not say who it is")),
+            Some(_) if theirs[FLAGS_AT] & LOGIN == 0 => (LOGIN, Err("the client has no credentials")),
             Some(_) => (LOGIN, Ok(())),
         }
     }
 
-    /// Finds out who somebody is, once the openings are exchanged.
+    /// Like [`Guard::log_in`], but resets the connection if a role change, timeout or crash interrupts the exchange. After a normal close, the
+    /// client would conclude that its secret is wrong, and not retry.
+    pub async fn authenticate(&self, stream: &mut Stream<TcpStream>) -> io::Result<Principal> {
+        if self.users.is_none() {
+            return Ok(Principal::anybody());
+        }
+        let set_linger = |stream: &Stream<TcpStream>, linger| match stream {
+            Stream::Plain(socket) => SockRef::from(socket).set_linger(linger),
+            Stream::Encrypted(tls) => SockRef::from(tls.get_ref().0).set_linger(linger),
+        };
+        set_linger(stream, Some(Duration::ZERO))?;
+        let outcome = self.log_in(stream).await;
+        set_linger(stream, None)?;
+        outcome
+    }
+
+    /// Authenticates the client. Call it after exchanging preambles.
     pub async fn log_in(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<Principal> {
         let Some(users) = &self.users else { return Ok(Principal::anybody()) };
         let denied = |name: &str| {
-            let why = format!("{name:?} does not know his secret, or is not listed");
+            let why = format!("authentication failed for user {}: wrong secret or unknown user", Name(name));
             io::Error::new(io::ErrorKind::PermissionDenied, why)
         };
-        let first = hear(stream).await?;
-        let mut said = first.splitn(2, |byte| *byte == 0);
-        let (name, client_first) = (said.next().unwrap_or_default(), said.next().unwrap_or_default());
+        let first = receive(stream).await?;
+        let mut fields = first.splitn(2, |byte| *byte == 0);
+        let (name, client_first) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
         let name = String::from_utf8_lossy(name);
         let (server_first, challenge) = users.challenge(&name, client_first).map_err(|_| denied(&name))?;
-        say(stream, server_first.as_bytes()).await?;
+        send(stream, server_first.as_bytes()).await?;
         let (server_final, principal) =
-            challenge.answered(&hear(stream).await?).map_err(|_| denied(&name))?;
-        say(stream, server_final.as_bytes()).await?;
+            challenge.answered(&receive(stream).await?).map_err(|_| denied(&name))?;
+        send(stream, server_final.as_bytes()).await?;
         Ok(principal)
     }
 }
 
-/// Whether the peer is on this host, so that what is said goes over no network.
+/// Whether the peer is on this host, so that its traffic crosses no network.
 pub fn is_of_this_host(socket: &TcpStream, peer: SocketAddr) -> bool {
     peer.ip().is_loopback() || socket.local_addr().is_ok_and(|own| own.ip() == peer.ip())
 }
 
-/// Takes a connection as it comes: by TLS if it begins so and the node has a certificate.
+/// Accepts a connection: over TLS if `tls` is set and the client starts a handshake, otherwise in plaintext.
 pub async fn take(stream: TcpStream, tls: Option<&TlsAcceptor>) -> io::Result<Stream<TcpStream>> {
     let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
     let mut first = [0];
@@ -79,7 +110,7 @@ pub async fn take(stream: TcpStream, tls: Option<&TlsAcceptor>) -> io::Result<St
     Ok(Stream::Encrypted(Box::new(TlsStream::Server(tls.accept(stream).await?))))
 }
 
-/// The same connection for who uses it by calls that block.
+/// Converts a connection to blocking I/O.
 pub fn into_wire(stream: Stream<TcpStream>) -> io::Result<Wire> {
     let blocking = |stream: TcpStream| {
         let stream = stream.into_std()?;

@@ -1,25 +1,27 @@
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::SecurityError;
+use crate::file::read_certificates;
+use crate::secret::{cluster_secrets, user_secrets};
+use crate::tls_error::explain;
 use crate::watched::Watched;
 
-/// The name by which nodes of a cluster know each other. Its secret is the cluster's.
+/// The user name of the cluster's nodes. Its secret is the cluster secret.
 pub const NODE: &str = "node";
-/// What can be guessed is no secret.
-const SECRET_BYTES_MIN: usize = 16;
 
-/// Who somebody is to the nodes that he connects to, and whom he takes for one. By default he is nobody, and takes whoever answers.
+/// A client's credentials and trusted CAs. The default connects in plaintext, without authentication.
 #[derive(Clone, Default)]
 pub struct Identity {
     user: Option<User>,
     tls: Option<Arc<ClientConfig>>,
+    /// The CAs that `tls` trusts.
+    pub(crate) roots: Option<Arc<RootCertStore>>,
 }
 
 #[derive(Clone)]
@@ -31,35 +33,46 @@ struct User {
 #[derive(Clone)]
 enum Secret {
     Given(Arc<str>),
-    /// So that it can be changed while a node runs.
-    Kept(Arc<Watched<String>>),
+    /// Reloaded when it changes.
+    File(Arc<Watched<String>>),
 }
 
 impl Identity {
-    /// Logs in by that name. A node that does not know the secret itself is not believed to be one.
+    /// Authenticates as `name`. Authentication is mutual: the client refuses a node that cannot verify the secret.
     pub fn user(mut self, name: &str, secret: &str) -> Identity {
         self.user = Some(User { name: name.into(), secret: Secret::Given(secret.into()) });
         self
     }
 
-    /// Logs in as one of the cluster's own nodes, by the secret in that file.
-    pub fn node(mut self, secret: &Path) -> Result<Identity, SecurityError> {
-        let file = secret.to_owned();
-        let kept = Watched::open(vec![secret.into()], move || cluster_secret(&file))?;
-        self.user = Some(User { name: NODE.into(), secret: Secret::Kept(Arc::new(kept)) });
+    /// Authenticates as [`NODE`], with the cluster secret in the file `secret`. The file is reloaded when it changes.
+    pub fn node(self, secret: &Path) -> Result<Identity, SecurityError> {
+        self.with_secret_file(NODE, secret, cluster_secrets)
+    }
+
+    /// Like [`Identity::user`], with the secret in a file. New connections use a changed file within a second.
+    pub fn user_from_file(self, name: &str, secret: &Path) -> Result<Identity, SecurityError> {
+        self.with_secret_file(name, secret, user_secrets)
+    }
+
+    fn with_secret_file(
+        mut self,
+        name: &str,
+        path: &Path,
+        read: fn(&Path) -> Result<Vec<String>, SecurityError>,
+    ) -> Result<Identity, SecurityError> {
+        let file = path.to_owned();
+        let secret = Watched::open(vec![path.into()], move || Ok(read(&file)?.swap_remove(0)))?;
+        self.user = Some(User { name: name.into(), secret: Secret::File(Arc::new(secret)) });
         Ok(self)
     }
 
-    /// Speaks TLS, and only with nodes for whose certificates one in that file (PEM) vouches.
+    /// Connects over TLS, and requires certificates signed by a CA in the PEM file `authorities`.
     pub fn trusting(mut self, authorities: &Path) -> Result<Identity, SecurityError> {
-        let bad = |error: &dyn fmt::Display| SecurityError::new(authorities, error);
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_file_iter(authorities).map_err(|e| bad(&e))? {
-            roots.add(certificate.map_err(|e| bad(&e))?).map_err(|e| bad(&e))?;
+        for certificate in read_certificates(authorities)? {
+            roots.add(certificate).map_err(|error| SecurityError::new(authorities, explain(&error)))?;
         }
-        if roots.is_empty() {
-            return Err(bad(&"there is no certificate in it"));
-        }
+        let roots = self.roots.insert(Arc::new(roots)).clone();
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has what the default versions of TLS need")
@@ -69,27 +82,23 @@ impl Identity {
         Ok(self)
     }
 
-    /// Name and secret; none if he is nobody.
+    /// The user name and the current secret.
     pub(crate) fn credentials(&self) -> Option<(&str, String)> {
         let User { name, secret } = self.user.as_ref()?;
         let secret = match secret {
             Secret::Given(secret) => secret.to_string(),
-            Secret::Kept(kept) => (*kept.get()).clone(),
+            Secret::File(file) => (*file.get()).clone(),
         };
         Some((name, secret))
     }
 
-    /// How to speak TLS, and whose certificate the node at `address` must show; none if it is not spoken.
+    /// The TLS configuration and the name to verify; none for plaintext.
     pub(crate) fn tls(&self, address: &str) -> Option<(Arc<ClientConfig>, ServerName<'static>)> {
-        let config = self.tls.clone()?;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        // What is no name has none of the certificates: the handshake says so.
-        let name = ServerName::try_from(host.to_owned());
-        Some((config, name.unwrap_or_else(|_| ServerName::try_from("invalid").expect("a name"))))
+        Some((self.tls.clone()?, server_name(address)))
     }
 }
 
-/// Who he is may be seen, his secret not.
+/// Omits the secret.
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.user.as_ref().map(|user| &user.name);
@@ -97,16 +106,10 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// The secret of a cluster, as it is kept in a file.
-pub(crate) fn cluster_secret(path: &PathBuf) -> Result<String, SecurityError> {
-    let text = std::fs::read_to_string(path).map_err(|error| SecurityError::new(path, error))?;
-    let secret = text.trim();
-    if secret.len() < SECRET_BYTES_MIN {
-        let how = "`openssl rand -base64 32` makes one";
-        return Err(SecurityError::new(
-            path,
-            format!("a cluster's secret has {SECRET_BYTES_MIN} bytes or more; {how}"),
-        ));
-    }
-    Ok(secret.into())
+/// The name that the certificate of the node at `address` must cover.
+pub(crate) fn server_name(address: &str) -> ServerName<'static> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    // No certificate covers a malformed host name, so verification reports it.
+    ServerName::try_from(host.to_owned())
+        .unwrap_or_else(|_| ServerName::try_from("invalid").expect("a valid name"))
 }

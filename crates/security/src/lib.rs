@@ -1,13 +1,16 @@
-//! Who may do what, and how that is found out: users and their secrets, roles, certificates, and how a connection begins.
+//! Authentication, authorization and TLS.
 //!
-//! A node asks nobody who he is unless it is told to. Then there is one list of [`Users`] for every door, each with one secret, of which
-//! the node keeps only what SCRAM-SHA-256 (RFC 7677) needs to check it. Nodes know each other by the cluster's secret.
+//! A client holds its credentials and trusted CAs in an [`Identity`], and performs the connection handshake with [`greet`].
 //!
-//! Whoever connects is an [`Identity`], and [`greet`]s. What a node does with him is here with the feature `server`.
+//! The `server` feature adds the node side. All listeners of a node share one set of [`Users`], for whom it stores only SCRAM-SHA-256
+//! verifiers (RFC 7677). Nodes authenticate to each other with the cluster secret.
 
+mod file;
 mod greeting;
 mod identity;
+mod secret;
 mod stream;
+mod tls_error;
 mod watched;
 mod wire;
 #[cfg(feature = "server")]
@@ -19,6 +22,7 @@ mod tls;
 #[cfg(feature = "server")]
 mod users;
 
+pub use file::SecurityError;
 pub use greeting::{GreetingError, greet, greet_blocking};
 #[cfg(feature = "server")]
 pub use guard::{Guard, into_wire, is_of_this_host, take};
@@ -29,6 +33,5 @@ pub use stream::Stream;
 #[cfg(feature = "server")]
 pub use tls::Certificate;
 #[cfg(feature = "server")]
-pub use users::{Challenge, User, Users, WrongSecret};
-pub use watched::SecurityError;
+pub use users::{Challenge, User, Users, UsersFile, WrongSecret};
 pub use wire::Wire;

@@ -1,42 +1,57 @@
 use headwater_protocol::Error;
 use headwater_protocol::request::Request;
+use headwater_protocol::text::Name;
 use serde::{Deserialize, Serialize};
 
-/// What a user may do; each may do what those before it may.
+/// A user's permissions. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Read, watch, and see how the nodes do.
+    /// Read, watch, list, and view status and metrics.
+    #[serde(alias = "Reader", alias = "READER")]
     Reader,
-    /// Write.
+    /// Also write.
+    #[serde(alias = "Writer", alias = "WRITER")]
     Writer,
-    /// Give nodes orders: change the RW, forget a node.
+    /// Also send control commands: promote and remove members.
+    #[serde(alias = "Admin", alias = "ADMIN")]
     Admin,
 }
 
-/// Who asks, as far as that matters for what he is given.
+/// An authenticated user and its permissions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Principal {
-    /// His name; for logs.
+    /// The user name, for logs and errors.
     pub name: String,
-    /// What he may do.
+    /// The user's role.
     pub role: Role,
-    /// The beginning of the names of all shards that he may touch; empty for every shard.
+    /// The prefix of the shards that the user can access; empty for all shards.
     pub shards: String,
 }
 
 impl Principal {
-    /// Whoever comes to a node that asks nobody who he is.
+    /// The principal of every client when authentication is off. It has full access.
     pub fn anybody() -> Principal {
         Principal { name: String::new(), role: Role::Admin, shards: String::new() }
     }
 
-    /// Whether he may attach as an RO, which has every shard.
+    /// Whether the user may attach as an RO, which receives all shards.
     pub fn may_attach(&self) -> bool {
         self.role == Role::Admin && self.shards.is_empty()
     }
 
-    /// [`Error::Denied`] if he may not ask for that.
+    /// Narrows a shard listing to the user's prefix, then checks the request with [`Principal::permits`].
+    #[inline]
+    pub fn authorize(&self, request: &mut Request) -> Result<(), Error> {
+        if let Request::Shards { prefix, .. } = request
+            && self.shards.starts_with(prefix.as_str())
+        {
+            prefix.clone_from(&self.shards);
+        }
+        self.permits(request)
+    }
+
+    /// Returns [`Error::Denied`] unless the user may send `request` as it is.
     pub fn permits(&self, request: &Request) -> Result<(), Error> {
         let (needed, name) = match request {
             Request::Head { shard, .. } | Request::Scan { shard, .. } | Request::Watch { shard, .. } => {
@@ -46,22 +61,20 @@ impl Principal {
             Request::CompareAndSet { shard, .. }
             | Request::Begin { shard, .. }
             | Request::Truncate { shard, .. } => (Role::Writer, shard.as_str()),
-            // They say nothing of what is in a shard.
+            // These reveal no shard's contents.
             Request::Status | Request::Unwatch { .. } => (Role::Reader, self.shards.as_str()),
             Request::Order(_) => (Role::Admin, self.shards.as_str()),
         };
         if self.role < needed {
-            let (name, role, needed) = (&self.name, self.role, needed);
+            let (name, role, needed) = (Name(&self.name), self.role.name(), needed.name());
             return Err(Error::Denied(format!(
-                "{name} is a {}, and this takes a {}",
-                role.name(),
-                needed.name()
+                "user {name} has the role {role}, but this request requires {needed}"
             )));
         }
         if !name.starts_with(&self.shards) {
-            let (name, shards) = (&self.name, &self.shards);
+            let (name, prefix) = (Name(&self.name), Name(&self.shards));
             return Err(Error::Denied(format!(
-                "{name} may touch no shards but those whose names begin with {shards:?}"
+                "user {name} can access only shards with the prefix {prefix}"
             )));
         }
         Ok(())
@@ -69,7 +82,7 @@ impl Principal {
 }
 
 impl Role {
-    /// As it is written in the list of users.
+    /// The role's name in the users file.
     pub fn name(self) -> &'static str {
         match self {
             Role::Reader => "reader",

@@ -5,11 +5,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-/// A connection, encrypted or not.
+/// An asynchronous connection, with or without TLS.
 pub enum Stream<S> {
-    /// As it goes over the network.
+    /// Plaintext.
     Plain(S),
-    /// By TLS.
+    /// TLS.
     Encrypted(Box<TlsStream<S>>),
 }
 
@@ -45,7 +45,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     }
 }
 
-/// A stream whose calls block, for what is written for those whose calls do not: each is done when it returns.
+/// Adapts a blocking stream to the async traits. Every poll blocks until it is ready.
 pub(crate) struct Blocking<S>(pub(crate) S);
 
 impl<S: Read + Unpin> AsyncRead for Blocking<S> {

@@ -1,40 +1,73 @@
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::ServerConfig;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::pki_types::UnixTime;
+use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use crate::SecurityError;
+use crate::file::{read_certificates, read_pem};
+use crate::identity::server_name;
+use crate::tls_error::explain;
 use crate::watched::Watched;
 
-/// A node's certificate and its key, PEM files that are read again when they change: for connections that come after that.
+/// A node's certificate chain and private key. New connections use changed files within a second.
 #[derive(Clone)]
 pub struct Certificate(Arc<Resolver>);
 
-struct Resolver(Watched<CertifiedKey>);
+struct Resolver {
+    path: PathBuf,
+    certified: Watched<CertifiedKey>,
+}
 
 impl Certificate {
-    /// Reads both; says so if they do not fit each other.
+    /// Reads both PEM files, and checks that the key matches the first certificate.
     pub fn open(chain: &Path, key: &Path) -> Result<Certificate, SecurityError> {
         let files = vec![chain.to_owned(), key.to_owned()];
-        let (chain, key) = (chain.to_owned(), key.to_owned());
-        Ok(Certificate(Arc::new(Resolver(Watched::open(files, move || read(&chain, &key))?))))
+        let (path, chain, key) = (chain.to_owned(), chain.to_owned(), key.to_owned());
+        let certified = Watched::open(files, move || read(&chain, &key))?;
+        Ok(Certificate(Arc::new(Resolver { path, certified })))
     }
 
-    /// What makes connections that come into encrypted ones. `protocols` are those that clients choose from by ALPN; none if there is but one.
+    /// Whether the certificate names the host of `address` (`HOST:PORT`).
+    pub fn is_valid_for(&self, address: &str) -> bool {
+        verify_server_name(&leaf(&self.0.certified.get()), &server_name(address)).is_ok()
+    }
+
+    pub(crate) fn reload_error(&self) -> Option<SecurityError> {
+        self.0.certified.reload_error()
+    }
+
+    /// Verifies the certificate as a client of `address` would. Without `roots`, any issuer passes.
+    pub(crate) fn errors(&self, address: &str, roots: Option<&RootCertStore>) -> Vec<SecurityError> {
+        let certified = self.0.certified.get();
+        let leaf = leaf(&certified);
+        let chain = verify_server_cert_signed_by_trust_anchor(
+            &leaf,
+            roots.unwrap_or(&RootCertStore::empty()),
+            &certified.cert[1..],
+            UnixTime::now(),
+            aws_lc_rs::default_provider().signature_verification_algorithms.all,
+        );
+        let chain =
+            chain.err().filter(|error| roots.is_some() || *error != CertificateError::UnknownIssuer.into());
+        let name = verify_server_name(&leaf, &server_name(address)).err();
+        chain.iter().chain(&name).map(|error| SecurityError::new(&self.0.path, explain(error))).collect()
+    }
+
+    /// A TLS acceptor that offers `protocols` through ALPN.
     pub fn acceptor(&self, protocols: &[&str]) -> TlsAcceptor {
         let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has what the default versions of TLS need")
             .with_no_client_auth()
             .with_cert_resolver(self.0.clone());
-        // Whoever comes again is shown the certificate again: it may be another.
+        // Disable session resumption, so that every connection sees the current certificate.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
@@ -42,18 +75,30 @@ impl Certificate {
     }
 }
 
+fn leaf(certified: &CertifiedKey) -> ParsedCertificate<'_> {
+    ParsedCertificate::try_from(&certified.cert[0]).expect("it was parsed when it was loaded")
+}
+
 fn read(chain: &Path, key: &Path) -> Result<CertifiedKey, SecurityError> {
-    let bad_chain = |error| SecurityError::new(chain, error);
-    let certificates = CertificateDer::pem_file_iter(chain).map_err(bad_chain)?;
-    let certificates = certificates.collect::<Result<Vec<_>, _>>().map_err(bad_chain)?;
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| SecurityError::new(key, error))?;
-    CertifiedKey::from_der(certificates, secret, &aws_lc_rs::default_provider())
-        .map_err(|error| SecurityError::new(key, error))
+    let certificates = read_certificates(chain)?;
+    ParsedCertificate::try_from(&certificates[0])
+        .map_err(|error| SecurityError::new(chain, explain(&error)))?;
+    let secret = read_pem(key, "private key")?.swap_remove(0);
+    CertifiedKey::from_der(certificates, secret, &aws_lc_rs::default_provider()).map_err(|error| {
+        let why = match error {
+            Error::InconsistentKeys(_) => format!(
+                "the private key does not match the first certificate in {}. Use that certificate's key, and put the node's certificate before any CA's",
+                chain.display()
+            ),
+            _ => "unsupported private key. Use RSA with at least 2048 bits, ECDSA on a NIST curve, or Ed25519".into(),
+        };
+        SecurityError::new(key, why)
+    })
 }
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.get())
+        Some(self.certified.get())
     }
 }
 

@@ -1,69 +1,53 @@
-use std::collections::BTreeMap;
-use std::fmt;
-use std::path::{Path, PathBuf};
+//! The users that a node accepts.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use pgwire::api::auth::sasl::scram::{
-    SCRAM_ITERATIONS, ScramSecret, ScramServerAuth, ScramServerAuthWaitingForClientFinal,
-    gen_salted_password, random_nonce,
-};
+mod challenge;
+mod file;
+mod verifier;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use headwater_protocol::text::Name;
+use pgwire::api::auth::sasl::scram::ScramSecret;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tracing::warn;
 
-use crate::identity::cluster_secret;
+use crate::secret::cluster_secrets;
 use crate::watched::Watched;
 use crate::{NODE, Principal, Role, SecurityError};
+pub use challenge::Challenge;
+pub use file::UsersFile;
+use verifier::Verifier;
 
-/// What a password begins with that is kept as PostgreSQL keeps it.
-const SCHEME: &str = "SCRAM-SHA-256$";
-const KEY_BYTES: usize = 32;
-/// Random bytes of a salt, which is their text in base64.
-const SALT_BYTES: usize = 18;
-/// More would only keep a client busy.
-const ITERATIONS_MAX: usize = 100_000;
-
-/// Who may come in. The files are read again when they change.
+/// A node's users and cluster secret. Changed files apply within a second.
 pub struct Users {
     listed: Option<Watched<BTreeMap<String, User>>>,
     /// The cluster's nodes.
     node: Watched<User>,
 }
 
-/// One user, as the list has him: a table of TOML under his name.
+/// One entry of the users file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table with `role` and `password`")]
 pub struct User {
     role: Role,
-    /// Only shards whose names begin so.
+    /// The prefix of the shards that the user can access.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     shards: String,
     password: Verifier,
+    /// Further cluster secrets during a rotation, with the salt of `password`.
+    #[serde(skip)]
+    also_accepted: Vec<Verifier>,
 }
 
-/// What a secret is checked by: `SCRAM-SHA-256$iterations:salt$stored key:server key`, the form in which PostgreSQL keeps passwords.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-struct Verifier {
-    iterations: usize,
-    salt: Vec<u8>,
-    stored_key: Vec<u8>,
-    server_key: Vec<u8>,
-}
-
-/// A user who has said his name and is asked for his secret.
-pub struct Challenge {
-    expected: ScramServerAuthWaitingForClientFinal,
-    principal: Option<Principal>,
-}
-
-/// Whoever it was does not know the secret, or is not listed: nobody says which.
+/// Authentication failed. It does not reveal whether the user exists.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("wrong name or secret")]
 pub struct WrongSecret;
 
 impl Users {
-    /// Reads the list of users, if there is one, and the cluster's secret.
+    /// Reads the users file `list`, if any, and the cluster secret.
     pub fn open(list: Option<&Path>, secret: &Path) -> Result<Users, SecurityError> {
         let listed = list.map(|path| {
             let file = path.to_owned();
@@ -74,41 +58,42 @@ impl Users {
         Ok(Users { listed: listed.transpose()?, node })
     }
 
-    /// What a user's secret is checked by, and who he is then; none of an unknown one, who is to be asked all the same.
+    /// A number that grows whenever the users or the cluster secret are reloaded. Cached credentials are valid only while it is unchanged.
+    pub fn generation(&self) -> u64 {
+        self.node.generation() + self.listed.as_ref().map_or(0, Watched::generation)
+    }
+
+    pub(crate) fn reload_errors(&self) -> impl Iterator<Item = SecurityError> {
+        self.node.reload_error().into_iter().chain(self.listed.as_ref().and_then(Watched::reload_error))
+    }
+
+    /// A user's verifier and permissions. An unknown user has a decoy verifier, and should be challenged like any other.
     pub fn find(&self, name: &str) -> (ScramSecret, Option<Principal>) {
         let (user, principal) = self.look_up(name);
         (user.password.secret(), principal)
     }
 
-    /// Who that is, if he has said the right secret. Takes some ms of computing, as it is meant to.
+    /// Authenticates a user by a plaintext secret. Key derivation takes milliseconds of CPU time.
     pub fn check(&self, name: &str, secret: &str) -> Result<Principal, WrongSecret> {
         let (user, principal) = self.look_up(name);
-        let said = Verifier::new(user.password.salt.clone(), user.password.iterations, secret);
-        principal.filter(|_| said == user.password).ok_or(WrongSecret)
+        let given = user.password.with_secret(secret);
+        principal.filter(|_| given == user.password || user.also_accepted.contains(&given)).ok_or(WrongSecret)
     }
 
-    /// Begins the exchange of SCRAM-SHA-256 with the client's first message; gives the server's.
+    /// Starts a SCRAM-SHA-256 exchange from the client's first message, and returns the server's.
     pub fn challenge(&self, name: &str, client_first: &[u8]) -> Result<(String, Challenge), WrongSecret> {
-        let (secret, principal) = self.find(name);
-        let begun = ScramServerAuth::new().on_client_first_message_with_secret(client_first, secret);
-        let (server_first, expected) = begun.map_err(|_| WrongSecret)?;
-        Ok((server_first, Challenge { expected, principal }))
+        let (user, principal) = self.look_up(name);
+        Challenge::start(user, principal, client_first)
     }
 
-    /// A user whose secret nobody knows. As long as the list is the same, so is his salt, on every node: he cannot tell that he is not on it.
+    /// Stands in for an unknown user. Like a real user's salt, its salt is the same on every node with this users file.
     fn decoy(&self, name: &str) -> User {
-        // All salts are known only to who knows all names. Nothing here may follow from a secret: whoever asks could guess it at his leisure.
+        // Only a client that knows all names knows all salts. Deriving the salt from a secret would allow offline guessing.
         let salts = |listed: &Watched<BTreeMap<String, User>>| -> Vec<u8> {
             listed.get().values().flat_map(|user| user.password.salt.clone()).collect()
         };
-        let key = STANDARD.encode(self.listed.as_ref().map_or_else(Vec::new, salts));
-        // One iteration is an HMAC.
-        let random = gen_salted_password(&key, name.as_bytes(), 1);
-        // As those that are listed have it.
-        let salt = STANDARD.encode(&random[..SALT_BYTES]).into_bytes();
-        let (stored_key, server_key) = (vec![0; KEY_BYTES], vec![0; KEY_BYTES]);
-        let password = Verifier { iterations: SCRAM_ITERATIONS, salt, stored_key, server_key };
-        User { role: Role::Reader, shards: String::new(), password }
+        let password = Verifier::decoy(&self.listed.as_ref().map_or_else(Vec::new, salts), name);
+        User { role: Role::Reader, shards: String::new(), password, also_accepted: Vec::new() }
     }
 
     fn look_up(&self, name: &str) -> (User, Option<Principal>) {
@@ -122,177 +107,37 @@ impl Users {
     }
 }
 
-impl Challenge {
-    /// Ends the exchange with the client's last message: the server's, by which he knows it as one that has his secret, and who he is.
-    pub fn answered(self, client_final: &[u8]) -> Result<(String, Principal), WrongSecret> {
-        let server_final = self.expected.on_client_final_message(client_final).map_err(|_| WrongSecret)?;
-        Ok((server_final, self.principal.ok_or(WrongSecret)?))
-    }
-}
-
 impl User {
-    /// A user with that secret, of which only what it is checked by is kept.
+    /// A user limited to the prefix `shards`. Only a verifier of `secret` is stored.
     pub fn new(role: Role, shards: &str, secret: &str) -> User {
-        let salt = random_nonce().into_bytes();
-        User { role, shards: shards.into(), password: Verifier::new(salt, SCRAM_ITERATIONS, secret) }
+        User { role, shards: shards.into(), password: Verifier::generate(secret), also_accepted: Vec::new() }
     }
 
-    fn principal(&self, name: &str) -> Principal {
+    /// The user's table in the users file.
+    pub fn entry(&self, name: &str) -> String {
+        toml::to_string(&BTreeMap::from([(name, self)])).expect("a table of strings is valid TOML")
+    }
+
+    /// The user's permissions.
+    pub fn principal(&self, name: &str) -> Principal {
         Principal { name: name.into(), role: self.role, shards: self.shards.clone() }
     }
 }
 
 fn read_list(path: &Path) -> Result<BTreeMap<String, User>, SecurityError> {
-    let text = std::fs::read_to_string(path).map_err(|e| SecurityError::new(path, e))?;
-    // Its whole error shows the line, and with it what may be a secret.
-    let users: BTreeMap<String, User> =
-        toml::from_str(&text).map_err(|e| SecurityError::new(path, e.message()))?;
-    if users.contains_key(NODE) {
-        return Err(SecurityError::new(path, format!("{NODE:?} is the name of the cluster's own nodes")));
+    let file = UsersFile::read(path)?;
+    for name in &file.repeated {
+        warn!(file = %path.display(), user = %Name(name), "user has several entries; using the last one");
     }
-    Ok(users)
+    Ok(file.users)
 }
 
-fn read_secret(path: &PathBuf) -> Result<User, SecurityError> {
-    Ok(User::new(Role::Admin, "", &cluster_secret(path)?))
-}
-
-impl Verifier {
-    fn new(salt: Vec<u8>, iterations: usize, secret: &str) -> Verifier {
-        let salted = gen_salted_password(secret, &salt, iterations);
-        match ScramSecret::verifier_from_salted_password(salt, salted, iterations) {
-            ScramSecret::Verifier { salt, iterations, stored_key, server_key } => {
-                Verifier { iterations, salt, stored_key, server_key }
-            }
-            ScramSecret::SaltedPassword { .. } => unreachable!("a verifier was asked for"),
-        }
-    }
-
-    fn secret(&self) -> ScramSecret {
-        let Verifier { iterations, salt, stored_key, server_key } = self.clone();
-        ScramSecret::Verifier { iterations, salt, stored_key, server_key }
-    }
-}
-
-impl TryFrom<String> for Verifier {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Verifier, &'static str> {
-        let parse = || {
-            let (head, keys) = text.strip_prefix(SCHEME)?.split_once('$')?;
-            let ((iterations, salt), (stored, server)) = (head.split_once(':')?, keys.split_once(':')?);
-            let bytes = |text: &str| STANDARD.decode(text).ok();
-            let key = |text| bytes(text).filter(|key| key.len() == KEY_BYTES);
-            let iterations =
-                iterations.parse().ok().filter(|iterations| (1..=ITERATIONS_MAX).contains(iterations))?;
-            Some(Verifier {
-                iterations,
-                salt: bytes(salt)?,
-                stored_key: key(stored)?,
-                server_key: key(server)?,
-            })
-        };
-        parse()
-            .ok_or("a password is kept as PostgreSQL keeps it, SCRAM-SHA-256$...; `headwater user` makes one")
-    }
-}
-
-impl From<Verifier> for String {
-    fn from(verifier: Verifier) -> String {
-        let [salt, stored, server] =
-            [verifier.salt, verifier.stored_key, verifier.server_key].map(|bytes| STANDARD.encode(bytes));
-        format!("{SCHEME}{}:{salt}${stored}:{server}", verifier.iterations)
-    }
-}
-
-/// Nothing of it belongs in a log.
-impl fmt::Debug for Verifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Verifier")
-    }
+fn read_secret(path: &Path) -> Result<User, SecurityError> {
+    let secrets = cluster_secrets(path)?;
+    let user = User::new(Role::Admin, "", &secrets[0]);
+    let also_accepted = secrets[1..].iter().map(|secret| user.password.with_secret(secret)).collect();
+    Ok(User { also_accepted, ..user })
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
-
-    use super::*;
-
-    /// The exchange with a client that was written elsewhere.
-    fn log_in(users: &Users, name: &str, secret: &str) -> Result<Principal, WrongSecret> {
-        let mut client = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
-        let (server_first, challenge) = users.challenge(name, client.message())?;
-        client.update(server_first.as_bytes()).unwrap();
-        let (server_final, principal) = challenge.answered(client.message())?;
-        client.finish(server_final.as_bytes()).unwrap();
-        Ok(principal)
-    }
-
-    #[test]
-    fn who_knows_his_secret_comes_in_as_what_he_is_listed() {
-        let dir = tempfile::tempdir().unwrap();
-        let (list, secret) = (dir.path().join("users.toml"), dir.path().join("secret"));
-        let listed = BTreeMap::from([("ann", User::new(Role::Writer, "a/", "sesame"))]);
-        fs::write(&list, toml::to_string(&listed).unwrap()).unwrap();
-        fs::write(&secret, "0123456789abcdef\n").unwrap();
-        let users = Users::open(Some(&list), &secret).unwrap();
-
-        let ann = Principal { name: "ann".into(), role: Role::Writer, shards: "a/".into() };
-        assert_eq!(log_in(&users, "ann", "sesame").unwrap(), ann);
-        assert_eq!(users.check("ann", "sesame").unwrap(), ann);
-        assert_eq!(log_in(&users, NODE, "0123456789abcdef").unwrap().role, Role::Admin);
-        for (name, secret) in [("ann", "Sesame"), ("ann", ""), ("bob", "sesame"), (NODE, "sesame"), ("", "")]
-        {
-            assert!(
-                log_in(&users, name, secret).is_err() && users.check(name, secret).is_err(),
-                "{name} {secret}"
-            );
-        }
-    }
-
-    /// Whoever asks for many names learns nothing of who is listed.
-    #[test]
-    fn an_unknown_name_is_asked_as_a_known_one_is() {
-        let dir = tempfile::tempdir().unwrap();
-        let (list, secret) = (dir.path().join("users.toml"), dir.path().join("secret"));
-        let listed = BTreeMap::from([("eve", User::new(Role::Writer, "", "sesame"))]);
-        fs::write(&list, toml::to_string(&listed).unwrap()).unwrap();
-        let open = |cluster_secret: &str| {
-            fs::write(&secret, cluster_secret).unwrap();
-            Users::open(Some(&list), &secret).unwrap()
-        };
-        let users = open("0123456789abcdef");
-        let salt_of = |users: &Users, name: &str| {
-            let client = ScramSha256::new(b"x", ChannelBinding::unsupported());
-            let (server_first, _) = users.challenge(name, client.message()).ok().unwrap();
-            server_first.split(',').find_map(|part| part.strip_prefix("s=")).unwrap().to_owned()
-        };
-        let salt = |name| salt_of(&users, name);
-        assert_eq!(
-            salt("ann"),
-            salt_of(&open("fedcba9876543210"), "ann"),
-            "also by another node, and no secret tells"
-        );
-        assert_ne!(salt("ann"), salt("bob"));
-        assert_eq!(salt("ann").len(), salt(NODE).len());
-    }
-
-    #[test]
-    fn a_bad_list_is_refused_without_telling_its_secrets() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("users.toml");
-        let plain = "[ann]\nrole = 'writer'\npassword = 'sesame'\n";
-        let reigns = toml::to_string(&BTreeMap::from([(NODE, User::new(Role::Admin, "", "s"))])).unwrap();
-        for (text, expected) in
-            [(plain, "headwater user"), (&*reigns, "cluster's own"), ("[ann]\nrole = 'king'\n", "king")]
-        {
-            fs::write(&file, text).unwrap();
-            let error = read_list(&file).unwrap_err().to_string();
-            assert!(error.contains(expected) && !error.contains("sesame"), "{error}");
-        }
-        fs::write(&file, "short").unwrap();
-        assert!(read_secret(&file).err().unwrap().to_string().contains("16 bytes"));
-    }
-}
+mod tests;

@@ -1,35 +1,20 @@
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use thiserror::Error;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::{error, info};
 
-/// How often it is looked whether files have changed, at most: only when what they hold is asked for.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+use crate::SecurityError;
 
-/// A file that cannot be used. The text names it, and says nothing of what is secret in it.
-#[derive(Debug, Error)]
-#[error("{path}: {why}", path = .path.display())]
-pub struct SecurityError {
-    /// The file.
-    pub path: PathBuf,
-    /// What is wrong.
-    pub why: String,
-}
-
-impl SecurityError {
-    pub(crate) fn new(path: &Path, why: impl ToString) -> SecurityError {
-        SecurityError { path: path.into(), why: why.to_string() }
-    }
-}
+/// The minimum time between checks for changed files. A check happens only on access.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 type Read<T> = dyn Fn() -> Result<T, SecurityError> + Send + Sync;
 
-/// What some files hold, read again once one of them has changed. If what is there then cannot be used, what was stays in use.
+/// A value that is reloaded when its files change. If a reload fails, the previous value stays in use.
 pub(crate) struct Watched<T> {
     files: Vec<PathBuf>,
     read: Box<Read<T>>,
@@ -40,12 +25,14 @@ struct Seen<T> {
     value: Arc<T>,
     /// Of the files when `value` was read.
     stamps: Vec<Option<Stamp>>,
-    /// Why they could not be read since; empty if they could.
-    wrong: String,
-    looked: Instant,
+    /// Why the latest reload failed.
+    error: Option<SecurityError>,
+    /// The number of successful reloads.
+    generation: u64,
+    polled: Instant,
 }
 
-/// When a file was last changed, and which it is: a new one may have been moved to its place.
+/// Modification time, inode and length. The inode detects a file that was replaced by a rename.
 type Stamp = (i64, i64, u64, u64);
 
 impl<T> Watched<T> {
@@ -53,39 +40,54 @@ impl<T> Watched<T> {
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<T, SecurityError> + Send + Sync + 'static,
     ) -> Result<Watched<T>, SecurityError> {
-        // Before they are read: a change in between is then seen as one.
+        // Stamp before reading, so that a concurrent change causes a reload.
         let stamps = stamps(&files);
-        let seen = Seen { value: Arc::new(read()?), stamps, wrong: String::new(), looked: Instant::now() };
+        let seen =
+            Seen { value: Arc::new(read()?), stamps, error: None, generation: 0, polled: Instant::now() };
         Ok(Watched { files, read: Box::new(read), seen: Mutex::new(seen) })
     }
 
     pub(crate) fn get(&self) -> Arc<T> {
-        let mut seen = self.seen.lock();
-        if seen.looked.elapsed() >= LOOK_EVERY {
-            self.look(&mut seen);
-        }
-        seen.value.clone()
+        self.current().value.clone()
     }
 
-    fn look(&self, seen: &mut Seen<T>) {
-        seen.looked = Instant::now();
+    #[cfg(feature = "server")]
+    pub(crate) fn generation(&self) -> u64 {
+        self.current().generation
+    }
+
+    #[cfg(feature = "server")]
+    pub(crate) fn reload_error(&self) -> Option<SecurityError> {
+        self.current().error.clone()
+    }
+
+    fn current(&self) -> MutexGuard<'_, Seen<T>> {
+        let mut seen = self.seen.lock();
+        if seen.polled.elapsed() >= POLL_INTERVAL {
+            self.poll(&mut seen);
+        }
+        seen
+    }
+
+    fn poll(&self, seen: &mut Seen<T>) {
+        seen.polled = Instant::now();
         let stamps = stamps(&self.files);
         if stamps == seen.stamps {
-            seen.wrong.clear();
+            seen.error = None;
             return;
         }
         match (self.read)() {
             Ok(value) => {
-                info!(files = ?self.files, "read again");
+                info!(files = ?self.files, "credentials reloaded");
+                seen.generation += 1;
                 (seen.value, seen.stamps) = (Arc::new(value), stamps);
-                seen.wrong.clear();
+                seen.error = None;
             }
-            // It is tried again at the next look: what is wrong may not be what the file holds.
+            // The next poll retries, because the error may be transient.
             Err(error) => {
-                let wrong = error.to_string();
-                if wrong != seen.wrong {
-                    error!(%error, "what has changed cannot be used: what was there before still holds");
-                    seen.wrong = wrong;
+                if seen.error.as_ref() != Some(&error) {
+                    error!(%error, "cannot reload credentials; keeping the previous ones");
+                    seen.error = Some(error);
                 }
             }
         }
@@ -104,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_file_is_read_again_and_a_bad_one_is_not_believed() {
+    fn a_changed_file_is_reloaded_unless_it_is_invalid() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("number");
         let write = |text: &str| std::fs::write(&file, text).unwrap();
@@ -120,14 +122,14 @@ mod tests {
         };
         let watched = Watched::open(vec![file.clone()], read).unwrap();
         let now = || {
-            watched.seen.lock().looked -= LOOK_EVERY;
+            watched.seen.lock().polled -= POLL_INTERVAL;
             *watched.get()
         };
         assert_eq!(now(), 1);
         write("22");
         assert_eq!(now(), 22);
         write("none");
-        assert_eq!(now(), 22, "what was there before still holds");
+        assert_eq!(now(), 22, "the previous value stays");
         write("4444");
         assert_eq!(now(), 4444);
         write("55555");

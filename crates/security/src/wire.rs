@@ -7,7 +7,7 @@ use rustls::Connection;
 /// Bytes taken from the socket at once: a whole record of TLS, which it could not decrypt in parts.
 const TAKEN_BYTES: usize = 18 << 10;
 
-/// A connection, encrypted or not, whose calls block, and that one thread may read while others write.
+/// A blocking connection, with or without TLS. One thread may read while others write.
 pub struct Wire {
     socket: TcpStream,
     tls: Option<Box<Tls>>,
@@ -38,12 +38,12 @@ impl Wire {
         Wire { socket, tls: Some(Box::new(Tls { connection: Mutex::new(connection), taken, sending })) }
     }
 
-    /// The socket: to set how long calls may take, or to wait for it.
+    /// The underlying socket, for setting timeouts or polling.
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }
 
-    /// Ends the connection, and with it calls that wait. Fails when it has ended already.
+    /// Shuts the connection down and wakes blocked calls. Fails if it is already closed.
     pub fn shutdown(&self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Both)
     }

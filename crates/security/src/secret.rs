@@ -1,0 +1,42 @@
+//! Secret files.
+
+use std::path::Path;
+
+use crate::SecurityError;
+use crate::file::{BOM, read_text};
+
+/// A shorter cluster secret could be guessed.
+const CLUSTER_SECRET_BYTES_MIN: usize = 16;
+/// Introduces a further secret. A line break alone cannot, because `openssl rand` wraps long secrets.
+const ALSO_ACCEPT: &str = "also-accept:";
+
+/// The secrets in a file, at least one. Clients authenticate with the first; a node accepts all of its own.
+///
+/// A BOM stays in the secret: SCRAM's normalization (RFC 4013) removes it.
+fn read_secrets(path: &Path, check: fn(&str) -> Result<(), String>) -> Result<Vec<String>, SecurityError> {
+    let text = read_text(path)?;
+    let mut start = 0;
+    let secrets = text.split(ALSO_ACCEPT).map(|part| {
+        check(part.trim_start_matches(BOM).trim())
+            .map_err(|why| SecurityError::after(path, &text.as_bytes()[..start], &why))?;
+        start += part.len() + ALSO_ACCEPT.len();
+        Ok(part.trim().to_owned())
+    });
+    secrets.collect()
+}
+
+pub(crate) fn cluster_secrets(path: &Path) -> Result<Vec<String>, SecurityError> {
+    read_secrets(path, |secret| match secret.len() {
+        CLUSTER_SECRET_BYTES_MIN.. => Ok(()),
+        _ => Err(format!(
+            "the cluster secret needs at least {CLUSTER_SECRET_BYTES_MIN} bytes; generate one with `openssl rand -base64 32`"
+        )),
+    })
+}
+
+pub(crate) fn user_secrets(path: &Path) -> Result<Vec<String>, SecurityError> {
+    read_secrets(path, |secret| match secret {
+        "" => Err("the secret is empty; save the one that `headwater user` printed".into()),
+        _ => Ok(()),
+    })
+}
