@@ -70,12 +70,15 @@ impl Keeper {
         status
     }
 
-    /// Uploads all committed log without delay, and waits until it is archived.
+    /// Uploads all committed log without delay, and waits until it can be restored.
     pub async fn finish(&self) {
         let end = self.wal.published();
         self.hurry.send_replace(true);
         // Cannot fail, because `self` owns the sender.
         let _ = self.archived.subscribe().wait_for(|archived| *archived >= end).await;
+        while self.status().has_gap {
+            sleep(POLL_MIN).await;
+        }
     }
 
     /// Archives for as long as the future is polled, and retries after failures.
@@ -148,10 +151,14 @@ impl Keeper {
         Ok(())
     }
 
-    /// Runs apart from the uploads, so the lag also grows while one hangs.
+    /// Runs apart from the uploads, so lag and gaps also show while one hangs or fails.
     async fn track_lag(&self) -> Infallible {
         loop {
             self.health.lock().sample(self.wal.published(), self.archived(), Instant::now());
+            let (oldest, (next, _)) = (self.wal.oldest(), self.place(self.archived()));
+            if Lsn::ZERO < next && next < oldest {
+                self.skip(next, oldest);
+            }
             sleep(POLL_MAX).await;
         }
     }

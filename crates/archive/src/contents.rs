@@ -18,6 +18,8 @@ pub(crate) struct LogObject {
     pub(crate) to: Lsn,
     /// Where it ended when it was written: past `to` if it was truncated since.
     pub(crate) written_to: Lsn,
+    /// Unix ms, on the store's clock.
+    uploaded_ms: u64,
 }
 
 /// A range of the log within one object.
@@ -68,7 +70,8 @@ impl Contents {
                 ObjectName::Log { from, bytes } => {
                     let to = from.advance(object.size - object.size % 8);
                     let written_to = to.max(from.advance(bytes));
-                    objects.log.push(LogObject { path: object.location, from, to, written_to });
+                    let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
+                    objects.log.push(LogObject { path: object.location, from, to, written_to, uploaded_ms });
                 }
                 ObjectName::Checkpoint { from, whole, time_ms } => {
                     let ObjectMeta { location: path, size: bytes, .. } = object;
@@ -85,11 +88,23 @@ impl Contents {
         self.dirs.get(&EpochDir::of(epoch))
     }
 
+    /// The archived epochs of a log, with their LSNs. A superseded RW may have written past its epoch's end.
+    fn epochs(&self, history: &History) -> impl Iterator<Item = (&EpochObjects, Range<Lsn>)> {
+        history.0.iter().filter_map(|epoch| {
+            let end = history.end_of_epoch_at(epoch.start).unwrap_or(Lsn::new(u64::MAX));
+            Some((self.of(epoch)?, epoch.start..end))
+        })
+    }
+
     /// The checkpoints of a log, newest first, except those with records that a promotion discarded (E4).
     pub(crate) fn checkpoints_of(&self, history: &History) -> std::vec::IntoIter<&Checkpoint> {
-        let all =
-            history.0.iter().filter_map(|epoch| self.of(epoch)).flat_map(|objects| &objects.checkpoints);
-        let mut valid = Vec::from_iter(all.filter(|checkpoint| history.has(checkpoint.whole)));
+        let mut valid = Vec::new();
+        for (objects, epoch) in self.epochs(history) {
+            // After a rollback, a later epoch reuses the LSNs past this epoch's end.
+            let is_valid =
+                |checkpoint: &&Checkpoint| checkpoint.from <= epoch.end && history.has(checkpoint.whole);
+            valid.extend(objects.checkpoints.iter().filter(is_valid));
+        }
         valid.sort_by_key(|checkpoint| Reverse(checkpoint.from));
         valid.into_iter()
     }
@@ -99,15 +114,20 @@ impl Contents {
         self.checkpoints_of(history).next().map_or(Lsn::ZERO, |newest| newest.from)
     }
 
-    /// The objects of a log in order, each with the end of its epoch. A superseded RW may have written past that end.
+    /// The objects of a log in order, each with the end of its epoch.
     fn objects(&self, history: &History) -> impl Iterator<Item = (&LogObject, Lsn)> {
-        history.0.iter().flat_map(move |epoch| {
-            let end = history.end_of_epoch_at(epoch.start).unwrap_or(Lsn::new(u64::MAX));
-            let objects = self.of(epoch).into_iter().flat_map(|objects| &objects.log);
-            objects
-                .filter(move |object| (epoch.start..end).contains(&object.from))
-                .map(move |object| (object, end))
+        self.epochs(history).flat_map(|(objects, Range { start, end })| {
+            let within = objects.log.iter().filter(move |object| (start..end).contains(&object.from));
+            within.map(move |object| (object, end))
         })
+    }
+
+    /// A directory with log that was uploaded after `since_ms`, and after all the log of `history`. Its RW may
+    /// still be running on another branch.
+    pub(crate) fn active_branch(&self, history: &History, since_ms: u64) -> Option<&EpochDir> {
+        let latest = self.objects(history).map(|(object, _)| object.uploaded_ms).fold(since_ms, u64::max);
+        let is_active = |objects: &EpochObjects| objects.log.iter().any(|object| object.uploaded_ms > latest);
+        self.dirs.iter().find_map(|(dir, objects)| is_active(objects).then_some(dir))
     }
 
     /// All archived log from `at` on, in order and without overlap.

@@ -8,7 +8,7 @@ use thiserror::Error;
 /// Why an operation on an archive failed.
 #[derive(Debug, Error)]
 pub enum ArchiveError {
-    /// The location is invalid or missing.
+    /// The location is invalid, missing, or used by another branch of the log.
     #[error("cannot use the archive {place}: {why}")]
     Place {
         /// As given.
@@ -57,7 +57,7 @@ pub enum ArchiveError {
     Nothing,
     /// The requested point is in a gap or past the end of the log.
     #[error(
-        "the archived log ends or has a gap at LSN {end}; `headwater archive verify` lists the points that can be restored"
+        "the archived log ends or has a gap at LSN {end}; `headwater archive verify` lists the LSNs that `--lsn` can restore"
     )]
     TooShort {
         /// Where it ends.

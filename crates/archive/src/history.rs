@@ -37,13 +37,12 @@ impl Log {
         (1..=CLUSTER_NAME_BYTES_MAX).contains(&self.cluster.len())
             && self.segment_bytes.is_power_of_two()
             && SEGMENT_BYTES.contains(&self.segment_bytes)
-            && self.history.current().is_some()
             && self.history.is_sound(self.segment_bytes)
     }
 
-    fn from_json(json: &[u8]) -> serde_json::Result<Log> {
+    fn from_json(dir: EpochDir, json: &[u8]) -> serde_json::Result<Log> {
         let log: Log = serde_json::from_slice(json)?;
-        if log.is_valid() {
+        if log.is_valid() && log.history.current().map(EpochDir::of) == Some(dir) {
             Ok(log)
         } else {
             Err(Error::custom("invalid cluster name, segment size or epochs"))
@@ -66,16 +65,16 @@ impl Archive {
     /// The log of the newest epoch that can be identified. `None` if there is nothing to start a restore from.
     pub(crate) async fn newest_log(&self, contents: &Contents) -> Result<Option<Log>, ArchiveError> {
         let Some(&EpochDir { epoch, .. }) = contents.dirs.keys().next_back() else { return Ok(None) };
-        let folders =
+        let newest =
             Vec::from_iter(contents.dirs.keys().filter(|dir| dir.epoch == epoch).map(ToString::to_string));
-        if folders.len() > 1 {
-            return Err(ArchiveError::Forked { epoch, folders });
+        if newest.len() > 1 {
+            return Err(ArchiveError::Forked { epoch, folders: newest });
         }
         // The epochs known from their first records, oldest first. Their predecessor is among `candidates`.
         let mut later: Vec<EpochStart> = Vec::new();
         let mut candidates = Vec::from_iter(&contents.dirs);
         while let Some((dir, objects)) = candidates.pop() {
-            if let Some(mut log) = self.stored_log(objects).await? {
+            if let Some(mut log) = self.stored_log(*dir, objects).await? {
                 log.history.0.extend(&later);
                 if log.is_valid() {
                     return Ok(Some(log));
@@ -100,11 +99,21 @@ impl Archive {
         Ok(None)
     }
 
+    /// The error for an RW whose uploads to `dir` are not part of the history that a restore follows.
+    pub(crate) fn diverged(&self, dir: EpochDir, followed: &History) -> ArchiveError {
+        let why = format!(
+            "a restore would follow a different history, up to epoch {}, and ignore the latest log in {dir}; \
+             unless that RW is stale, give the cluster a new archive",
+            followed.epoch()
+        );
+        ArchiveError::Place { place: format!("/{}", self.root), why }
+    }
+
     /// The history up to an epoch, from its `history.json` or one of its checkpoints.
-    async fn stored_log(&self, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
+    async fn stored_log(&self, dir: EpochDir, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
         if let Some(object) = &objects.history {
             let corrupt = |source| ArchiveError::History { object: object.location.to_string(), source };
-            return Log::from_json(&self.get(&object.location).await?).map(Some).map_err(corrupt);
+            return Log::from_json(dir, &self.get(&object.location).await?).map(Some).map_err(corrupt);
         }
         for checkpoint in &objects.checkpoints {
             if let Some(About { cluster, cluster_id, segment_bytes, history, .. }) =

@@ -18,7 +18,7 @@ impl Archive {
     /// from the `AWS_` variables. The archive need not be reachable yet.
     pub fn open(place: &str) -> Result<Archive, ArchiveError> {
         let opened = if place.contains("://") { open_url(place) } else { open_directory(place.into()) };
-        opened.map_err(|why| ArchiveError::Place { place: place.to_owned(), why: why.to_string() })
+        opened.map_err(|why| ArchiveError::Place { place: without_password(place), why: why.to_string() })
     }
 
     /// Fails if the archive is a directory that does not exist.
@@ -36,6 +36,13 @@ impl Archive {
             Err(error) => error.to_string(),
         };
         Err(ArchiveError::Place { place, why })
+    }
+}
+
+fn without_password(place: &str) -> String {
+    match place.split_once("://").zip(place.rsplit_once('@')) {
+        Some(((scheme, _), (_, rest))) => format!("{scheme}://...@{rest}"),
+        None => place.to_owned(),
     }
 }
 

@@ -57,6 +57,9 @@ impl Archive {
         self.check_directory().await?;
         let contents = self.contents().await?;
         let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
+        if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {
+            return Err(self.diverged(*dir, &log.history));
+        }
         for checkpoint in contents.checkpoints_of(&log.history) {
             if checkpoint.time_ms > keep_from_ms {
                 continue;

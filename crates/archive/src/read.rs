@@ -14,7 +14,7 @@ use object_store::{ListResult, ObjectStore, ObjectStoreExt};
 
 use crate::contents::{Checkpoint, Contents, Extent};
 use crate::names::EpochDir;
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, Log};
 
 /// Bytes of a checkpoint per request.
 const PIECE_BYTES: u64 = 32 << 20;
@@ -79,13 +79,15 @@ impl Archive {
         Ok(())
     }
 
-    /// Downloads a checkpoint to a temporary file in `scratch`, and calls `read` on that file.
+    /// Downloads a checkpoint to a temporary file in `scratch`, and calls `read` on that file. Returns the record
+    /// after which replay starts.
     pub(crate) async fn read_checkpoint(
         &self,
+        log: &Log,
         checkpoint: &Checkpoint,
         scratch: &std::path::Path,
         read: impl FnOnce(&std::path::Path) -> Result<(About, Info), OpenError>,
-    ) -> Result<About, ArchiveError> {
+    ) -> Result<LastRecord, ArchiveError> {
         // The file has no name, so an interrupted command leaves nothing behind.
         let mut copy = tempfile::tempfile_in(scratch).map_err(FileError::of("create a file in", scratch))?;
         self.copy_checkpoint(checkpoint, 0, &mut copy).await?;
@@ -93,7 +95,12 @@ impl Archive {
         if let Err(OpenError::Checkpoint { file, .. } | OpenError::Version { file, .. }) = &mut read {
             *file = checkpoint.path.to_string().into();
         }
-        Ok(read?.0)
+        let About { cluster_id, from, .. } = read?.0;
+        if (cluster_id, from.lsn) != (log.cluster_id, checkpoint.from) || log.history.excludes(&from) {
+            let what = format!("{} belongs to another log or position", checkpoint.path);
+            return Err(ArchiveError::Replay { lsn: checkpoint.from, what });
+        }
+        Ok(from)
     }
 
     /// Verifies the records in `extents`, which continue `last`, and passes them to `visit` until it breaks.

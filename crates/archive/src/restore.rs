@@ -45,7 +45,7 @@ pub struct Restored {
     pub lsn: Lsn,
     /// The time of that record, in Unix ms.
     pub time_ms: u64,
-    /// The archive has later log beyond a gap, which cannot be restored.
+    /// The archive has later log or a later checkpoint, beyond a gap.
     pub is_cut_short: bool,
     /// The archive has no later record. Changes between this one and a requested time may be missing.
     pub is_last: bool,
@@ -107,16 +107,18 @@ impl Archive {
                 replay => replay?,
             };
             // The gap may hold changes from before the requested time.
-            let has_more =
+            let has_gap =
                 contents.log_end(&log.history) > end || contents.orphans(&log.history).next().is_some();
-            let is_cut_short = !replay.is_over && has_more;
-            if is_cut_short && matches!(until, Until::Time(_)) {
+            // Checkpoints are uploaded sooner than log. One that is ahead shows that changes are missing.
+            let is_behind = contents.checkpoints_of(&log.history).any(|checkpoint| checkpoint.whole > end);
+            let is_cut_short = !replay.is_over && (has_gap || is_behind);
+            if is_cut_short && has_gap && matches!(until, Until::Time(_)) {
                 return Err(ArchiveError::TooShort { end });
             }
             if replay.last.lsn == Lsn::ZERO {
                 return Err(ArchiveError::Nothing);
             }
-            return begin_cluster(&dir, log.clone(), &replay, is_cut_short);
+            return bootstrap_cluster(&dir, log.clone(), &replay, is_cut_short);
         }
         Err(why)
     }
@@ -135,7 +137,8 @@ impl Archive {
         let state = ShardLog::new();
         let mut last = LastRecord::default();
         if let Some(begin) = begin {
-            last = self.read_checkpoint(begin, dir.path(), |path| checkpoint::load(path, &state)).await?.from;
+            last =
+                self.read_checkpoint(log, begin, dir.path(), |path| checkpoint::load(path, &state)).await?;
         }
         let mut fetched = total - log_bytes;
         progress(fetched, total);
@@ -163,7 +166,7 @@ impl Archive {
 }
 
 /// Writes the checkpoint from which the new cluster's RW starts.
-fn begin_cluster(
+fn bootstrap_cluster(
     dir: &DataDir,
     log: Log,
     replay: &Replay,

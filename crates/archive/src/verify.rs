@@ -1,4 +1,4 @@
-//! Checking every checksum in an archive, and finding the points that can be restored.
+//! Verifying an archive, and finding the points that can be restored.
 
 use std::ops::ControlFlow;
 
@@ -19,7 +19,7 @@ pub struct Verification {
     pub checkpoints: u64,
     /// The bytes read.
     pub bytes: u64,
-    /// Corrupt objects and gaps. Without any, every point from the oldest range to the end of the log can be restored.
+    /// Corrupt objects and gaps. A checkpoint that is ahead of the log is not one: the log may be on its way.
     pub problems: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub struct RestorableRange {
     pub from_time_ms: u64,
     /// The end of the last record.
     pub to_lsn: Lsn,
-    /// The time of the last record.
+    /// The time of the last record. A gap may hold more of that millisecond; then only `to_lsn` selects this point.
     pub to_time_ms: u64,
 }
 
@@ -140,12 +140,6 @@ impl Archive {
         log: &Log,
         checkpoint: &Checkpoint,
     ) -> Result<LastRecord, ArchiveError> {
-        let about = self.read_checkpoint(checkpoint, &std::env::temp_dir(), checkpoint::verify).await?;
-        if (about.cluster_id, about.from.lsn) != (log.cluster_id, checkpoint.from) {
-            let what =
-                format!("{} holds LSN {} of cluster {}", checkpoint.path, about.from.lsn, about.cluster_id);
-            return Err(ArchiveError::Replay { lsn: checkpoint.from, what });
-        }
-        Ok(about.from)
+        self.read_checkpoint(log, checkpoint, &std::env::temp_dir(), checkpoint::verify).await
     }
 }

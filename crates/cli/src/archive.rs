@@ -14,7 +14,7 @@ use crate::{time, units};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ArchiveCommand {
-    /// Check every checksum and list the points that can be restored; exits with 6 on corruption or a gap
+    /// Verify checksums and list the points that can be restored; exits with 6 on corruption or a gap
     Verify {
         /// The archive: a directory or s3://BUCKET/PREFIX
         #[arg(env = "HEADWATER_ARCHIVE")]

@@ -59,11 +59,11 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         "requested_time_ms": args.time.map(|time| time.unix_ms),
     });
     if is_cut_short {
-        out.note(format_args!("the archive has a gap: changes after LSN {lsn} cannot be restored"));
+        out.note(format_args!("the archive has a gap: the changes after LSN {lsn} were not restored"));
     }
     if is_last && args.time.is_some() {
         out.note(format_args!(
-            "the archive ends at {}; any changes between then and the requested time are missing",
+            "the restored log ends at {}; any changes between then and the requested time are missing",
             time::format(time_ms)
         ));
     }

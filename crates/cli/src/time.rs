@@ -16,7 +16,7 @@ pub(crate) struct Time {
     pub(crate) assumes_utc: bool,
 }
 
-/// Parses ISO 8601, RFC 3339 and RFC 2822 times, as `date`, Git and PostgreSQL print them.
+/// Parses ISO 8601, RFC 3339 and RFC 2822 times.
 pub(crate) fn parse(text: &str) -> Result<Time, String> {
     timestamp(text.trim())
         .and_then(|(time, assumes_utc)| {

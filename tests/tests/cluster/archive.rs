@@ -275,6 +275,10 @@ async fn an_archive_that_was_away_is_taken_up_again() {
     };
     // Two checkpoints' log, what is kept, and the space ahead.
     writer.write_slowly_while("the log does not stay bounded", || log_files() >= 20).await;
+    writer
+        .write_slowly_while("no gap is logged", || !cluster.rw.log().contains("the archive has a gap"))
+        .await;
+    cluster.rw.until_report("it reports the gap", |report| report.archive.as_ref().unwrap().has_gap).await;
     fs::remove_file(&archive).unwrap();
     fs::rename(&aside, &archive).unwrap();
     writer.write(300).await;
@@ -318,6 +322,10 @@ async fn a_checkpoint_that_was_quicker_than_the_log_leaves_no_gap() {
         assert!(Instant::now() < patience, "no checkpoint from beyond the archived log");
     }
     cluster.rw.kill();
+    let (to, time) = (dir.path().join("early"), support::rfc3339(writer.states[1].1));
+    let (_, early) =
+        restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap(), "--time", &time]).await;
+    assert_eq!(early["is_cut_short"], true, "{early}");
     cluster.rw.set("archive-every", "50ms");
     cluster.rw.start().await;
     archived(&cluster.rw, writer.end).await;

@@ -20,6 +20,8 @@ pub(super) struct Health {
     pub(super) base: Lsn,
     /// The end of the last range that neither the archive nor this node has.
     pub(super) gap_end: Lsn,
+    /// Set while a restore would ignore this RW's uploads.
+    pub(super) divergence: Option<String>,
     errors: [Option<String>; 2],
     /// Commit LSNs that were not archived yet, in ascending order, with the time each was first seen.
     pending: VecDeque<(Lsn, Instant)>,
@@ -50,7 +52,7 @@ impl Health {
         let oldest = self.pending.iter().find(|(lsn, _)| *lsn > archived);
         let mut status = ArchiveStatus::default();
         status.lag_ms = oldest.map_or(0, |(_, since)| now.duration_since(*since).as_millis() as u64);
-        status.error = self.errors.iter().flatten().next().cloned();
+        status.error = self.errors.iter().chain([&self.divergence]).flatten().next().cloned();
         status.has_gap = self.base < self.gap_end;
         status
     }

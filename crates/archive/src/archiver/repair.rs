@@ -4,7 +4,7 @@
 //! log, or the whole log, so it can make the latest state restorable again.
 
 use headwater_protocol::{EpochStart, Lsn};
-use headwater_wal::LogIdentity;
+use headwater_wal::{LogIdentity, checkpoint};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tracing::warn;
@@ -20,12 +20,22 @@ impl Keeper {
         let _exclusive = self.repairing.lock().await;
         self.archive.check_directory().await?;
         let (contents, history) = (self.archive.contents().await?, self.wal.history());
-        self.check_owner(&contents).await?;
-        if contents.of(self.epoch()).is_none_or(|objects| objects.history.is_none()) {
+        let (log, is_corrupt) = match self.archive.newest_log(&contents).await {
+            Err(ArchiveError::History { .. }) => (None, true),
+            log => (log?, false),
+        };
+        self.check_owner(&contents, log.as_ref())?;
+        self.check_branch(&contents, log.as_ref());
+        if is_corrupt || contents.of(self.epoch()).is_none_or(|objects| objects.history.is_none()) {
             self.upload_history().await?;
         }
         let base = contents.newest_base(history);
-        self.health.lock().base = self.place(base).0;
+        let intact = if self.is_truncated(&contents, base) { Lsn::ZERO } else { self.place(base).0 };
+        {
+            // Only the checkpoint task, which passes `end`, knows that no checkpoint was uploaded since the listing.
+            let mut health = self.health.lock();
+            health.base = if end.is_some() { intact } else { health.base.max(intact) };
+        }
         // Log before both the oldest object and the newest checkpoint was pruned, and stays deleted.
         let start = contents.log_start(history).map_or(base, |start| start.min(base));
         let end = end.unwrap_or_else(|| contents.log_end(history));
@@ -50,9 +60,32 @@ impl Keeper {
         }
     }
 
-    async fn check_owner(&self, contents: &Contents) -> Result<(), ArchiveError> {
+    /// Whether this node has the checkpoint at `from`, and no archived copy has its size.
+    fn is_truncated(&self, contents: &Contents, from: Lsn) -> bool {
+        let local = checkpoint::list(self.wal.dir().path()).unwrap_or_default();
+        let size = local.iter().find(|(lsn, _)| *lsn == from).and_then(|(_, file)| file.metadata().ok());
+        let mut copies = contents.checkpoints_of(self.wal.history()).filter(|copy| copy.from == from);
+        size.is_some_and(|size| copies.all(|copy| copy.bytes != size.len()))
+    }
+
+    /// Reports a forced promotion or a rollback that left another branch as the archive's newest. Uploads continue,
+    /// because they count once the operator moves that branch away.
+    fn check_branch(&self, contents: &Contents, newest: Option<&Log>) {
+        let ours = self.wal.history();
+        let is_ahead = contents.log_end(ours) > self.wal.appended();
+        let other =
+            newest.filter(|log| is_ahead || (log.history.epoch() >= ours.epoch() && log.history != *ours));
+        let error =
+            other.map(|log| self.archive.diverged(EpochDir::of(self.epoch()), &log.history).to_string());
+        let previous = std::mem::replace(&mut self.health.lock().divergence, error.clone());
+        if let (None, Some(error)) = (previous, error) {
+            warn!(error, "the archive has diverged from this RW's log");
+        }
+    }
+
+    fn check_owner(&self, contents: &Contents, newest: Option<&Log>) -> Result<(), ArchiveError> {
         let has_our_epoch = || self.wal.history().0.iter().any(|epoch| contents.of(epoch).is_some());
-        let found = match (self.archive.newest_log(contents).await?, contents.dirs.keys().next_back()) {
+        let found = match (newest, contents.dirs.keys().next_back()) {
             (Some(log), _) if log.cluster_id != self.wal.cluster_id() => {
                 format!("{} ({})", log.cluster, log.cluster_id)
             }

@@ -44,7 +44,8 @@ impl Keeper {
         Ok(from.advance(bytes))
     }
 
-    fn skip(&self, from: Lsn, to: Lsn) -> Lsn {
+    /// Records that the log in this range can no longer be archived, and returns its end.
+    pub(super) fn skip(&self, from: Lsn, to: Lsn) -> Lsn {
         let mut health = self.health.lock();
         // An archive that was added to an existing cluster starts late. That is no reason to warn.
         if to > health.gap_end && from > Lsn::ZERO {
@@ -70,8 +71,8 @@ impl Keeper {
         // The open file stays readable if the node deletes it.
         let opened = File::open(file).map_err(FileError::of("open", file))?;
         // The checkpoint is complete, so none of its records is later than the log's newest.
-        let name =
-            ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms: self.wal.time_ms() };
+        let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
+        let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms };
         let Some(epoch) = about.history.current() else { return Ok(()) };
         let path = self.archive.path(EpochDir::of(epoch), name);
         let failed = ArchiveError::store("write", &path);

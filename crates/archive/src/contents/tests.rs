@@ -49,6 +49,7 @@ fn what_an_rw_wrote_after_it_was_passed_over_is_no_part_of_the_log() {
         (EpochDir { node: A, ..IN_B }, "4000-2.log", 999),
         (IN_A, "200-640-5.checkpoint", 7),
         (IN_A, "200-960-6.checkpoint", 7),
+        (IN_A, "9000-9000-8.checkpoint", 7),
         (EpochDir { node: A, ..IN_B }, "4000-4104-7.checkpoint", 7),
     ]);
     assert_eq!(ranges(&contents, 0), (vec![(0, 480), (480, 800), (4000, 4160)], 4160));

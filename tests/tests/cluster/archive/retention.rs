@@ -69,6 +69,14 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
     archived(abandoned, lsn).await;
     abandoned.kill();
 
+    // The original RW does not know of the higher epoch, which a restore would follow.
+    cluster.rw.start().await;
+    let report =
+        cluster.rw.until_report("it archives", |report| report.positions.archived > Some(writer.end)).await;
+    assert!(report.archive.unwrap().error.unwrap().contains("a different history"));
+    cluster.rw.kill();
+    assert_eq!(prune(&archive, &["--keep", "1h"]).await.0, 1);
+
     // The second promotion starts the same epoch as the first, and the restart passes it.
     let survivor = &mut cluster.ros[1];
     survivor.set("archive", "none").start().await;
@@ -140,14 +148,21 @@ async fn prune_keeps_the_retention_period_restorable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_rw_replaces_expired_objects() {
+async fn an_idle_rw_replaces_expired_and_truncated_objects() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("archive");
     let cluster = start(&archive, "64KiB", &[]).await;
     let mut writer = Writer::new(&cluster).await;
     write_checkpoints(&mut writer, &cluster.rw, &archive, 2).await;
-    for expired in [&[".log", ".checkpoint", ".json"][..], &[".checkpoint"]] {
-        delete(expired.iter().flat_map(|suffix| objects(&archive, suffix)));
+    let rounds = [
+        (&[".log", ".checkpoint", ".json"][..], false),
+        (&[".checkpoint"], false),
+        (&[".checkpoint", ".json"], true),
+    ];
+    for (suffixes, truncate) in rounds {
+        for object in suffixes.iter().flat_map(|suffix| objects(&archive, suffix)) {
+            if truncate { fs::write(object, "").unwrap() } else { delete([object]) }
+        }
         let is_repaired = || async {
             let (_, report) = verify(&archive).await;
             let reaches_end = report["ranges"].as_array()?.last()?["to_lsn"] == writer.end.get();

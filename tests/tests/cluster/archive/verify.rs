@@ -1,4 +1,4 @@
-//! `archive verify` finds each kind of damage, and `restore` agrees with it.
+//! `archive verify` finds corruption and gaps, and `restore` agrees with it.
 
 use super::support::*;
 use super::*;
@@ -49,11 +49,21 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
         flip_bit(object);
     }
     let last = log.last().unwrap();
+    let history = last.with_file_name("history.json");
+    let (json, node) = (
+        fs::read_to_string(&history).unwrap(),
+        fs::read_to_string(cluster.rw.data_dir().join("node")).unwrap(),
+    );
+    let (before, after) = json.rsplit_once(node.trim()).unwrap();
+    fs::write(&history, format!("{before}ffffffff-ffff-ffff-ffff-ffffffffffff{after}")).unwrap();
+    assert_eq!((verify(&archive).await.0, restore_anywhere(&archive, &[]).await.0), (6, 6));
+    delete([history]);
+
     fs::write(last, &fs::read(last).unwrap()[..8]).unwrap();
     assert_problem(&archive, &format!("to {} is missing", writer.end), 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
 
-    delete([&log[first_epoch], &last.with_file_name("history.json")]);
+    delete([&log[first_epoch]]);
     assert_problem(&archive, "nor the start of its log", 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
     assert_eq!(restore_anywhere(&archive, &["--time", &rfc3339(now_ms())]).await.0, 1);
