@@ -326,7 +326,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     let (address, listening) = stranger(b"").await;
     let mut ro = cluster.ro("of-nothing", &address, "auto");
     ro.start().await;
-    ro.logged(&format!("{address}: it hangs up; is that a Headwater node?")).await;
+    ro.logged(&format!("{address}: connection closed during the handshake; is that a Headwater node?")).await;
     assert!(ro.is_running());
     listening.abort();
     assert_works(&cluster).await;
@@ -388,7 +388,7 @@ async fn an_ro_whose_rw_is_not_there_yet_tries_on() {
     let mut late = Node::rw(cluster.dir.path(), "late");
     let mut ro = cluster.ro("ro", late.address(), "auto");
     ro.start().await;
-    ro.logged("not attached to the RW; trying on").await;
+    ro.logged("not attached to the RW; retrying").await;
     let upstream = ro.status().await.upstream.unwrap();
     assert!(!upstream.connected && upstream.why.contains("refused"), "{upstream:?}");
     late.start().await;

@@ -1,4 +1,10 @@
-//! Who is let in, by which name, to what; and that what goes between nodes and clients is encrypted where it is said to be.
+//! Authentication, authorization and TLS.
+
+mod listing;
+mod page;
+mod rotation;
+mod tls;
+mod user_command;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use bytes::{BufMut, Bytes};
 use futures_util::future::join_all;
 use headwater_client::{Cas, ClientError, Connection};
-use headwater_protocol::frame::{REPLICATION, opening};
+use headwater_protocol::frame::{CLIENT, FLAGS_AT, LOGIN, REPLICATION, opening};
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_security::Identity;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, find_program, free_port};
@@ -25,16 +31,16 @@ fn shard(name: &str) -> ShardName {
     ShardName::new(name).unwrap()
 }
 
-/// The files of a cluster that lets in nobody whom it does not know.
-struct Locks(TempDir);
+/// The secret, users and certificates of a cluster.
+struct Files(TempDir);
 
-impl Locks {
-    fn new() -> Locks {
-        let locks = Locks(tempfile::tempdir().unwrap());
-        fs::write(locks.path("secret"), "a secret of the nodes alone\n").unwrap();
-        fs::write(locks.path("users.toml"), "").unwrap();
-        locks.certify();
-        locks
+impl Files {
+    fn new() -> Files {
+        let files = Files(tempfile::tempdir().unwrap());
+        fs::write(files.path("secret"), "a secret of the nodes alone\n").unwrap();
+        fs::write(files.path("users.toml"), "").unwrap();
+        files.certify(|_| ());
+        files
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -42,12 +48,13 @@ impl Locks {
     }
 
     /// A new authority, and a certificate by it for nodes of this host.
-    fn certify(&self) {
+    fn certify(&self, adjust: fn(&mut CertificateParams)) {
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        adjust(&mut params);
         let certificate = params.signed_by(&key, &authority).unwrap();
         // Each file is there whole, as whoever renews certificates sees to.
         for (name, pem) in
@@ -71,20 +78,52 @@ impl Locks {
         Identity::default().trusting(&self.path("ca")).unwrap()
     }
 
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Runs `headwater user --file` and returns its output.
+    fn user(&self, args: &[&str]) -> String {
+        let output =
+            headwater(&[&["user", "--file", self.path("users.toml").to_str().unwrap()], args].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().into()
+    }
+
+    fn flags(&self) -> [(&'static str, String); 5] {
+        [
+            ("secret-file", "secret"),
+            ("users", "users.toml"),
+            ("tls-cert", "cert"),
+            ("tls-key", "key"),
+            ("tls-ca", "ca"),
+        ]
+        .map(|(flag, name)| (flag, self.path(name).display().to_string()))
+    }
+
     /// Every node has the same files, as any may become the RW.
     async fn cluster(&self, transports: &[&str]) -> Cluster {
-        let files =
-            ["secret", "users.toml", "cert", "key", "ca"].map(|name| self.path(name).display().to_string());
-        let [secret, users, cert, key, ca] = &files;
-        let flags = [
-            ("secret-file", &**secret),
-            ("users", users),
-            ("tls-cert", cert),
-            ("tls-key", key),
-            ("tls-ca", ca),
-        ];
-        Cluster::start_of_equals(&flags, transports).await
+        let flags = self.flags();
+        Cluster::start_of_equals(&flags.each_ref().map(|(flag, path)| (*flag, &**path)), transports).await
     }
+
+    /// An RW with all three endpoints, not started yet.
+    fn rw(&self) -> Node {
+        let mut node = Node::rw(self.0.path(), "rw");
+        node.set("pg-listen", "127.0.0.1:0").set("http-listen", "127.0.0.1:0");
+        for (flag, path) in self.flags() {
+            node.set(flag, path);
+        }
+        node
+    }
+}
+
+async fn sql(node: &Node, user: &str, secret: &str) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
+    let url = format!("postgresql://{}", node.status().await.doors.pg.unwrap());
+    let mut config: tokio_postgres::Config = url.parse().unwrap();
+    let (client, connection) = config.user(user).password(secret).connect(tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
 }
 
 fn headwater(args: &[&str]) -> Output {
@@ -101,8 +140,8 @@ fn denied<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_behind_locks_does_all_that_another_does() {
-    let locks = Locks::new();
-    let mut cluster = locks.cluster(&["shm", "tcp"]).await;
+    let files = Files::new();
+    let mut cluster = files.cluster(&["shm", "tcp"]).await;
     let client = cluster.client().await;
     // More than any buffer on the way holds.
     let data = Bytes::from(vec![7; 12 << 10]);
@@ -130,8 +169,8 @@ async fn a_cluster_behind_locks_does_all_that_another_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_lease_works_over_tls() {
-    let locks = Locks::new();
-    let mut cluster = locks.cluster(&["tcp"]).await;
+    let files = Files::new();
+    let mut cluster = files.cluster(&["tcp"]).await;
     let holder = &mut cluster.ros[0];
     holder.kill();
     holder.set("read-lease", "on").start().await;
@@ -144,17 +183,17 @@ async fn a_read_lease_works_over_tls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_comes_in_who_does_not_know_his_secret() {
-    let locks = Locks::new();
-    let ann = locks.add_user("ann", "writer", "a/");
-    let cluster = locks.cluster(&["shm"]).await;
+    let files = Files::new();
+    let ann = files.add_user("ann", "writer", "a/");
+    let cluster = files.cluster(&["shm"]).await;
     for node in cluster.nodes() {
-        let (trusting, address) = (locks.trusting(), node.address());
+        let (trusting, address) = (files.trusting(), node.address());
         for (identity, expected) in [
-            (Identity::default(), "wants to know who asks"),
-            (trusting.clone(), "wants to know who asks"),
-            (trusting.clone().user("ann", "wrong"), "does not take"),
-            (trusting.clone().user("bob", &ann), "does not take"),
-            (trusting.clone().user("node", &ann), "does not take"),
+            (Identity::default(), "requires authentication"),
+            (trusting.clone(), "requires authentication"),
+            (trusting.clone().user("ann", "wrong"), "authentication failed"),
+            (trusting.clone().user("bob", &ann), "authentication failed"),
+            (trusting.clone().user("node", &ann), "authentication failed"),
         ] {
             let error = open(node, identity).await.err().unwrap();
             let is_that = matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains(expected));
@@ -163,7 +202,7 @@ async fn nobody_comes_in_who_does_not_know_his_secret() {
         // A node's certificate is looked at: another authority vouches for it.
         locks_of_others(node).await;
         // By the wire: who does not log in hears nothing but the opening, whatever he asks.
-        for protocol in [headwater_protocol::frame::CLIENT, REPLICATION] {
+        for protocol in [CLIENT, REPLICATION] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(&[&opening(protocol)[..], &[0; 64]].concat()).await.unwrap();
             let mut heard = Vec::new();
@@ -172,11 +211,12 @@ async fn nobody_comes_in_who_does_not_know_his_secret() {
         }
     }
     // A user is no node: nothing of the log is for him, and no region.
-    let others = Locks::new();
+    let others = Files::new();
     fs::write(others.path("secret"), "a secret of some other cluster's nodes").unwrap();
-    for (name, secret, expected) in
-        [("nobody", None, "wants to know who asks"), ("other", Some("secret"), "does not take \"node\"")]
-    {
+    for (name, secret, expected) in [
+        ("nobody", None, "requires authentication"),
+        ("other", Some("secret"), "authentication failed for user node"),
+    ] {
         let mut ro = Node::ro(cluster.dir.path(), name, cluster.rw.address(), "auto");
         if let Some(secret) = secret {
             ro.set("secret-file", others.path(secret).display());
@@ -187,22 +227,39 @@ async fn nobody_comes_in_who_does_not_know_his_secret() {
     }
 }
 
+/// Clients take a normal close after the challenge for a wrong secret, and a reset for a transient error.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_during_authentication_resets_the_connection() {
+    let files = Files::new();
+    let mut node = files.rw();
+    node.start().await;
+    let mut stream = TcpStream::connect(node.address()).await.unwrap();
+    let (mut preamble, first) = (opening(CLIENT), b"node\0n,,n=,r=nonce");
+    preamble[FLAGS_AT] = LOGIN;
+    stream.write_all(&[&preamble[..], &[first.len() as u8, 0], first].concat()).await.unwrap();
+    stream.read_exact(&mut preamble).await.unwrap();
+    stream.read_u16_le().await.expect("the challenge arrives");
+    node.terminate();
+    let closed = stream.read_to_end(&mut Vec::new()).await;
+    assert_eq!(closed.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+}
+
 async fn locks_of_others(node: &Node) {
-    let others = Locks::new();
+    let others = Files::new();
     let identity = others.trusting().user("ann", "whatever");
     let error = open(node, identity).await.err().unwrap();
     assert!(
-        matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains("no TLS with it")),
+        matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains("not signed by a trusted CA")),
         "{error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_may_do_what_he_is_listed_for_and_the_list_may_change() {
-    let locks = Locks::new();
-    let ann = locks.add_user("ann", "writer", "a/");
-    let cluster = locks.cluster(&[]).await;
-    let as_ann = || locks.trusting().user("ann", &ann);
+    let files = Files::new();
+    let ann = files.add_user("ann", "writer", "a/");
+    let cluster = files.cluster(&[]).await;
+    let as_ann = || files.trusting().user("ann", &ann);
     let connection = open(&cluster.rw, as_ann()).await.unwrap();
     let write = |name, connection: Connection| async move {
         connection.compare_and_set(&shard(name), None, Bytes::from("x"), PATIENCE).await
@@ -210,19 +267,19 @@ async fn each_may_do_what_he_is_listed_for_and_the_list_may_change() {
     assert!(matches!(write("a/1", connection.clone()).await, Ok(Cas::Committed(..))));
     denied(write("b/1", connection.clone()).await);
     denied(connection.head(&shard("b/1"), Consistency::Strong, PATIENCE).await);
-    denied(connection.shards("", "", 10, Consistency::Strong, PATIENCE).await);
+    denied(connection.shards("b/", "", 10, Consistency::Strong, PATIENCE).await);
     let listed = connection.shards("a/", "", 10, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(listed.names, [shard("a/1")]);
     let order = headwater_protocol::order::Order::Forget { node: "x".into() };
     denied(connection.order(&order, PATIENCE).await);
 
     // Somebody is listed while the node runs, and by the command line.
-    let bob = locks.add_user("bob", "reader", "");
-    let as_bob = || async { open(&cluster.rw, locks.trusting().user("bob", &bob)).await.ok() };
+    let bob = files.add_user("bob", "reader", "");
+    let as_bob = || async { open(&cluster.rw, files.trusting().user("bob", &bob)).await.ok() };
     let connection = eventually("bob is let in", as_bob).await;
     denied(write("a/2", connection.clone()).await);
     assert!(connection.head(&shard("a/1"), Consistency::Strong, PATIENCE).await.unwrap().entry.is_some());
-    let (ca, address) = (locks.path("ca"), cluster.rw.address());
+    let (ca, address) = (files.path("ca"), cluster.rw.address());
     let head = |secret: &str| {
         let mut command = Command::new(find_program("headwater").unwrap());
         let command = command.args(["head", "a/1", "--nodes", address, "--user", "bob", "--tls-ca"]).arg(&ca);
@@ -230,18 +287,21 @@ async fn each_may_do_what_he_is_listed_for_and_the_list_may_change() {
     };
     assert!(head(&bob).status.success());
     let refused = head("wrong");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("does not take \"bob\""), "{refused:?}");
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("authentication failed for user bob"),
+        "{refused:?}"
+    );
     assert!(!cluster.rw.log().contains(&bob) && !cluster.rw.log().contains("SCRAM"), "secrets are in no log");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_renewed_while_the_node_runs() {
-    let locks = Locks::new();
-    let cluster = locks.cluster(&[]).await;
-    let before = locks.trusting().node(&locks.path("secret")).unwrap();
+    let files = Files::new();
+    let cluster = files.cluster(&[]).await;
+    let before = files.trusting().node(&files.path("secret")).unwrap();
     let connection = open(&cluster.rw, before.clone()).await.unwrap();
-    locks.certify();
-    let after = locks.trusting().node(&locks.path("secret")).unwrap();
+    files.certify(|_| ());
+    let after = files.trusting().node(&files.path("secret")).unwrap();
     let renewed = || async { open(&cluster.rw, after.clone()).await.ok() };
     eventually("the new certificate is shown", renewed).await;
     assert!(open(&cluster.rw, before).await.is_err());
@@ -250,15 +310,15 @@ async fn a_certificate_is_renewed_while_the_node_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_others_reach_does_not_start_open_to_anybody() {
-    let locks = Locks::new();
-    let mut rw = Node::rw(locks.0.path(), "rw");
+    let files = Files::new();
+    let mut rw = Node::rw(files.0.path(), "rw");
     rw.set("listen", "0.0.0.0:0").spawn();
     assert!(!rw.exited().await.success());
-    assert!(rw.log().contains("let anybody do anything"), "{}", rw.log());
+    assert!(rw.log().contains("secret_file") && rw.log().contains("anonymous"), "{}", rw.log());
     // Nor by one of its other doors.
     rw.set("listen", "127.0.0.1:0").set("http-listen", "0.0.0.0:0").spawn();
     assert!(!rw.exited().await.success());
-    rw.set("users", locks.path("users.toml").display()).set("http-listen", "off").spawn();
+    rw.set("users", files.path("users.toml").display()).set("http-listen", "off").spawn();
     assert!(!rw.exited().await.success());
     assert!(rw.log().contains("secret_file"), "{}", rw.log());
 }
@@ -291,14 +351,14 @@ async fn tapped(upstream: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_listens_on_the_network_learns_nothing_where_tls_is_spoken() {
     const SAID: &[u8] = b"what nobody else should hear";
-    let locks = Locks::new();
-    for (is_secured, cluster) in [(true, locks.cluster(&[]).await), (false, Cluster::start(&[], &[]).await)] {
+    let files = Files::new();
+    for (is_secured, cluster) in [(true, files.cluster(&[]).await), (false, Cluster::start(&[], &[]).await)] {
         let mut cluster = cluster;
         let (address, heard) = tapped(cluster.rw.address()).await;
         let mut ro = Node::ro(cluster.dir.path(), "tapped", &address, "tcp");
         if is_secured {
-            ro.set("secret-file", locks.path("secret").display()).set("tls-ca", locks.path("ca").display());
-            ro.set("tls-cert", locks.path("cert").display()).set("tls-key", locks.path("key").display());
+            ro.set("secret-file", files.path("secret").display()).set("tls-ca", files.path("ca").display());
+            ro.set("tls-cert", files.path("cert").display()).set("tls-key", files.path("key").display());
         }
         ro.record_in(cluster.history()).start().await;
         ro.attached().await;
@@ -334,8 +394,8 @@ fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
 /// A scan: `cargo test -p headwater-tests --test cluster stranger_hears -- --nocapture` prints it.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_that_a_stranger_hears_at_each_port() {
-    let locks = Locks::new();
-    let mut cluster = locks.cluster(&[]).await;
+    let files = Files::new();
+    let mut cluster = files.cluster(&[]).await;
     cluster.rw.terminate();
     assert!(cluster.rw.exited().await.success());
     let doors = ["pg-listen", "http-listen"].map(|door| (door, format!("127.0.0.1:{}", free_port())));
@@ -348,9 +408,9 @@ async fn all_that_a_stranger_hears_at_each_port() {
     let get =
         |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").into_bytes();
     let session = startup(3 << 16, b"user\0ann\0\0");
-    let status = [&opening(headwater_protocol::frame::CLIENT)[..], &[13, 0, 0, 0, 9, 1, 0, 0, 0]].concat();
+    let status = [&opening(CLIENT)[..], &[13, 0, 0, 0, 9, 1, 0, 0, 0]].concat();
     for (port, address, said, expected) in [
-        ("native", native, opening(headwater_protocol::frame::CLIENT).to_vec(), &["HDWTRCLI"][..]),
+        ("native", native, opening(CLIENT).to_vec(), &["HDWTRCLI"][..]),
         ("native", native, status, &["HDWTRCLI"]),
         ("native", native, opening(REPLICATION).to_vec(), &["HDWTRREP"]),
         ("native", native, b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
@@ -359,7 +419,7 @@ async fn all_that_a_stranger_hears_at_each_port() {
         ("PostgreSQL", pg, startup(80_877_102, &[0; 8]), &[]),
         ("HTTP", http, get("/livez"), &["200 OK", "alive"]),
         ("HTTP", http, get("/readyz"), &["200 OK", "ready"]),
-        ("HTTP", http, get("/metrics"), &["401 Unauthorized", "say who you are"]),
+        ("HTTP", http, get("/metrics"), &["401 Unauthorized", "authentication required"]),
         ("HTTP", http, get("/../etc/passwd"), &["404 Not Found"]),
     ] {
         let heard = hears(address, &said).await;
@@ -376,9 +436,9 @@ async fn all_that_a_stranger_hears_at_each_port() {
 /// Time to say who one is, is bounded; a connection that says nothing is ended.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_says_nothing_is_left() {
-    let locks = Locks::new();
-    let cluster = locks.cluster(&[]).await;
-    let said = [&b""[..], &[22, 3, 1], &opening(headwater_protocol::frame::CLIENT)[..3]];
+    let files = Files::new();
+    let cluster = files.cluster(&[]).await;
+    let said = [&b""[..], &[22, 3, 1], &opening(CLIENT)[..3]];
     let ended = said.map(async |said| {
         let mut stream = TcpStream::connect(cluster.rw.address()).await.unwrap();
         stream.write_all(said).await.unwrap();
