@@ -25,6 +25,10 @@ mod watch;
 #[cfg(test)]
 mod scripted;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/rust-client.md")]
+mod guide {}
+
 pub use bytes::Bytes;
 pub use client::{Client, Options, ReadFrom};
 pub use connection::Connection;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use headwater_tests::cluster::{Cluster, eventually, program};
+use futures_util::future::try_join_all;
+use headwater_protocol::ShardName;
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
 use serde_json::Value;
 
 /// Each log's files by number, each with its bytes.
@@ -170,5 +172,39 @@ async fn the_demo_serves_reads_under_a_read_lease() {
     ] {
         let (code, report) = headwater(&cluster, &without_effect).await;
         assert_eq!((code, &report["error"]["code"]), (2, &"usage".into()), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ordinary_spellings_are_accepted() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let script = r#"
+        "$0" cas s --expected None -5 >&2
+        "$0" append s $'\xff' >&2
+        echo piped | "$0" append s --file - >&2
+        "$0" scan s --limit 1,000 --raw
+        "$0" scan s --start 1,000 --raw
+        "$0" wal dump rw --from 1,000,000 --limit 1_000
+        "$0" completions Bash >completions
+        "$0" man new/man1
+    "#;
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-ec", script]).arg(program("headwater")).current_dir(&cluster.dir);
+    let output = shell.env("HEADWATER_NODES", cluster.rw.address()).output().unwrap();
+    assert!(output.status.success() && output.stdout == b"-5\xffpiped\n", "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_can_be_longer_than_one_response() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let names = Vec::from_iter((0..10_003).map(|i| ShardName::new(&format!("{i:05}")).unwrap()));
+    let client = cluster.rw.client(PATIENCE).await;
+    for batch in names.chunks(200) {
+        try_join_all(batch.iter().map(|name| client.compare_and_set(name, None, "".into()))).await.unwrap();
+    }
+    for (limit, end, more) in [("10001", 10_002, true), ("20000", 10_003, false)] {
+        let (code, listing) = headwater(&cluster, &["shards", "--after", "00000", "--limit", limit]).await;
+        assert_eq!((code, &listing["more"]), (0, &more.into()));
+        assert!(listing["shards"] == serde_json::json!(names[1..end]), "--limit {limit}");
     }
 }

@@ -1,13 +1,28 @@
 //! The manual agrees with the tree and with the programs.
 
+mod commands;
+mod examples;
 mod links;
+mod page;
 mod reference;
+mod syntax;
+mod terminal;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn pages(directory: &str) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+}
+
+/// The README and the pages under `docs`.
+fn manual() -> impl Iterator<Item = PathBuf> {
+    pages("docs").chain([root().join("README.md")])
 }
 
 /// Reads a file, relative to the repository.

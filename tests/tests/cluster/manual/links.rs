@@ -1,16 +1,10 @@
 //! Links within the repository. External URLs are not checked.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::{read, root};
-
-fn pages(directory: &str) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
-}
+use super::{pages, read, root};
 
 fn links(markdown: &str) -> Vec<String> {
     let targets = Parser::new_ext(markdown, Options::ENABLE_TABLES).filter_map(|event| match event {

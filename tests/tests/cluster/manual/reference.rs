@@ -7,7 +7,7 @@ use headwater_tests::cluster::program;
 use super::read;
 
 /// The names in one section of a command's help: its subcommands, or its long options.
-fn listed(command: &[&str], section: &str) -> Vec<String> {
+pub(super) fn listed(command: &[&str], section: &str) -> Vec<String> {
     let output = Command::new(program(command[0])).args(&command[1..]).arg("-h").output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let help = String::from_utf8(output.stdout).unwrap();

@@ -1,0 +1,102 @@
+//! Every command in a shell block runs, or is exempt for a stated reason. A scenario supplies the steps that its page gives in prose.
+
+use super::page::{Page, runnable};
+use super::{manual, read};
+
+macro_rules! scenarios {
+    ($($scenario:ident: $path:literal,)*) => {
+        const PAGES: &[&str] = &[$($path),*];
+
+        mod run {$(
+            #[tokio::test]
+            async fn $scenario() {
+                super::Page::follow($path, super::$scenario).await;
+            }
+        )*}
+    };
+}
+
+scenarios! {
+    readme: "README.md",
+    quickstart: "docs/quickstart.md",
+    backup: "docs/backup.md",
+    deploy: "docs/deploy.md",
+    postgres: "docs/postgres.md",
+    read_leases: "docs/read-leases.md",
+    runbooks: "docs/runbooks.md",
+}
+
+/// The `security` tests run this page.
+const SECURITY: &str = "docs/security.md";
+
+#[test]
+fn every_page_with_commands_has_a_scenario() {
+    for path in manual().filter(|path| !PAGES.iter().chain([&SECURITY]).any(|page| path.ends_with(page))) {
+        let commands = runnable(&read(&path));
+        assert!(
+            commands.is_empty(),
+            "{}: add a scenario, or a reason to NOT_RUN: {commands:#?}",
+            path.display()
+        );
+    }
+}
+
+async fn readme(_: &mut Page) {}
+
+async fn quickstart(page: &mut Page) {
+    page.run_until("--name ro-1").await;
+    let ro_1 = page.run_next().await;
+    page.run_until("eventual").await;
+    page.terminal.until_replicating().await;
+    page.run_until("headwater promote").await;
+    page.terminal.until_replicating().await;
+    page.terminal.stop(1).await;
+    page.run_until("headwater head").await;
+    page.run_next().await;
+    page.terminal.start(&[&ro_1]).await;
+    page.terminal.succeed("ls -d data headwater-ro-1 headwater-ro-2").await;
+}
+
+async fn backup(page: &mut Page) {
+    page.save_settings().await;
+    fill_archive(page, "--config node.toml").await;
+}
+
+async fn runbooks(page: &mut Page) {
+    fill_archive(page, "--archive /mnt/backup/headwater").await;
+}
+
+/// Also moves the page's restore points into the future, because the archive is written now.
+async fn fill_archive(page: &mut Page, settings: &str) {
+    page.replace("2026-", "2126-");
+    let terminal = &mut page.terminal;
+    terminal.succeed("mkdir -p /mnt/backup/headwater").await;
+    terminal.start(&[&format!("rw-node --data-dir data --archive-every 100ms {settings}")]).await;
+    terminal.succeed("headwater --nodes 127.0.0.1:7600 append orders one").await;
+    terminal
+        .until("the log is archived", |nodes| nodes[0].positions.archived >= nodes[0].positions.visible)
+        .await;
+    terminal.stop(0).await;
+}
+
+/// Starts the nodes as the services would.
+async fn deploy(page: &mut Page) {
+    page.save_settings().await;
+    page.terminal
+        .succeed("mkdir -p /etc/headwater && head -c 32 /dev/urandom | base64 >/etc/headwater/secret")
+        .await;
+    let nodes = [
+        "rw-node --config node.toml --data-dir 1",
+        "ro-node --config node.toml --data-dir 2 --name node-2 --listen 10.0.0.2:7600",
+        "ro-node --config node.toml --data-dir 3 --name node-3 --listen 10.0.0.3:7600",
+    ];
+    page.terminal.start(&nodes).await;
+}
+
+async fn postgres(page: &mut Page) {
+    page.terminal.start(&["rw-node --data-dir ./data"]).await;
+}
+
+async fn read_leases(page: &mut Page) {
+    page.terminal.start(&["rw-node --data-dir data --listen 10.0.0.1:7600 --anonymous on"]).await;
+}

@@ -1,0 +1,91 @@
+//! Runs a page's commands in order, and compares their output with the page.
+
+use std::collections::VecDeque;
+
+use super::commands::{Example, blocks, examples, program_of};
+use super::read;
+use super::terminal::Terminal;
+
+/// Prefixes of the commands that are not run, and why.
+const NOT_RUN: &[(&[&str], &str)] = &[
+    (
+        &["cargo build", "cargo install", "export PATH=", "scripts/demo", "scripts/package"],
+        "needs an optimized build",
+    ),
+    (&["cargo test", "cargo run -p headwater-model", "scripts/test"], "runs tests itself"),
+    (&["scripts/install-deps", "apt install", "systemctl"], "changes the host"),
+    (&["docker", "scripts/soft-roce"], "needs a container runtime or a virtual machine"),
+    (&["scripts/measure", "scripts/peers", "scripts/ablations", "scripts/growth"], "is a benchmark"),
+    (&["etcdctl"], "administers etcd, with a client that the tests do not install"),
+];
+
+/// The commands of a page that must run.
+pub(super) fn runnable(markdown: &str) -> VecDeque<Example> {
+    let is_exempt = |command: &str| {
+        NOT_RUN.iter().flat_map(|(prefixes, _)| *prefixes).any(|prefix| command.starts_with(prefix))
+    };
+    examples(markdown).into_iter().filter(|example| !is_exempt(&example.command)).collect()
+}
+
+/// Drops blank lines, psql's row count, and the read path, which depends on timing.
+fn comparable(output: &str) -> Vec<&str> {
+    let lines = output.lines().map(|line| line.split("served: ").next().unwrap().trim_end());
+    lines.filter(|line| !["", "(1 row)"].contains(line)).collect()
+}
+
+pub(super) struct Page {
+    pub(super) terminal: Terminal,
+    markdown: String,
+    remaining: VecDeque<Example>,
+}
+
+impl Page {
+    /// Runs `scenario`, and then the commands that it has not run.
+    pub(super) async fn follow(path: &str, scenario: impl AsyncFnOnce(&mut Page)) {
+        let Some(terminal) = Terminal::open().await else {
+            return eprintln!("skipped: this user cannot create namespaces");
+        };
+        let markdown = read(path);
+        let mut page = Page { terminal, remaining: runnable(&markdown), markdown };
+        assert!(!page.remaining.is_empty(), "{path} has no commands");
+        scenario(&mut page).await;
+        while !page.remaining.is_empty() {
+            page.run_next().await;
+        }
+    }
+
+    /// Runs the commands before the next one that contains `text`.
+    pub(super) async fn run_until(&mut self, text: &str) {
+        while !self.remaining.front().expect(text).command.contains(text) {
+            self.run_next().await;
+        }
+    }
+
+    /// Substitutes text in the remaining commands.
+    pub(super) fn replace(&mut self, from: &str, to: &str) {
+        self.remaining.iter_mut().for_each(|example| example.command = example.command.replace(from, to));
+    }
+
+    /// Saves the page's first TOML block as `node.toml`.
+    pub(super) async fn save_settings(&mut self) {
+        let (_, toml) = blocks(&self.markdown).into_iter().find(|(language, _)| language == "toml").unwrap();
+        assert_eq!(self.terminal.run("cat >node.toml", &toml).await.0, 0);
+    }
+
+    /// Runs the next command, and returns it.
+    pub(super) async fn run_next(&mut self) -> String {
+        let Example { command, input, output: shown } = self.remaining.pop_front().unwrap();
+        println!("$ {command}");
+        if program_of(&command).ends_with("-node") {
+            self.terminal.start(&[&command]).await;
+            return command;
+        }
+        let (code, output) = self.terminal.run(&command, &input).await;
+        let is_mismatch = shown.as_ref().is_some_and(|shown| shown.starts_with("not written"));
+        assert_eq!(code, if is_mismatch { 3 } else { 0 }, "{command}\n{output}");
+        if let Some(shown) = shown {
+            assert_eq!(comparable(&output), comparable(&shown), "{command}");
+        }
+        command
+    }
+}
