@@ -315,7 +315,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     assert!(said.contains("no other node is known"), "{said}");
 
     let said = gives_up(&cluster, "of-another-cluster", rw, &[("cluster", "south")]).await;
-    assert!(said.contains(r#"this is cluster "headwater", not "south""#), "{said}");
+    assert!(said.contains("this is cluster headwater, not south"), "{said}");
 
     // Something that greets first, as many do.
     let (address, listening) = stranger(b"SSH-2.0-OpenSSH_9.6\r\n").await;
