@@ -118,3 +118,62 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="HeadwaterRollbackDetected", alertstate="firing", severity="page"})
         eval_time: 15s
         exp_samples: [{ labels: '{instance="ahead"}', value: 1 }]
+
+  - name: lasting problems alert; brief ones do not
+    interval: 1m
+    input_series:
+      - { series: 'headwater_problem{instance="lasting", problem="disk-stalled"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="disk-stalled"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="archive-gap"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="archive-gap"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="archive-failing"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="archive-failing"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="archive-late"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="archive-late"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="checkpoint-failing"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="checkpoint-failing"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="etcd-unavailable"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="etcd-unavailable"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="reload-failing"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="reload-failing"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="certificate-invalid"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="certificate-invalid"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="member-missing"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="member-missing"}', values: 0x14 1 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, problem) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterDiskStalled", instance="lasting", problem="disk-stalled"}', value: 1 }
+          - { labels: '{alertname="HeadwaterArchiveGap", instance="lasting", problem="archive-gap"}', value: 1 }
+          - { labels: '{alertname="HeadwaterArchiveFailing", instance="lasting", problem="archive-failing"}', value: 1 }
+          - { labels: '{alertname="HeadwaterArchiveLate", instance="lasting", problem="archive-late"}', value: 1 }
+          - { labels: '{alertname="HeadwaterCheckpointFailing", instance="lasting", problem="checkpoint-failing"}', value: 1 }
+          - { labels: '{alertname="HeadwaterEtcdUnavailable", instance="lasting", problem="etcd-unavailable"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReloadFailing", instance="lasting", problem="reload-failing"}', value: 1 }
+          - { labels: '{alertname="HeadwaterCertificateInvalid", instance="lasting", problem="certificate-invalid"}', value: 1 }
+          - { labels: '{alertname="HeadwaterMemberMissing", instance="lasting", problem="member-missing"}', value: 1 }
+
+  - name: two RWs, a stuck start, an expired quorum lease, and ROs that never caught up or do not count
+    interval: 1m
+    input_series:
+      - { series: 'headwater_node_info{cluster="a", role="rw", instance="old"}', values: 1x20 }
+      - { series: 'headwater_node_info{cluster="a", role="rw", instance="new"}', values: 1x20 }
+      - { series: 'headwater_serving{instance="stuck"}', values: 0x20 }
+      - { series: 'headwater_problem{instance="old", problem="too-few-replicas"}', values: 1x20 }
+      - { series: 'headwater_problem{instance="never", problem="lagging"}', values: 1x20 }
+      - { series: 'headwater_problem{instance="slightly", problem="lagging"}', values: 1x20 }
+      - { series: 'headwater_lag_seconds{instance="slightly"}', values: 2x20 }
+      - { series: 'headwater_replica_counts{instance="new", replica="member"}', values: 0x20 }
+      - { series: 'headwater_problem{instance="new", problem="replica-uncounted"}', values: 1x20 }
+      - { series: 'headwater_replica_counts{instance="old", replica="diskless"}', values: 0x20 }
+      - { series: 'headwater_problem{instance="old", problem="replica-uncounted"}', values: 0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterStaleRw"}', value: 1 }
+          - { labels: '{alertname="HeadwaterNotServing", instance="stuck"}', value: 1 }
+          - { labels: '{alertname="HeadwaterTooFewReplicas", instance="old"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReplicaBehind", instance="never"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReplicaDoesNotCount", instance="new"}', value: 1 }

@@ -1,5 +1,6 @@
-# What should wake somebody (severity: page), and what can wait until the morning (ticket). Each says what to do; `runbook` is a place in this
-# repository. `promtool test rules alerts.test.yml` tries them out.
+# Severity `page` needs attention at once, and `ticket` within a working day. `problem` is the name that `headwater status` shows, and
+# `runbook` is a path in this repository. Rules prefer metrics that every version exports, so they work during an upgrade.
+# Test them with `promtool test rules alerts.test.yml`.
 groups:
   - name: headwater
     rules:
@@ -8,95 +9,236 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: No node of {{ $labels.cluster }} takes writes
-          description: The RW is gone. If it does not come back, have another node reign with `headwater promote`.
-          runbook: docs/operations.md#promotion
+          problem: no-rw
+          summary: '{{ $labels.cluster }}: No RW accepts writes'
+          description: Restart the RW. If it is lost, run `headwater promote`.
+          runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterRollbackDetected
         expr: headwater_rollback_detected == 1
         labels: { severity: page }
         annotations:
-          summary: '{{ $labels.instance }} has committed records that its RW has lost'
-          description: The RW's disk was rolled back. Keep this RO's data directory, and promote the most up-to-date RO with `headwater promote`.
+          problem: rollback-detected
+          summary: '{{ $labels.instance }}: The RW has lost committed records'
+          description: Keep this RO's data directory, and run `headwater promote`.
           runbook: docs/runbooks.md#recover-from-a-rolled-back-disk
+
+      - alert: HeadwaterStaleRw
+        expr: count by (cluster) (headwater_node_info{role="rw"}) > 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          problem: stale-rw
+          summary: '{{ $labels.cluster }}: A superseded RW is still running'
+          description: Stop it, or restore its network so that it steps down.
+          runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterDiskFull
         expr: headwater_disk_full == 1
         labels: { severity: page }
         annotations:
-          summary: The disk of {{ $labels.instance }} is full, and writes are refused
-          description: Make room on the RW's disk. It goes on by itself.
-          runbook: docs/operations.md#disk
+          problem: disk-full
+          summary: '{{ $labels.instance }}: The disk is full'
+          description: Free disk space or file descriptors; the node resumes automatically.
+          runbook: docs/runbooks.md#repair-a-disk
+
+      - alert: HeadwaterDiskStalled
+        expr: headwater_problem{problem="disk-stalled"} == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          problem: disk-stalled
+          summary: '{{ $labels.instance }}: The disk does not respond'
+          description: Check the device. To move the RW off it, stop the node and run `headwater promote`.
+          runbook: docs/runbooks.md#repair-a-disk
 
       - alert: HeadwaterTooFewReplicas
-        expr: headwater_commit_replicas > 0 unless on (instance) headwater_commit_replicas <= on (instance) sum by (instance) (headwater_replica_counts)
+        expr: >-
+          headwater_commit_replicas > 0 unless on (instance) headwater_commit_replicas <= on (instance) sum by (instance) (headwater_replica_counts)
+          or on (instance) max without (problem) (headwater_problem{problem="too-few-replicas"}) == 1
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: Writes to {{ $labels.instance }} wait for ROs that are not there
-          description: Start ROs until as many follow as a commit waits for. `headwater status` says why one does not count.
-          runbook: docs/operations.md#membership
+          problem: too-few-replicas
+          summary: '{{ $labels.instance }}: Too few ROs to commit'
+          description: Start the missing ROs, or restore their network.
+          runbook: docs/runbooks.md#repair-replication
 
-      - alert: HeadwaterOverloaded
-        expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
-        for: 5m
+      - alert: HeadwaterArchiveGap
+        expr: headwater_problem{problem="archive-gap"} == 1
+        for: 1m
         labels: { severity: page }
         annotations:
-          summary: '{{ $labels.instance }} refuses writes: too many at once'
-          description: Look at the time of a flush first, then at who writes so much.
-          runbook: docs/monitoring.md#alerts
+          problem: archive-gap
+          summary: '{{ $labels.instance }}: The archive has a gap'
+          description: Make the archive writable; the next archived checkpoint makes it usable again.
+          runbook: docs/runbooks.md#repair-the-archive
+
+      - alert: HeadwaterUnsafe
+        expr: headwater_fsync_off == 1
+        labels: { severity: ticket }
+        annotations:
+          problem: fsync-off
+          summary: '{{ $labels.instance }}: Unsafe: fsync is off'
+          description: Restart the node with `fsync` on.
+          runbook: docs/runbooks.md#repair-a-disk
 
       - alert: HeadwaterNodeDown
         expr: up{job="headwater"} == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} does not answer'
-          description: Start it again; it catches up by itself. If it is gone for good, take it off the members with `headwater forget`.
-          runbook: docs/operations.md#starting-and-stopping
+          problem: unreachable
+          summary: '{{ $labels.instance }}: The node is unreachable'
+          description: Check that it runs and listens at this address, and check firewalls and credentials.
+          runbook: docs/runbooks.md#repair-replication
+
+      - alert: HeadwaterArchiveFailing
+        expr: headwater_problem{problem="archive-failing"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: archive-failing
+          summary: '{{ $labels.instance }}: Archiving fails'
+          description: Check the archive's mount, credentials and free space.
+          runbook: docs/runbooks.md#repair-the-archive
+
+      - alert: HeadwaterArchiveLate
+        expr: headwater_problem{problem="archive-late"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: archive-late
+          summary: '{{ $labels.instance }}: The archive is late'
+          description: Check the archive's latency and bandwidth.
+          runbook: docs/runbooks.md#repair-the-archive
+
+      - alert: HeadwaterCheckpointFailing
+        expr: headwater_problem{problem="checkpoint-failing"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: checkpoint-failing
+          summary: '{{ $labels.instance }}: Checkpoints fail'
+          description: Check the data directory's free space and permissions; the WAL grows meanwhile.
+          runbook: docs/runbooks.md#repair-a-disk
+
+      - alert: HeadwaterEtcdUnavailable
+        expr: headwater_problem{problem="etcd-unavailable"} == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          problem: etcd-unavailable
+          summary: '{{ $labels.instance }}: Requests to etcd fail'
+          description: Restore etcd; the RW steps down when its etcd leader lease expires.
+          runbook: docs/runbooks.md#repair-etcd-or-security-files
+
+      - alert: HeadwaterReloadFailing
+        expr: headwater_problem{problem="reload-failing"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: reload-failing
+          summary: '{{ $labels.instance }}: A security file cannot be reloaded'
+          description: Fix the file; its previous contents stay in use, and a restart would fail.
+          runbook: docs/runbooks.md#repair-etcd-or-security-files
+
+      - alert: HeadwaterCertificateInvalid
+        expr: headwater_problem{problem="certificate-invalid"} == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          problem: certificate-invalid
+          summary: '{{ $labels.instance }}: Peers will reject the TLS certificate'
+          description: Install a current certificate for the advertised address, signed by `tls_ca`.
+          runbook: docs/runbooks.md#repair-etcd-or-security-files
 
       - alert: HeadwaterReplicaCutOff
         expr: headwater_upstream_connected == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} is not attached to its RW'
-          description: It answers no strong reads. `headwater status` says why it is not attached.
-          runbook: docs/troubleshooting.md
+          problem: detached
+          summary: '{{ $labels.instance }}: Not attached to the RW'
+          description: Check the RW, the network and this RO's log.
+          runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaBehind
-        expr: headwater_lag_seconds > 10 and on (instance) headwater_upstream_connected == 1
+        expr: >-
+          headwater_lag_seconds > 10 and on (instance) headwater_upstream_connected == 1
+          or on (instance) (headwater_problem{problem="lagging"} == 1 unless on (instance) headwater_lag_seconds)
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} is {{ $value | humanizeDuration }} behind'
-          description: Its network, its disk or its processor is too slow for what is written, or it is catching up after a start.
-          runbook: docs/operations.md#status
+          problem: lagging
+          summary: '{{ $labels.instance }}: Replication lags'
+          description: Check this RO's network, disk and CPU.
+          runbook: docs/runbooks.md#repair-replication
+
+      - alert: HeadwaterMemberMissing
+        expr: headwater_problem{problem="member-missing"} == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          problem: member-missing
+          summary: '{{ $labels.instance }}: A member is missing'
+          description: Start it. If it is lost, remove it with `headwater forget`.
+          runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaDoesNotCount
-        expr: headwater_replica_counts == 0
+        expr: headwater_replica_counts == 0 unless on (instance) headwater_problem{problem="replica-uncounted"} == 0
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: No commit may rest on {{ $labels.replica }} at {{ $labels.address }}
-          description: It keeps no log, or a member that is away has not heard of it; `headwater status` says which.
-          runbook: docs/operations.md#membership
+          problem: replica-uncounted
+          summary: '{{ $labels.replica }}: An RO does not count toward the commit quorum'
+          description: Start the absent members, or remove them with `headwater forget`.
+          runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterReadLeaseMissing
         expr: sum by (instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1 and on (instance) headwater_upstream_connected == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} requests a read lease and has none'
-          description: Its strong reads cost a round trip to the RW. `headwater status` shows the lease state.
+          problem: read-lease-missing
+          summary: '{{ $labels.instance }}: No read lease'
+          description: Check this RO's link, and the RW's version and `read_lease_duration`.
           runbook: docs/monitoring.md#read-leases
+
+      - alert: HeadwaterOverloaded
+        expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          problem: overloaded
+          summary: '{{ $labels.instance }}: Requests are rejected as overloaded'
+          description: Check the flush latency, then reduce the load.
+          runbook: docs/runbooks.md#reduce-overload
+
+      - alert: HeadwaterConnectionsTurnedAway
+        expr: sum by (instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
+        labels: { severity: ticket }
+        annotations:
+          problem: connections-rejected
+          summary: '{{ $labels.instance }}: Connections are rejected'
+          description: Raise `connections_max` or the open file limit.
+          runbook: docs/runbooks.md#reduce-overload
+
+      - alert: HeadwaterLogLinesDropped
+        expr: increase(headwater_log_lines_dropped_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          problem: log-lines-dropped
+          summary: '{{ $labels.instance }}: Log lines are dropped'
+          description: Check the log collector, or the disk of the log file.
+          runbook: docs/monitoring.md#log-output
 
       - alert: HeadwaterReadLeaseUnstable
         expr: increase(headwater_read_lease_suspensions_total[15m]) > 5 or increase(headwater_read_lease_expirations_total[15m]) > 5
         labels: { severity: ticket }
         annotations:
-          summary: Read lease holders repeatedly delay commits on {{ $labels.instance }}
-          description: Find the RO with `headwater status`. Fix its link or load, or turn its read_lease off.
+          summary: '{{ $labels.instance }}: Read lease holders repeatedly delay commits'
+          description: Find the RO with `headwater status`. Fix its link or load, or turn its `read_lease` off.
           runbook: docs/monitoring.md#read-leases
 
       - alert: HeadwaterSlowFlush
@@ -104,39 +246,24 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a flush
-          description: Every commit waits for it. `headwater doctor --data-dir DIR` measures the disk by itself.
-          runbook: docs/operations.md#disk
+          summary: '{{ $labels.instance }}: p99 flush latency is {{ $value | humanizeDuration }}'
+          description: Every commit waits for a flush. Measure the disk with `headwater doctor --data-dir DIR`.
+          runbook: docs/runbooks.md#repair-a-disk
 
       - alert: HeadwaterArchiveBehind
         expr: headwater_position_bytes{position="visible"} - on (instance) headwater_position_bytes{position="archived"} > 256 * 1024 * 1024
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: The archive lacks {{ $value | humanize1024 }}B of the log of {{ $labels.instance }}
-          description: The RW's log says why it cannot be written. Past log_keep_bytes the archive gets a gap.
-          runbook: docs/backup.md
+          summary: '{{ $labels.instance }}: The archive lags by {{ $value | humanize1024 }}B'
+          description: Check `headwater status`. Beyond `log_keep_bytes`, the archive gets a gap.
+          runbook: docs/runbooks.md#repair-the-archive
 
-      - alert: HeadwaterConnectionsTurnedAway
-        expr: sum by (instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
+      - alert: HeadwaterNotServing
+        expr: headwater_serving == 0
+        for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: '{{ $labels.instance }} turns clients away: too many connections'
-          description: Raise connections_max, or the limit of open files.
-          runbook: docs/configuration.md#network
-
-      - alert: HeadwaterLogLinesDropped
-        expr: increase(headwater_log_lines_dropped_total[15m]) > 0
-        labels: { severity: ticket }
-        annotations:
-          summary: '{{ $labels.instance }} drops log lines'
-          description: Its standard error is blocked or fails. Check the log collector, or the disk of the log file.
-          runbook: docs/monitoring.md#log-output
-
-      - alert: HeadwaterUnsafe
-        expr: headwater_fsync_off == 1
-        labels: { severity: ticket }
-        annotations:
-          summary: '{{ $labels.instance }} does not flush what it writes'
-          description: A crash of its host loses what was acknowledged. Start it without `fsync = "off"`.
-          runbook: docs/configuration.md#storage
+          summary: '{{ $labels.instance }}: The node runs but does not serve'
+          description: It is recovering, or waiting for etcd or its peers. Check its log.
+          runbook: docs/runbooks.md#repair-replication

@@ -30,7 +30,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use headwater_attach::{AttachError, Peer};
-use headwater_node::{Host, Server, ServerError};
+use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
@@ -152,6 +152,7 @@ pub fn follow(
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
+        health: HealthProbe::of(host),
         doors: host.doors.clone(),
         read_lease,
         state: state.clone(),

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, StreamExt};
-use headwater_node::{Answer, Call, Counters, Query, Service, watch};
+use headwater_node::{Answer, Call, Counters, HealthProbe, Query, Service, watch};
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{
-    Doors, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role, SERVED_BY_LEASE,
-    UpstreamStatus,
+    Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
+    SERVED_BY_LEASE, UpstreamStatus,
 };
 use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_security::Wire;
@@ -31,6 +31,7 @@ pub(crate) struct Ro {
     pub(crate) address: String,
     /// Where others than native clients reach it.
     pub(crate) doors: Doors,
+    pub(crate) health: HealthProbe,
     pub(crate) cluster: String,
     /// The setting `read_lease`.
     pub(crate) read_lease: bool,
@@ -126,7 +127,9 @@ impl Ro {
         let order = match serde_json::from_slice(json) {
             Ok(order) => order,
             Err(error) => {
-                return Answer::Now(Response::Error(Error::InvalidArgument(format!("no order: {error}"))));
+                return Answer::Now(Response::Error(Error::InvalidArgument(format!(
+                    "invalid control command: {error}"
+                ))));
             }
         };
         let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().execute(order));
@@ -134,10 +137,19 @@ impl Ro {
             match obeyed.await {
                 Ok(Ok(obeyed)) => Response::Obeyed(serde_json::to_vec(&obeyed).unwrap_or_default().into()),
                 Ok(Err(error)) => Response::Error(error),
-                Err(_) => Response::Error(Error::Unknown("the order was not carried out in time".into())),
+                Err(_) => Response::Error(Error::Unknown("the control command timed out".into())),
             }
         };
         Answer::Later(answer.boxed())
+    }
+
+    fn health(&self) -> HealthStatus {
+        let mut health = self.health.observe(&self.state.counters);
+        health.staleness_ms = self.state.age_us().map(|us| us / 1000);
+        if let Some(dir) = &self.state.dir {
+            dir.health().report(&mut health);
+        }
+        health
     }
 
     fn status(&self) -> Response {
@@ -150,6 +162,7 @@ impl Ro {
         let flushed = Lsn::new(state.positions.flushed.load(Ordering::Relaxed));
         // As far as is known here: as published, or as a read has learnt.
         let visible = upstream.as_ref().map_or(flushed, |upstream| upstream.known().max(flushed));
+        let health = self.health();
         let mut status = NodeStatus {
             node: self.node,
             role: Role::Ro,
@@ -178,7 +191,7 @@ impl Ro {
             errors: Default::default(),
             timings: state.stages.timings(),
             ring_bytes: state.identity.lock().as_ref().map_or(0, |identity| identity.ring_bytes),
-            disk_full: false,
+            disk_full: state.dir.as_ref().is_some_and(|dir| dir.health().is_full()),
             fsync_off: flushing_is_off(),
             pledged: state.control.reported_promise(),
             keeps_log: state.dir.is_some(),
@@ -194,9 +207,12 @@ impl Ro {
                 why: about.why,
                 lease_ms: upstream.as_ref().map_or(0, |upstream| upstream.lease_left_us() / 1000),
                 lag_bytes: visible.since(applied),
-                lag_ms: state.age_us().map(|us| us / 1000),
+                lag_ms: health.staleness_ms,
             }),
         };
+        if let Some(upstream) = status.upstream.as_mut().filter(|upstream| upstream.is_caught_up()) {
+            upstream.lag_ms = Some(0);
+        }
         state.counters.report(&mut status);
         if ablations::BUILT {
             let false_waits = ablations::FALSE_WAITS.load(Ordering::Relaxed);
@@ -210,6 +226,7 @@ impl Ro {
         }
         let mut report = NodeReport::from(status);
         report.read_lease = Some(lease);
+        report.health = Some(health);
         report.failover = Some(state.failover_status());
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
@@ -234,7 +251,7 @@ fn not_in_time(state: &State) -> String {
     match upstream {
         None => format!("it is not attached to its RW: {}", state.about.lock().why),
         Some(upstream) if upstream.lease_left_us() == 0 => {
-            "it has not heard from its RW for longer than its lease, and may not read strongly".into()
+            "its lease has expired because the RW has not renewed it".into()
         }
         Some(_) => "it waited for more of the log".into(),
     }

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Keeper};
-use headwater_node::{EXIT_DISK_FAILED, Host, Server, ServerError, Stop};
+use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
 use headwater_protocol::{CommitMode, Lsn};
@@ -153,6 +153,7 @@ pub fn reign(
         doors: host.doors.clone(),
         identity: host.identity.clone(),
         counters: Arc::default(),
+        health: HealthProbe::of(host),
         timer: host.timer,
         stop: stop.clone(),
         holds,
@@ -260,7 +261,7 @@ fn start_flusher(wal: &Arc<Wal>, commit: &Arc<Commit>) -> Result<Flusher, ReignE
         commit.advance();
     };
     let on_failed = |error| {
-        error!(%error, "the disk failed; nothing more is believed or acknowledged, the RW ends here");
+        error!(%error, "WAL write or fsync failed; exiting");
         std::process::exit(EXIT_DISK_FAILED);
     };
     spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed).map_err(io_error("cannot start the flusher"))
@@ -346,11 +347,11 @@ fn start_rdma_listener(host: &Host, joining: &Joining) -> Result<RdmaListener, R
     let joining = joining.clone();
     let came = move |request: Request| {
         if let Err(error) = joining.came(Uuid::from_bytes(request.token), Second::Verbs(request)) {
-            warn!(%error, "an RDMA connection is turned down");
+            warn!(%error, "RDMA connection rejected");
         }
     };
     RdmaListener::open(Rdma::from(&*host.common.rdma), came)
-        .map_err(io_error("cannot start the door for RDMA"))
+        .map_err(io_error("cannot start the RDMA listener"))
 }
 
 fn start_shm_listener(listener: UnixListener, attacher: Arc<Attacher>) -> thread::JoinHandle<()> {
@@ -372,7 +373,7 @@ impl BackgroundTasks {
             let (commit, stop) = (rw.commit.clone(), rw.stop.clone());
             host.runtime.spawn(async move {
                 lost.await;
-                warn!("the right to reign is lost: this node stands down");
+                warn!("etcd leader lease lost; stepping down");
                 commit.writer.refuse();
                 commit.give_up();
                 stop.stop();
@@ -428,14 +429,14 @@ fn stop_shm_listener(thread: thread::JoinHandle<()>, socket: &Path) {
     match UnixStream::connect(socket) {
         Ok(_) => {
             if thread.join().is_err() {
-                error!("the host's door panicked");
+                error!("the shared memory listener panicked");
             }
             if let Err(error) = std::fs::remove_file(socket) {
                 warn!(%error, socket = %socket.display(), "cannot remove the socket");
             }
         }
         Err(error) => {
-            warn!(%error, socket = %socket.display(), "the socket for ROs of this host is gone")
+            warn!(%error, socket = %socket.display(), "the shared memory socket was deleted")
         }
     }
 }
@@ -444,6 +445,6 @@ fn stop_shm_listener(thread: thread::JoinHandle<()>, socket: &Path) {
 fn finish_archive(host: &Host, wal: &Wal, keeper: &Keeper) {
     let finished = async { tokio::time::timeout(ARCHIVE_MAX, keeper.finish()).await };
     if host.runtime.block_on(finished).is_err() {
-        warn!(archived = %keeper.archived(), end = %wal.published(), "the archive lacks the end of the log: the next start adds it");
+        warn!(archived = %keeper.archived(), end = %wal.published(), "the archive is incomplete; the next RW continues it");
     }
 }

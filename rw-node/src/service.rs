@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_archive::Keeper;
-use headwater_node::{Answer, Call, Counters, Query, Service, Stop, Timer, watch};
+use headwater_node::{Answer, Call, Counters, HealthProbe, Query, Service, Stop, Timer, watch};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
@@ -35,6 +35,7 @@ pub(crate) struct Rw {
     /// Who this node is to others.
     pub(crate) identity: Identity,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) health: HealthProbe,
     pub(crate) timer: Timer,
     /// Ends the reign.
     pub(crate) stop: Stop,
@@ -177,12 +178,18 @@ impl Rw {
     }
 
     fn status(&self) -> Response {
-        match serde_json::to_vec(&self.report()) {
+        let mut report = self.report();
+        report.archive = self.archive.as_ref().map(|archiver| archiver.status());
+        let health = report.health.insert(self.health.observe(&self.counters));
+        health.quorum_lease_expired = self.commit.quorum_lease.is_expired();
+        self.wal.dir().health().report(health);
+        match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
             Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
         }
     }
 
+    /// The status without `archive` and `health`, which failover decisions do not need.
     pub(crate) fn report(&self) -> NodeReport {
         let pledged = self.handover.lock().map_or(self.wal.epoch(), |attempt| attempt.epoch);
         let (commit, welcome) = (&self.commit, &self.attacher.welcome);

@@ -20,6 +20,7 @@ use headwater_sync::{Condvar, Mutex};
 
 use crate::data_dir::{DataDir, write_durably};
 use crate::error::{FileError, FlushError};
+use crate::health::DiskHealth;
 use crate::receive::Received;
 use crate::record::{Record, WORD_BYTES};
 use crate::recovered::LogIdentity;
@@ -83,6 +84,7 @@ impl LogCopy {
         let layout = Layout { dir: dir.path().to_owned(), segment_bytes: identity.segment_bytes };
         let mark = Mark::open(dir.path(), end.lsn)?;
         layout.erase_from(end.lsn)?;
+        dir.health().set_full(false);
         let shared = Arc::new(Shared {
             waiting: Mutex::default(),
             changed: Condvar::new(),
@@ -96,20 +98,23 @@ impl LogCopy {
             identity,
             end: end.lsn,
             gives_up: Box::new(gives_up),
-            _dir: dir,
+            dir,
         };
         let (theirs, mut on_persisted) = (shared.clone(), on_persisted);
         let run = move || {
             while let Some(stretches) = theirs.take(GATHERING) {
+                writer.dir.health().begin_write(Instant::now());
                 mark.set(writer.end);
                 let written = stretches.iter().try_for_each(|stretch| writer.write(stretch));
-                match written.and_then(|()| writer.files.sync()) {
+                let flushed = written.and_then(|()| writer.files.sync());
+                writer.dir.health().end_write();
+                match flushed {
                     Ok(()) => {}
                     Err(error) if error.is_shortage() && (writer.gives_up)() => {
-                        return tracing::warn!(%error, end = %writer.end, "stopped while there was no room for the log");
+                        return tracing::warn!(%error, end = %writer.end, "stopped with a full disk; the WAL lacks received records");
                     }
                     Err(error) => {
-                        tracing::error!(%error, "this node's copy of the log can no longer be written");
+                        tracing::error!(%error, "cannot write the WAL");
                         return on_failed(FlushError(error));
                     }
                 }
@@ -179,7 +184,7 @@ impl Drop for LogCopy {
         self.shared.waiting.lock().stopping = true;
         self.shared.changed.notify_one();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the thread that writes the log's copy panicked");
+            tracing::error!("the WAL writer panicked");
         }
     }
 }
@@ -252,7 +257,7 @@ struct Writer {
     space_end: Lsn,
     end: Lsn,
     gives_up: Box<dyn Fn() -> bool + Send>,
-    _dir: Arc<DataDir>,
+    dir: Arc<DataDir>,
 }
 
 impl Writer {
@@ -281,7 +286,9 @@ impl Writer {
             self.create(self.space_end, stretch.epoch, &[])?;
         }
         // Only what was not touched can be written again.
-        trying_on(&self.gives_up, FileError::is_want_of_files, || self.files.write(at, words))?;
+        retry(self.dir.health(), &self.gives_up, FileError::is_want_of_files, || {
+            self.files.write(at, words)
+        })?;
         self.end = until;
         Ok(())
     }
@@ -296,28 +303,38 @@ impl Writer {
             ring_bytes: self.identity.ring_bytes,
             epoch,
         };
-        trying_on(&self.gives_up, FileError::is_shortage, || self.layout.create(&header, records))?;
+        retry(self.dir.health(), &self.gives_up, FileError::is_shortage, || {
+            self.layout.create(&header, records)
+        })?;
         self.space_end = first.advance(self.layout.segment_bytes);
         Ok(())
     }
 }
 
-/// Does it again as long as it `passes` what is wrong, and nobody gives up; the error otherwise.
-fn trying_on(
+/// Repeats `write` while its error is transient, until the caller gives up.
+fn retry(
+    health: &DiskHealth,
     gives_up: &dyn Fn() -> bool,
-    passes: fn(&FileError) -> bool,
+    is_transient: fn(&FileError) -> bool,
     mut write: impl FnMut() -> Result<(), FileError>,
 ) -> Result<(), FileError> {
-    let mut said = false;
+    let mut was_full = false;
     while let Err(error) = write() {
-        if !passes(&error) || gives_up() {
+        if !is_transient(&error) || gives_up() {
             return Err(error);
         }
-        if !said {
-            tracing::warn!(%error, "no room for this node's copy of the log: it falls behind until there is");
-            said = true;
+        health.set_full(true);
+        if !was_full {
+            tracing::warn!(%error, "disk full; replication waits for space");
+            was_full = true;
         }
         thread::sleep(SHORTAGE_RETRY);
+    }
+    if was_full {
+        // The wait for space was not a slow write.
+        health.end_write();
+        health.begin_write(Instant::now());
+        health.set_full(false);
     }
     Ok(())
 }

@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
+use crate::health::DiskHealth;
 use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, remove_if_there, sync_dir};
 
 const NODE_FILE: &str = "node";
@@ -51,6 +52,7 @@ pub struct DataDir {
     /// Held by whoever writes one of the small files: each is written beside its place first, and two would do that in the same file. And by who reads
     /// one: what was to be written before then is there.
     writing: Mutex<()>,
+    health: DiskHealth,
     _lock: File,
 }
 
@@ -80,10 +82,22 @@ impl DataDir {
             move_log(path, &folder)?;
         }
         let node = Mutex::new(node_id(path)?);
-        Ok(DataDir { path: path.to_owned(), node, locked, writing: Mutex::new(()), _lock: lock })
+        Ok(DataDir {
+            path: path.to_owned(),
+            node,
+            locked,
+            writing: Mutex::new(()),
+            health: DiskHealth::default(),
+            _lock: lock,
+        })
     }
 
-    /// Where it is.
+    /// The state of its disk.
+    pub fn health(&self) -> &DiskHealth {
+        &self.health
+    }
+
+    /// Its path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -137,6 +137,7 @@ impl Turn {
         }
         (self.on_batch)();
         let began = Instant::now();
+        wal.dir().health().begin_write(began);
         let end = wal.ring.record_end_within(start, BATCH_BYTES_MAX);
         let mut at = start;
         while at < end {
@@ -153,6 +154,7 @@ impl Turn {
             at = next;
         }
         self.writer.sync()?;
+        wal.dir().health().end_write();
         // No time passes where every order of steps is tried: there it is always quick.
         let is_quick = cfg!(headwater_loom) || began.elapsed() < QUICK_FLUSH_MAX;
         wal.flusher.is_quick.store(is_quick, Ordering::Relaxed);

@@ -17,6 +17,8 @@ mod segment;
 mod data_dir;
 mod dir_watch;
 mod durable;
+mod cow;
+mod health;
 mod recovered;
 mod wal;
 mod append;
@@ -29,6 +31,7 @@ pub mod checkpoint;
 
 pub use append::Appender;
 pub use copy::LogCopy;
+pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;
 pub use dir_watch::{DirWatch, FileLost};
 pub use durable::{flushing_is_off, turn_flushing_off};
@@ -37,6 +40,7 @@ pub use error::{
     Unverified,
 };
 pub use flush::{Duty, Flusher, spawn_flusher};
+pub use health::DiskHealth;
 pub use reader::LogReader;
 pub use receive::{Received, Receiver};
 pub use record::{HEADER_BYTES, Kind, Prepared, Record, RecordInfo};

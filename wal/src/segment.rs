@@ -34,6 +34,7 @@ use rustix::io::Errno;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::cow;
 use crate::dir_watch::{self, Watched};
 use crate::durable::{flush_all, flush_data};
 use crate::error::{FileError, OpenError};
@@ -243,6 +244,12 @@ impl Layout {
 
     fn fill(&self, path: &Path, header: &SegmentHeader, records: &[u64]) -> Result<(), FileError> {
         let file = File::create(path).map_err(FileError::of("create", path))?;
+        match cow::disable(&file).map_err(FileError::of("set NOCOW on", path)) {
+            Err(error) if !error.is_shortage() => {
+                tracing::warn!(%error, "segment is copy-on-write; a full disk can stop this node")
+            }
+            result => result?,
+        }
         reserve(&file, self.file_bytes()).map_err(FileError::of("reserve space for", path))?;
         file.write_all_at(&header.encode(), 0).map_err(FileError::of("write", path))?;
         file.write_all_at(bytemuck::cast_slice(records), self.offset(header.first))

@@ -167,7 +167,7 @@ impl Wal {
         let next = history.epoch().next();
         if next.begins_term() && options.epoch < next {
             return Err(OpenError::InvalidOptions(
-                "this RW was started so often that its term has no more epochs: have a node promoted",
+                "this RW has used all epochs of its term; run `headwater promote`",
             ));
         }
         let start = EpochStart {
@@ -188,7 +188,7 @@ impl Wal {
         // In the old epoch's name: a process that ends while it waits leaves the wait to the next.
         if let Some(before) = history.current() {
             let left = before.outlives_rw().saturating_sub(options.quiet_since.elapsed());
-            tracing::info!(?left, "waiting until no RO can read strongly under the epoch before");
+            tracing::info!(?left, "waiting for the previous epoch's leases to expire");
             std::thread::sleep(left);
         }
         // A node may have been told of an epoch and have got no record of it: then it is none of its log's.
@@ -413,7 +413,10 @@ impl Wal {
             ring_bytes: self.ring.bytes(),
             epoch: self.start.epoch,
         };
-        match self.layout.create(&header, &[]) {
+        self.dir.health().begin_write(Instant::now());
+        let created = self.layout.create(&header, &[]);
+        self.dir.health().end_write();
+        match created {
             Ok(()) => {
                 self.space_end.store(first.advance(self.layout.segment_bytes).get(), Ordering::Release);
                 Ok(true)
@@ -431,9 +434,9 @@ impl Wal {
         let was_short = self.disk_full.swap(why.is_some(), Ordering::Relaxed);
         match why {
             Some(error) if !was_short => {
-                tracing::warn!(%error, space_left = self.space_left(), "no room for the log: writes will be refused");
+                tracing::warn!(%error, space_left = self.space_left(), "disk full; rejecting writes");
             }
-            None if was_short => tracing::info!("the log has room again: writes are accepted"),
+            None if was_short => tracing::info!("disk space available; accepting writes"),
             _ => {}
         }
     }

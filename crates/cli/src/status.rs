@@ -4,7 +4,10 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::Cell;
 use headwater_client::{ClientError, ReadFrom};
-use headwater_protocol::status::{NodeReport, NodeStatus, Role, SERVED_BY_LEASE, UpstreamStatus};
+use headwater_protocol::status::{
+    NodeReport, Problem, Role, SERVED_BY_LEASE, UpstreamStatus, cluster_problems,
+};
+use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Lsn, Served};
 use serde::Serialize;
 
@@ -14,12 +17,13 @@ use crate::failure::Failure;
 use crate::output::{Output, Verdict};
 use crate::units;
 
+mod problems;
 mod read_leases;
 
-/// How to show it.
+/// Arguments of `status`.
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
-    /// Show it again every second, until interrupted
+    /// Refresh every second until interrupted
     #[arg(long)]
     watch: bool,
 }
@@ -35,6 +39,7 @@ enum Node {
 #[derive(Serialize, Debug)]
 struct Report {
     nodes: Vec<Node>,
+    problems: Vec<Problem>,
 }
 
 /// Shows every node of the cluster: those that were named, and those that they know.
@@ -44,10 +49,10 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
     loop {
         second.tick().await;
         let report = Report::of(client.reports().await);
-        out.emit(&report, || {
-            let clear = if args.watch && out.is_terminal() { "\x1b[H\x1b[2J" } else { "" };
-            format!("{clear}{}", report.people(out))
-        })?;
+        if args.watch {
+            out.clear_screen()?;
+        }
+        out.emit(&report, || report.people(out))?;
         if !args.watch {
             return Ok(if report.any_known() { Exit::Done } else { Exit::Failed });
         }
@@ -56,6 +61,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
 
 impl Report {
     fn of(answers: Vec<(String, Result<NodeReport, ClientError>)>) -> Report {
+        let problems = cluster_problems(&answers);
         let mut nodes: Vec<Node> = answers
             .into_iter()
             .map(|(address, answer)| match answer {
@@ -67,7 +73,7 @@ impl Report {
             Node::Known { address, status } => (status.role != Role::Rw, address.clone()),
             Node::Silent { address, .. } => (true, address.clone()),
         });
-        Report { nodes }
+        Report { nodes, problems }
     }
 
     fn any_known(&self) -> bool {
@@ -84,20 +90,25 @@ impl Report {
     fn people(&self, out: Output) -> String {
         let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
         tables.extend(read_leases::table(out, &Vec::from_iter(self.known())));
+        tables.extend(problems::list(self));
         tables.join("\n\n")
     }
 
     fn nodes(&self, out: Output) -> String {
-        let numbers = ["epoch", "shards", "entries", "data", "clients"];
-        let header =
-            ["node", "address", "role", "epoch", "up", "shards", "entries", "data", "clients", "state"];
+        let numbers = ["epoch", "shards", "entries", "data", "memory", "clients"];
+        let header = [
+            "node", "address", "role", "epoch", "uptime", "shards", "entries", "data", "memory", "clients",
+            "state",
+        ];
         let mut table = out.table(header, &numbers);
         for node in &self.nodes {
             match node {
                 Node::Known { address, status } => {
-                    let (verdict, state) = state(status);
+                    let (verdict, state) =
+                        problems::of_node(self, address).unwrap_or_else(|| activity(status));
+                    let memory = status.health.as_ref().and_then(|health| health.memory_bytes);
                     table.add_row([
-                        Cell::new(&status.name),
+                        Cell::new(Name(&status.name)),
                         Cell::new(address),
                         Cell::new(role(status.role)),
                         Cell::new(status.epoch),
@@ -105,14 +116,15 @@ impl Report {
                         Cell::new(units::count(status.shards)),
                         Cell::new(units::count(status.entries)),
                         Cell::new(units::bytes(status.data_bytes)),
+                        Cell::new(memory.map_or_else(|| "-".into(), units::bytes)),
                         Cell::new(units::count(status.connections)),
                         out.verdict(verdict, state),
                     ]);
                 }
-                Node::Silent { address, error } => {
+                Node::Silent { address, .. } => {
                     let mut row = vec![Cell::new("?"), Cell::new(address)];
                     row.resize(header.len() - 1, Cell::new(""));
-                    row.push(out.verdict(Verdict::Fail, error));
+                    row.push(out.verdict(Verdict::Fail, "unreachable"));
                     table.add_row(row);
                 }
             }
@@ -130,8 +142,8 @@ impl Report {
             "applied",
             "persisted",
             "archived",
+            "unapplied",
             "lag",
-            "behind",
             "transport",
         ];
         let mut table = out.table(header, &header[1..10]);
@@ -140,7 +152,7 @@ impl Report {
             let lsn = |lsn: Option<Lsn>| lsn.map_or_else(|| "-".into(), |lsn| units::count(lsn.get()));
             let upstream = status.upstream.as_ref();
             table.add_row([
-                status.name.clone(),
+                Name(&status.name).to_string(),
                 lsn(positions.appended),
                 lsn(positions.flushed),
                 lsn(positions.visible),
@@ -151,6 +163,7 @@ impl Report {
                 upstream.map_or_else(|| "-".into(), |up| units::bytes(up.lag_bytes)),
                 match upstream {
                     None => "-".into(),
+                    Some(up) if up.is_caught_up() => "none".into(),
                     Some(up) => up
                         .lag_ms
                         .map_or_else(|| "unknown".into(), |ms| units::time(Duration::from_millis(ms))),
@@ -168,11 +181,11 @@ impl Report {
     }
 
     fn reads(&self, out: Output) -> String {
-        let header = ["node", "strong reads", "fetches", "timed out", "reads by how they were served"];
+        let header = ["node", "strong reads", "fetches", "timed out", "reads by path"];
         let mut table = out.table(header, &header[1..4]);
         for status in self.known() {
             table.add_row([
-                status.name.clone(),
+                Name(&status.name).to_string(),
                 units::count(status.strong_reads),
                 units::count(status.fetches),
                 units::count(status.timed_out),
@@ -183,57 +196,29 @@ impl Report {
     }
 }
 
-/// In one phrase, whether the node does its work.
-fn state(status: &NodeReport) -> (Verdict, String) {
-    match &status.failover {
-        Some(failover) if failover.candidate => {
-            return (Verdict::Warn, "promoted: waiting for the previous epoch's leases to expire".into());
-        }
-        Some(failover) if failover.rollback_detected => {
-            return (Verdict::Fail, "has committed records that the RW lost: run `headwater promote`".into());
-        }
-        _ => {}
+/// What a node without problems is doing.
+fn activity(status: &NodeReport) -> (Verdict, String) {
+    if status.failover.as_ref().is_some_and(|failover| failover.candidate) {
+        return (Verdict::Warn, "promoted: waiting for the previous epoch's leases to expire".into());
     }
-    if status.fsync_off {
-        return (
-            Verdict::Fail,
-            "UNSAFE: fsync is off, and a crash of its host loses what was acknowledged".into(),
-        );
+    if status.role == Role::Ro {
+        return (Verdict::Ok, "replicating".into());
     }
-    match (&status.upstream, status.disk_full) {
-        (_, true) => (Verdict::Fail, "disk full: writes are refused".into()),
-        (Some(up), _) if !up.connected => (Verdict::Warn, format!("without its RW: {}", up.why)),
-        (Some(_), _) => (Verdict::Ok, "follows its RW".into()),
-        (None, _) => match &status.replicas[..] {
-            [] => (Verdict::Ok, format!("no ROs attached{}", commits(status))),
-            replicas => {
-                let names = replicas.iter().map(|ro| match ro.source.as_str() {
-                    "ring" => format!("{} ({})", ro.name, ro.transport),
-                    source => format!("{} ({}, from {source})", ro.name, ro.transport),
-                });
-                let names = names.collect::<Vec<_>>().join(", ");
-                (uncounted(status), format!("ships to {names}{}", commits(status)))
-            }
-        },
+    let replicas = status.replicas.iter().map(|ro| {
+        let source = if ro.source == "ring" { String::new() } else { format!(", from {}", ro.source) };
+        let counted = if ro.uncounted.is_empty() { "" } else { ", not a member" };
+        format!("{} ({}{source}{counted})", Name(&ro.name), ro.transport)
+    });
+    let replicas = replicas.collect::<Vec<_>>().join(", ");
+    let mut text =
+        if replicas.is_empty() { "no ROs attached".into() } else { format!("ships to {replicas}") };
+    if let Some(mode) = status.commit.filter(|mode| *mode != CommitMode::Local) {
+        text = format!("{text}; commit mode {mode}");
     }
+    (Verdict::Ok, text)
 }
 
-/// What the RW's commits wait for, unless it is only its own flush.
-fn commits(status: &NodeStatus) -> String {
-    let Some(mode) = status.commit.filter(|mode| *mode != CommitMode::Local) else { return String::new() };
-    let uncounted = status.replicas.iter().filter(|ro| !ro.uncounted.is_empty());
-    let uncounted = uncounted.map(|ro| format!("; {} does not count yet: {}", ro.name, ro.uncounted));
-    format!("; commits wait for {mode}{}", uncounted.collect::<String>())
-}
-
-/// A warning where commits wait for more ROs than count.
-fn uncounted(status: &NodeStatus) -> Verdict {
-    let counted = status.replicas.iter().filter(|ro| ro.uncounted.is_empty()).count();
-    let needed = status.commit.map_or(0, CommitMode::replicas);
-    if counted < usize::from(needed) { Verdict::Warn } else { Verdict::Ok }
-}
-
-fn role(role: Role) -> &'static str {
+pub(crate) fn role(role: Role) -> &'static str {
     match role {
         Role::Rw => "RW",
         Role::Ro => "RO",
@@ -285,7 +270,13 @@ mod tests {
         let report = Report::of(vec![("a:1".into(), Err(refused)), ("b:2".into(), Ok(node("ro", away)))]);
         assert!(report.any_known());
         let text = report.people(Output::new(false));
-        for expected in ["a:1 cannot be reached", "without its RW: connection refused", "4,096", "1.50 s"] {
+        for expected in [
+            "a:1 cannot be reached",
+            "Not attached to the RW: connection refused",
+            "No RW",
+            "4,096",
+            "1.50 s",
+        ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         let json = serde_json::to_value(&report).unwrap();

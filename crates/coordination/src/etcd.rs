@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::Client;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::access::Access;
 use crate::endpoint::Endpoint;
@@ -22,6 +24,8 @@ pub(crate) struct Etcd {
     endpoints: Vec<Endpoint>,
     current: AtomicUsize,
     ttl: Duration,
+    /// The latest error, and the time from which a success clears it.
+    failure: Mutex<Option<(String, Instant)>>,
 }
 
 impl Etcd {
@@ -33,7 +37,7 @@ impl Etcd {
             let endpoint = Endpoint::new(address.clone(), access.clone(), timeout).await;
             endpoints.push(endpoint.map_err(|error| Error::Invalid(format!("endpoint {number}: {error}")))?);
         }
-        Ok(Etcd { endpoints, current: AtomicUsize::new(0), ttl })
+        Ok(Etcd { endpoints, current: AtomicUsize::new(0), failure: Mutex::default(), ttl })
     }
 
     /// What a lease is granted for: whole seconds, not less than the TTL.
@@ -65,6 +69,10 @@ impl Etcd {
         Backoff { next: BACKOFF_MIN, max: self.ttl / 8 }
     }
 
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.lock().as_ref().map(|(error, _)| error.clone())
+    }
+
     /// Tries each endpoint until one responds. A request may be executed more than once.
     pub(crate) async fn call<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
     where
@@ -77,12 +85,17 @@ impl Etcd {
             match endpoint.call(&request).await {
                 Ok(response) => {
                     self.current.store(at, Ordering::Relaxed);
+                    self.failure.lock().take_if(|(_, until)| *until <= Instant::now());
                     return Ok(response);
                 }
                 // A rejection must not be hidden behind the error of a member that is down.
                 Err(source) if next == first || source.cause().remedy().is_some() => {
                     self.current.store(next, Ordering::Relaxed);
-                    return Err(Error::Unavailable { endpoint: endpoint.address.clone(), source });
+                    // Reads succeed while etcd rejects writes, so a rejection outlasts them.
+                    let hold = if source.cause().remedy().is_some() { self.ttl } else { Duration::ZERO };
+                    let error = Error::Unavailable { endpoint: endpoint.address.clone(), source };
+                    *self.failure.lock() = Some((error.to_string(), Instant::now() + hold));
+                    return Err(error);
                 }
                 Err(_) => at = next,
             }
@@ -137,7 +150,12 @@ mod tests {
     #[test]
     fn the_default_lease_outlasts_two_etcd_election_rounds() {
         let longest_round = Duration::from_secs(2);
-        let etcd = Etcd { endpoints: Vec::new(), current: AtomicUsize::new(0), ttl: crate::DEFAULT_TTL };
+        let etcd = Etcd {
+            endpoints: Vec::new(),
+            current: AtomicUsize::new(0),
+            failure: Mutex::default(),
+            ttl: crate::DEFAULT_TTL,
+        };
         let renewed = Boottime::now();
         let next = renewed.plus(etcd.renewal_interval() + longest_round * 2 + etcd.renewal_backoff().max);
         assert!(next < etcd.valid_until(renewed));

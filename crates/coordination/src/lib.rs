@@ -94,6 +94,11 @@ impl Coordinator {
         Ok(Coordinator { etcd, keys: Arc::new(Keys::new(cluster)), ttl })
     }
 
+    /// Why requests fail, if etcd rejects them or no endpoint responds. Sends no request.
+    pub fn failure(&self) -> Option<String> {
+        self.etcd.failure()
+    }
+
     /// The leases' time to live: how long to wait after [`Previous::None`].
     pub fn ttl(&self) -> Duration {
         self.ttl

@@ -1,30 +1,31 @@
-//! Whether a node does what it is there for: an RW that writes are accepted, an RO that strong reads are served.
+//! Readiness: an RW accepts writes, and an RO serves strong reads. Other problems do not affect it.
 
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use headwater_protocol::Consistency;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{CommitMode, Consistency};
+use headwater_protocol::status::{NodeReport, ProblemKind, Role};
+use headwater_protocol::text::Message;
 
 use crate::Node;
 
 /// An RO that is further behind than it can make up for in this time is not ready.
 const READ_MAX: Duration = Duration::from_secs(1);
 
-/// A line says why it is not.
+/// Responds with 200, or with 503 and the reason.
 pub(crate) async fn ready(State(node): State<Node>) -> (StatusCode, String) {
     match lacks(&node).await {
         None => (StatusCode::OK, "ready\n".into()),
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", Message(why))),
     }
 }
 
 async fn lacks(node: &Node) -> Option<String> {
     let Some(status) = node.status().await else {
-        return Some("the node reads its log, changes its role or stops".into());
+        return Some("the node is recovering, changing role or shutting down".into());
     };
     // A read of all names is as fresh as all of the log: it says whether the node is attached, may read strongly and is not far behind.
     let read = Request::Shards {
@@ -39,32 +40,30 @@ async fn lacks(node: &Node) -> Option<String> {
     refuses_writes(&status)
 }
 
-/// Why an RW accepts no writes, or leaves them waiting.
-fn refuses_writes(status: &NodeStatus) -> Option<String> {
-    if status.role != Role::Rw {
-        return None;
-    }
-    if status.disk_full {
-        return Some("the disk is full: writes are refused until there is room".into());
-    }
-    let needed = status.commit.map_or(0, CommitMode::replicas).into();
-    let there = status.replicas.iter().filter(|ro| ro.uncounted.is_empty()).count();
-    (there < needed).then(|| format!("a write waits for {needed} ROs, and {there} that count are attached"))
+/// Why an RW rejects writes or cannot commit them.
+fn refuses_writes(report: &NodeReport) -> Option<String> {
+    let blocks_writes = |kind| matches!(kind, ProblemKind::DiskFull | ProblemKind::TooFewReplicas);
+    let problem = report.problems().into_iter().find(|problem| blocks_writes(problem.kind))?;
+    (report.role == Role::Rw).then(|| format!("{}: {}", problem.kind.summary(), problem.detail))
 }
 
 #[cfg(test)]
 mod tests {
+    use headwater_protocol::CommitMode;
+
     use super::*;
     use crate::metrics::tests::status;
 
     #[test]
     fn an_rw_without_room_or_ros_is_not_ready() {
-        let mut rw = status(Role::Rw);
+        let mut rw = NodeReport::from(status(Role::Rw));
+        rw.status.fsync_off = true;
         assert_eq!(refuses_writes(&rw), None);
-        rw.commit = Some(CommitMode::Flushed(2));
-        assert!(refuses_writes(&rw).unwrap().contains("waits for 2 ROs, and 1"));
-        rw.disk_full = true;
+        rw.status.commit = Some(CommitMode::Flushed(2));
+        assert!(refuses_writes(&rw).unwrap().contains("2 required, 1 attached"));
+        rw.status.disk_full = true;
         assert!(refuses_writes(&rw).unwrap().contains("disk"));
-        assert_eq!(refuses_writes(&NodeStatus { role: Role::Ro, ..rw }), None);
+        rw.status.role = Role::Ro;
+        assert_eq!(refuses_writes(&rw), None);
     }
 }

@@ -1,7 +1,6 @@
-//! A node by HTTP: `/metrics` for Prometheus, `/livez` and `/readyz` for whoever starts and watches processes, and at `/` a page that shows the
-//! cluster to people.
+//! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, and the status page at `/`.
 //!
-//! It is open as long as the process runs, whatever role the node plays, and asks the node as any client does.
+//! It stays open across role changes, and queries the node like any client.
 
 mod connection;
 mod health;
@@ -54,7 +53,7 @@ impl Node {
     }
 }
 
-/// Serves whoever comes, until the process is to stop.
+/// Serves HTTP until the process shuts down.
 pub fn serve(listener: TcpListener, host: &Host) -> impl Future<Output = ()> + Send + 'static {
     let node = Node {
         current: host.current.clone(),

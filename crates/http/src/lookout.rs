@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use headwater_client::{Client, Options};
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::{NodeReport, Problem, cluster_problems};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -34,6 +34,7 @@ struct View<'a> {
     /// Where native clients reach the node that looks.
     by: &'a str,
     nodes: Vec<&'a Seen>,
+    problems: Vec<Problem>,
 }
 
 /// A node as it was seen.
@@ -86,11 +87,11 @@ impl Lookout {
         while self.seen.receiver_count() > 0 {
             second.tick().await;
             let answers = client.reports().await;
-            let now = now_ms();
+            let (now, problems) = (now_ms(), cluster_problems(&answers));
             let answers =
                 answers.into_iter().map(|(address, status)| (address, status.map_err(|e| e.to_string())));
             take_in(&mut nodes, answers.collect(), now);
-            let view = View { at_ms: now, by: &node.address, nodes: nodes.values().collect() };
+            let view = View { at_ms: now, by: &node.address, nodes: nodes.values().collect(), problems };
             if let Ok(json) = serde_json::to_string(&view) {
                 self.seen.send_replace(json.into());
             }
@@ -108,7 +109,7 @@ fn take_in(
         if answers.contains_key(address) {
             return true;
         }
-        seen.error = "no other node speaks of it any more".into();
+        seen.error = "no other node lists it".into();
         now_ms - *seen.silent_since_ms.get_or_insert(now_ms) < REMEMBERED_MS
     });
     for (address, answer) in answers {

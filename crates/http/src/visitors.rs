@@ -38,7 +38,7 @@ impl Visitors {
     }
 
     async fn admits(&self, name: String, secret: String) -> bool {
-        let visitor = self.hasher.hash_one((&name, &secret));
+        let visitor = self.hasher.hash_one((self.users.generation(), &name, &secret));
         if self.known.lock().get(&visitor).is_some_and(|until| Instant::now() < *until) {
             return true;
         }
@@ -71,7 +71,7 @@ pub(crate) async fn check(State(visitors): State<Arc<Visitors>>, request: Reques
         return next.run(request).await;
     }
     let ask = [(WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#), LEAVE];
-    (StatusCode::UNAUTHORIZED, ask, "say who you are: name and secret\n").into_response()
+    (StatusCode::UNAUTHORIZED, ask, "authentication required: send a user name and secret\n").into_response()
 }
 
 /// Name and secret, from `Basic` (in base64) or `Bearer` (as they are).

@@ -13,7 +13,7 @@ use crate::service::Kind;
 /// Errors that are in the status from the start: whoever watches a counter grow must find it before it does.
 const WATCHED: [&str; 6] =
     ["overloaded", "disk-full", "too-few-replicas", "replica-behind", "denied", TOO_MANY_CONNECTIONS];
-const TOO_MANY_CONNECTIONS: &str = "too-many-connections";
+pub(crate) const TOO_MANY_CONNECTIONS: &str = "too-many-connections";
 
 /// What a node counts, for `status`.
 #[derive(Debug, Default)]
@@ -31,7 +31,8 @@ pub struct Counters {
     pub reads: Histogram,
     /// Clients' writes, the same.
     pub writes: Histogram,
-    errors: Mutex<BTreeMap<&'static str, u64>>,
+    /// The count and the latest occurrence of each error.
+    errors: Mutex<BTreeMap<&'static str, (u64, Instant)>>,
 }
 
 impl Counters {
@@ -61,7 +62,12 @@ impl Counters {
     }
 
     fn count_error(&self, name: &'static str) {
-        *self.errors.lock().entry(name).or_default() += 1;
+        let now = Instant::now();
+        self.errors.lock().entry(name).and_modify(|seen| *seen = (seen.0 + 1, now)).or_insert((1, now));
+    }
+
+    pub(crate) fn last_error(&self, name: &str) -> Option<Instant> {
+        self.errors.lock().get(name).map(|(_, at)| *at)
     }
 
     /// Writes the counts into a status.
@@ -75,7 +81,9 @@ impl Counters {
         status.fetches = self.fetches.load(Relaxed);
         status.connections = self.connections.load(Relaxed);
         status.errors = WATCHED.iter().map(|name| ((*name).to_owned(), 0)).collect();
-        status.errors.extend(self.errors.lock().iter().map(|(name, count)| ((*name).to_owned(), *count)));
+        status
+            .errors
+            .extend(self.errors.lock().iter().map(|(name, (count, _))| ((*name).to_owned(), *count)));
         for (name, histogram) in [("read", &self.reads), ("write", &self.writes)] {
             status.timings.insert(name.into(), histogram.timing());
         }

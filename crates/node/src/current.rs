@@ -18,16 +18,30 @@ struct Role {
     counters: Arc<Counters>,
 }
 
-/// The node as it is now, whatever its role: what doors ask that stay open while roles follow one another.
+/// Returns why requests to etcd fail, if they do.
+pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
+/// A handle to the node's current role, for listeners that stay open across role changes.
 #[derive(Clone, Default)]
-pub struct Current(Arc<RwLock<Option<Arc<Role>>>>);
+pub struct Current {
+    role: Arc<RwLock<Option<Arc<Role>>>>,
+    etcd: Arc<RwLock<Option<EtcdProbe>>>,
+}
 
 impl Current {
-    /// Answers a request as [`Service::call`] does, and counts it like a native client's. Between two roles every request is refused, as by a node
-    /// that stops.
+    /// Makes later roles report the result of `probe` as their etcd error.
+    pub fn set_etcd_probe(&self, probe: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        *self.etcd.write() = Some(Arc::new(probe));
+    }
+
+    pub(crate) fn etcd_probe(&self) -> Option<EtcdProbe> {
+        self.etcd.read().clone()
+    }
+
+    /// Executes and counts a request like a native client's. Between two roles, it fails with [`Error::Stopping`].
     pub async fn ask(&self, call: Call) -> Response {
         let (kind, arrival) = (Kind::of(&call.request), call.arrival);
-        let (answer, role) = match &*self.0.read() {
+        let (answer, role) = match &*self.role.read() {
             Some(role) => (traced(call, &role.call), role.clone()),
             None => return Response::Error(Error::Stopping),
         };
@@ -41,13 +55,13 @@ impl Current {
         response
     }
 
-    /// The same for who asks now, and waits so long at most.
+    /// Like [`Current::ask`], for a request that arrives now and times out after `patience`.
     pub async fn ask_now(&self, request: Request, patience: Duration) -> Response {
         let arrival = Instant::now();
         self.ask(Call { request, arrival, deadline: arrival + patience }).await
     }
 
-    /// What the node says of itself; none while it has no role.
+    /// The node's status; none while it has no role.
     pub async fn status(&self, patience: Duration) -> Option<NodeStatus> {
         Some(self.report(patience).await?.status)
     }
@@ -60,7 +74,7 @@ impl Current {
         }
     }
 
-    /// Gives the node an order.
+    /// Executes a control command.
     pub async fn order(&self, order: &Order, patience: Duration) -> Result<(), Error> {
         self.execute(order, patience).await.map(drop)
     }
@@ -79,25 +93,25 @@ impl Current {
 
     /// Counts a connection that is turned away as there are too many.
     pub(crate) fn turned_away(&self) {
-        if let Some(role) = &*self.0.read() {
+        if let Some(role) = &*self.role.read() {
             role.counters.turned_away();
         }
     }
 
     /// Whether the node has a role: it has read its log, and answers.
     pub fn is_serving(&self) -> bool {
-        self.0.read().is_some()
+        self.role.read().is_some()
     }
 
     pub(crate) fn begin<S: Service>(&self, service: Arc<S>) {
         let counters = service.counters().clone();
         let called = service.clone();
         let call = Box::new(move |call| called.call(call));
-        *self.0.write() =
+        *self.role.write() =
             Some(Arc::new(Role { call, settle: Box::new(move || service.settle(true)), counters }));
     }
 
     pub(crate) fn end(&self) {
-        *self.0.write() = None;
+        *self.role.write() = None;
     }
 }

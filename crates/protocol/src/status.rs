@@ -1,7 +1,10 @@
-//! What a node says of itself: the answer to [`Request::Status`](crate::request::Request::Status), as JSON.
+//! A node's status: the response to [`Request::Status`](crate::request::Request::Status), as JSON.
 
 mod archive;
+mod diagnose;
 mod failover;
+mod health;
+mod problem;
 mod report;
 
 use std::collections::BTreeMap;
@@ -12,25 +15,28 @@ use uuid::Uuid;
 use crate::replication::Members;
 use crate::{CommitMode, Epoch, Lsn};
 pub use archive::ArchiveStatus;
+pub use diagnose::cluster_problems;
 pub use failover::{FailoverStatus, LogPosition};
+pub use health::HealthStatus;
+pub use problem::{Problem, ProblemKind, Severity};
 pub use report::{
     LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,
 };
 
-/// What a node does.
+/// A node's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Orders writes.
+    /// The primary, which orders writes.
     Rw,
-    /// Answers reads.
+    /// A read replica.
     Ro,
 }
 
-/// A node: who it is, where it stands, how it does (E5).
+/// A node's identity, log positions and statistics (E5).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// The node, as its data directory names it; an RO without one draws it when it starts.
+    /// The node id from its data directory. An RO without one generates an id at each start.
     #[serde(default)]
     pub node: Uuid,
     /// RW or RO.
@@ -39,12 +45,12 @@ pub struct NodeStatus {
     pub name: String,
     /// Where clients reach it.
     pub address: String,
-    /// Where others than native clients reach it.
+    /// Its PostgreSQL and HTTP listeners.
     #[serde(default)]
     pub doors: Doors,
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster; none on an RO that never met its RW.
+    /// The cluster id; `None` on an RO that has never attached.
     pub cluster_id: Option<Uuid>,
     /// The program's version.
     pub version: String,
@@ -52,7 +58,7 @@ pub struct NodeStatus {
     pub uptime_s: u64,
     /// The epoch it is in.
     pub epoch: Epoch,
-    /// Every position that it has.
+    /// Its log positions.
     pub positions: Positions,
     /// Shards in the state that reads see.
     pub shards: u64,
@@ -60,7 +66,7 @@ pub struct NodeStatus {
     pub entries: u64,
     /// Bytes of their data.
     pub data_bytes: u64,
-    /// Clients' connections that are open.
+    /// Open client connections.
     pub connections: u64,
     /// Reads by how they were served.
     pub served: BTreeMap<String, u64>,
@@ -70,22 +76,22 @@ pub struct NodeStatus {
     pub strong_reads: u64,
     /// Timestamps fetched from the RW.
     pub fetches: u64,
-    /// Answers that were errors, by the error's name; and connections that were turned away, as `too-many-connections`.
+    /// Failed requests by error name, and rejected connections as `too-many-connections`.
     #[serde(default)]
     pub errors: BTreeMap<String, u64>,
-    /// How long things take, by their names: see `docs/monitoring.md`.
+    /// Latency histograms by name; see `docs/monitoring.md`.
     #[serde(default)]
     pub timings: BTreeMap<String, Timing>,
-    /// Bytes of the ring, the same on the RW and its ROs; 0 on an RO that never met its RW.
+    /// The ring buffer size, the same on the RW and its ROs; 0 on an RO that has never attached.
     #[serde(default)]
     pub ring_bytes: u64,
-    /// Whether writes are refused because the RW's disk is full.
+    /// Whether the WAL cannot grow. An RW then rejects writes, and an RO stops flushing.
     #[serde(default)]
     pub disk_full: bool,
-    /// UNSAFE: what it writes is not flushed.
+    /// Whether the setting `fsync` is off, which is unsafe.
     #[serde(default)]
     pub fsync_off: bool,
-    /// The epoch that it has pledged itself to: it follows and reigns none before it.
+    /// The epoch that it has promised. It takes part in no earlier one.
     #[serde(default)]
     pub pledged: Epoch,
     /// Whether it keeps a log on disk, and can be promoted.
@@ -94,7 +100,7 @@ pub struct NodeStatus {
     /// The nodes that keep a log, as far as it knows.
     #[serde(default)]
     pub members: Members,
-    /// What a write waits for that does not say: of the RW, or of the latest RW that it attached to.
+    /// The default commit mode; on an RO, that of its latest RW.
     #[serde(default)]
     pub commit: Option<CommitMode>,
     /// On the RW: every RO that is attached.
@@ -105,21 +111,21 @@ pub struct NodeStatus {
     pub upstream: Option<UpstreamStatus>,
 }
 
-/// How often something took how long, since the node has its role.
+/// A latency histogram since the node's last role change.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Timing {
-    /// How often it took up to 1 µs, from there up to 2 µs, up to 4 µs, and so on; the last: longer than all these.
+    /// Samples per bucket, not cumulative. The upper bounds double from 1 µs; the last bucket has none.
     pub counts: Vec<u64>,
-    /// All of it together, s.
+    /// The sum of all samples, in seconds.
     pub sum_s: f64,
 }
 
-/// Where a node is reached by other protocols than its own; none where it is not.
+/// The addresses of a node's other listeners; `None` for one that is off.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Doors {
-    /// By PostgreSQL's.
+    /// The PostgreSQL listener.
     pub pg: Option<String>,
-    /// By HTTP: metrics, health, and a page for people.
+    /// The HTTP listener: metrics, probes and the status page.
     pub http: Option<String>,
 }
 
@@ -128,7 +134,7 @@ pub struct Doors {
 pub struct Positions {
     /// RW: copied into the ring.
     pub appended: Option<Lsn>,
-    /// RW: on its disk. RO: as last heard.
+    /// RW: on its disk. RO: the last commit LSN received.
     pub flushed: Option<Lsn>,
     /// RW: stamped and readable.
     pub visible: Option<Lsn>,
@@ -147,9 +153,9 @@ pub struct ReplicaStatus {
     pub name: String,
     /// Where its clients reach it.
     pub address: String,
-    /// By which transport it is written to.
+    /// The link's transport.
     pub transport: String,
-    /// Why not by a better one; empty if there is none.
+    /// Why no faster transport is used; empty if there is none.
     pub why: String,
     /// Written into its ring up to here.
     pub shipped: Lsn,
@@ -159,15 +165,15 @@ pub struct ReplicaStatus {
     pub received: Lsn,
     /// It has applied up to here.
     pub applied: Lsn,
-    /// It has on its own disk up to here; 0 while it keeps nothing there.
+    /// It has flushed up to here; 0 if it keeps no log.
     #[serde(default)]
     pub persisted: Lsn,
-    /// Why no commit may rest on it yet; empty if one may.
+    /// Why it does not count toward the commit quorum; empty if it does.
     #[serde(default)]
     pub uncounted: String,
     /// Bytes of log that it has not applied.
     pub lag_bytes: u64,
-    /// ms since it last wrote its progress.
+    /// Time since it last reported progress.
     pub silent_ms: u64,
 }
 
@@ -178,14 +184,14 @@ pub struct UpstreamStatus {
     pub address: String,
     /// Whether it is attached.
     pub connected: bool,
-    /// By which transport; empty while it is not attached.
+    /// The link's transport; empty while it is not attached.
     pub transport: String,
-    /// Why not by a better one, or why it is not attached.
+    /// Why no faster transport is used, or why it is not attached.
     pub why: String,
-    /// ms for which it may still read strongly without hearing from the RW.
+    /// Time left on the epoch lease, which strong reads require.
     pub lease_ms: u64,
     /// Bytes of log that it knows to be visible on the RW and has not applied.
     pub lag_bytes: u64,
-    /// How long ago its state was the RW's, ms at most; none if it never was.
+    /// 0 if it [is caught up](Self::is_caught_up), otherwise an upper bound on staleness; `None` until it first catches up.
     pub lag_ms: Option<u64>,
 }

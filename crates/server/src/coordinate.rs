@@ -47,6 +47,8 @@ impl Coordination {
             config.etcd_security(),
         );
         let coordinator = host.runtime.block_on(connect)?;
+        let probed = coordinator.clone();
+        host.current.set_etcd_probe(move || probed.failure());
         Ok(Some(Arc::new(Coordination {
             key: Arc::new(LeaderKey::new(coordinator.clone(), host, node)),
             coordinator,

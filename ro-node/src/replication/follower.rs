@@ -23,7 +23,7 @@ use crate::lease::ReadLease;
 use crate::replication::apply::{Applier, ApplyError, Held};
 use crate::replication::pipeline::ApplyPipeline;
 use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
-use crate::replication::storage::{identity_of, wait_for_room};
+use crate::replication::storage::{identity_of, report_failed_fetch, wait_for_room};
 use crate::replication::stream::{BETTER, LogStream, Lost, SILENT, TransportProber};
 use crate::replication::upstream::Upstream;
 use crate::state::{About, State};
@@ -191,8 +191,7 @@ impl FollowerTask {
                         }
                         Err(error) => {
                             self.state.control.rests(held.stand());
-                            warn!(target: LOG_TARGET, %error, "no checkpoint was got; trying on");
-                            self.state.about.lock().why = error.to_string();
+                            report_failed_fetch(&self.state, &error);
                             std::thread::park_timeout(retry.mul_f64(jitter()));
                             retry = (retry * 2).min(RETRY.1);
                         }
@@ -210,7 +209,7 @@ impl FollowerTask {
                     let text = error.to_string();
                     if text != said {
                         self.state.about.lock().why.clone_from(&text);
-                        warn!(target: LOG_TARGET, error = %text, "not attached to the RW; trying on");
+                        warn!(target: LOG_TARGET, error = %text, "not attached to the RW; retrying");
                         said = text;
                     }
                     std::thread::park_timeout(retry.mul_f64(jitter()));
@@ -262,7 +261,7 @@ impl FollowerTask {
         if whole <= shared.lsn || attached.welcome.history.has(whole) {
             return Ok(());
         }
-        let what = "the RW's log has no such place, and this node's checkpoint holds what was there".into();
+        let what = "this node's checkpoint contains records that the RW's log lacks".into();
         Err(FollowError::Rebuild(OpenError::Replay { lsn: whole, what }))
     }
 
@@ -314,7 +313,7 @@ impl FollowerTask {
         let epoch = welcome.history.epoch();
         if !self.state.control.follows(epoch) {
             link.close();
-            return (held, Ok("this node has pledged itself to a later epoch"));
+            return (held, Ok("this node has promised a later epoch"));
         }
         if !keeps && !held.pending.is_empty() {
             // Up to where the RW's log goes on otherwise it is the same. That may have been acknowledged because this node has it, and so is not let go.
@@ -323,13 +322,13 @@ impl FollowerTask {
             info!(
                 target: LOG_TARGET,
                 records = held.pending.len() - common,
-                "the RW's log goes on without what was received and not applied: dropped"
+                "dropping unapplied records that the RW lacks"
             );
             held.pending.truncate(common);
             if common > 0 {
                 self.state.about.lock().epoch = epoch;
                 link.close();
-                return (held, Ok("what is left is offered to the RW anew"));
+                return (held, Ok("reattaching with the remaining records"));
             }
         }
         let Stand { applied, received } = held.stand();
@@ -352,7 +351,7 @@ impl FollowerTask {
             Err(error) if error.is_shortage() => {
                 link.close();
                 wait_for_room(&self.state, &error);
-                return (held, Ok("there is no room for this node's log"));
+                return (held, Ok("the disk is full"));
             }
             Err(error) => return (held, Err(error.into())),
         };
@@ -420,7 +419,7 @@ impl FollowerTask {
         let Some(kept) = &self.kept else { return Ok(None) };
         let bell = log_region.clone();
         let on_failed = |error| {
-            error!(target: LOG_TARGET, %error, "the disk failed; this node ends here");
+            error!(target: LOG_TARGET, %error, "WAL write or fsync failed; exiting");
             std::process::exit(EXIT_DISK_FAILED);
         };
         let (identity, stop) = (identity_of(welcome), self.state.role_stop.clone());

@@ -33,15 +33,15 @@ pub(crate) enum RebuildError {
     Attach(#[from] AttachError),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    #[error("the archive does not say what it has")]
+    #[error("listing the archive timed out")]
     Silent,
     #[error("the checkpoint is of another cluster")]
     OtherCluster,
     #[error("this node is stopping")]
     Stopping,
-    #[error("there is no place for it: {0}")]
+    #[error("cannot store the checkpoint: {0}")]
     NoPlace(#[from] std::io::Error),
-    #[error("this node has pledged itself meanwhile, and stays where it stands")]
+    #[error("this node has since promised a later epoch")]
     Pledged,
     /// What was fetched is none: it is fetched again.
     #[error(transparent)]
@@ -110,7 +110,7 @@ impl Rebuilder<'_> {
         match begun {
             Err(RebuildError::State(error)) => Err(error),
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "no checkpoint was got from the archive: the RW is asked");
+                warn!(target: LOG_TARGET, %error, "cannot fetch a checkpoint from the archive; using the RW");
                 Ok(None)
             }
             Ok(held) => Ok(held),
@@ -135,7 +135,7 @@ impl Rebuilder<'_> {
                 Some(archive) => archive.fetch(folder, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {
                     warn!(
                         target: LOG_TARGET, %error,
-                        "no checkpoint was got from the archive: the RW is asked"
+                        "cannot fetch a checkpoint from the archive; using the RW"
                     );
                     None
                 }),

@@ -1,5 +1,7 @@
 //! Local storage helpers shared by log streaming and checkpoint rebuilds.
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use headwater_protocol::replication::Welcome;
@@ -27,7 +29,23 @@ pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
 
 /// Reports a lack of disk space or file descriptors and pauses the follower. Reads continue.
 pub(crate) fn wait_for_room(state: &State, error: &FileError) {
-    warn!(target: LOG_TARGET, %error, "no room for what this node must keep to follow the RW; trying on");
+    warn!(target: LOG_TARGET, %error, "disk full; cannot attach to the RW");
+    set_full(state, true);
     state.about.lock().why = error.to_string();
     std::thread::park_timeout(DISK_FULL_RETRY);
+}
+
+/// Reports why a checkpoint could not be fetched, and whether a full disk caused it.
+pub(crate) fn report_failed_fetch(state: &State, error: &(dyn Error + 'static)) {
+    warn!(target: LOG_TARGET, %error, "cannot fetch a checkpoint; retrying");
+    let causes = std::iter::successors(Some(error), |&error| error.source());
+    let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
+    set_full(state, kinds.any(|kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded)));
+    state.about.lock().why = error.to_string();
+}
+
+fn set_full(state: &State, is_full: bool) {
+    if let Some(dir) = &state.dir {
+        dir.health().set_full(is_full);
+    }
 }

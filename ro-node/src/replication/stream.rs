@@ -28,9 +28,9 @@ const ROOM_PARTS: u64 = 4;
 /// Which of the progress words gives back the RW's clock.
 const CLOCK_ECHO: usize = progress::CLOCK_ECHO - progress::RECEIVED;
 /// Why it leaves an RW that is there.
-pub(crate) const BETTER: &str = "a better transport is to be had";
+pub(crate) const BETTER: &str = "a faster transport is available";
 /// Why it leaves one that stands still.
-pub(crate) const SILENT: &str = "the RW says nothing any more";
+pub(crate) const SILENT: &str = "the RW stopped responding";
 
 /// What ended a link against the RO's will.
 pub(crate) enum Lost {
@@ -150,7 +150,7 @@ impl<'a> LogStream<'a> {
             let stopping = self.word(log::STATE) == state::STOPPING;
             if stopping && self.applied.get() >= self.word(log::TAIL) {
                 self.report()?;
-                return Ok("the RW stopped in order");
+                return Ok("the RW shut down gracefully");
             }
             if prober.has_found() {
                 return Ok(BETTER);

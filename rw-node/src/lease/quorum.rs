@@ -67,6 +67,12 @@ impl QuorumLease {
         self.as_of_us.fetch_max(as_of, Ordering::AcqRel).max(as_of)
     }
 
+    /// For monitoring only: reads must use [`QuorumLease::lacks`].
+    pub(crate) fn is_expired(&self) -> bool {
+        let now = lease_clock_us();
+        Duration::from_micros(now.saturating_sub(self.as_of_us())) >= self.lease
+    }
+
     /// Why what was read of the state before this call may not be the newest, nor be what was newest so long ago; none if it is.
     pub(crate) fn lacks(&self, age: Duration) -> Option<String> {
         let needed = self.default.replicas();
@@ -85,16 +91,16 @@ impl QuorumLease {
             if is_lost {
                 warn!(
                     target: LOG_TARGET, %needed,
-                    "too few ROs follow: nothing is answered any more that must be the newest"
+                    "quorum lease expired; rejecting strong reads"
                 );
             } else {
-                info!(target: LOG_TARGET, "enough ROs follow again");
+                info!(target: LOG_TARGET, "quorum lease renewed");
             }
         }
         is_lost.then(|| {
             let (ros, lease) = (ros(needed), self.lease);
             format!(
-                "this RW has not heard from {ros} within its lease ({lease:?}), and may have been succeeded"
+                "this RW has not heard from {ros} within its lease ({lease:?}), and may have been superseded"
             )
         })
     }

@@ -141,7 +141,7 @@ impl Members {
         counted.unwrap_or_else(|error| {
             warn!(
                 target: LOG_TARGET, %error,
-                "that an RO counts for commits cannot be written down: it does not yet"
+                "cannot persist the member list; the new RO does not count yet"
             );
             false
         })
@@ -183,9 +183,11 @@ impl Members {
                 let (more, lack) = inner.lacking(self.needed);
                 let lack: Vec<_> =
                     lack.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
-                format!("before that, {more} of these must hear of it: {}", lack.join(", "))
+                format!("{more} of these members must first receive the new member list: {}", lack.join(", "))
             }
-            None => format!("it is no member: it keeps no log, or there are {MEMBERS_MAX} already"),
+            None => {
+                format!("not a member: it keeps no log, or the cluster already has {MEMBERS_MAX} members")
+            }
         }
     }
 

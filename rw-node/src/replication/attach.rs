@@ -16,6 +16,7 @@ use headwater_protocol::regions::{PROBE_WORDS, progress, region};
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Transport, Welcome, receive, send,
 };
+use headwater_protocol::text::Name;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
@@ -403,13 +404,13 @@ impl Attacher {
             return Some((Refusal::Stopping, "the RW is stopping".into()));
         }
         if hello.cluster != ours.cluster {
-            let message = format!("this is cluster {:?}, not {:?}", ours.cluster, hello.cluster);
+            let message = format!("this is cluster {}, not {}", Name(&ours.cluster), Name(&hello.cluster));
             return Some((Refusal::OtherCluster, message));
         }
         if hello.cluster_id.is_some_and(|id| id != ours.cluster_id) {
             let message = format!(
-                "this is another cluster of the same name {:?}: its id is {}, the RO's state is of {}",
-                ours.cluster,
+                "this is another cluster of the same name {}: its id is {}, the RO's state is of {}",
+                Name(&ours.cluster),
                 ours.cluster_id,
                 hello.cluster_id.unwrap_or_default()
             );

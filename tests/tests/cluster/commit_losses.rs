@@ -258,7 +258,10 @@ async fn with_an_ro_that_joined_while_the_other_was_away() -> Cluster {
     cluster.ros[0].kill();
     let mut ro = Node::ro(cluster.dir.path(), "ro1", cluster.rw.address(), "shm");
     ro.start().await;
-    let away = format!("1 of these must hear of it: ro0 at {}", cluster.ros[0].address());
+    let away = format!(
+        "1 of these members must first receive the new member list: ro0 at {}",
+        cluster.ros[0].address()
+    );
     let waits = |status: &NodeStatus| status.replicas.iter().any(|ro| ro.uncounted.contains(&away));
     cluster.rw.until("it waits for the one that is away", waits).await;
     cluster.ros.push(ro);

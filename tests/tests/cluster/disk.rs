@@ -1,16 +1,21 @@
 //! Disks that are full, taken, forbidden, someone else's, or damaged.
 
+mod btrfs;
+
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use headwater_client::{Cas, ClientError, Promotion};
+use headwater_protocol::status::ProblemKind;
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Connection;
 use headwater_tests::small_disk::SmallDisk;
 use headwater_tests::snapshot::snapshot;
+
+use crate::degraded::{HTTP, cleared, shown};
 
 fn shard() -> ShardName {
     ShardName::new("s").unwrap()
@@ -53,7 +58,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     let rw = cluster.rw.connect().await;
     let head = fill(&rw, None).await;
     cluster.rw.until("it says that its disk is full", |status| status.disk_full).await;
-    cluster.rw.logged("no room for the log").await;
+    cluster.rw.logged("disk full; rejecting writes").await;
     for node in cluster.nodes() {
         let seen = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(seen.entry.unwrap().seqno, head, "on {}", node.address());
@@ -119,7 +124,7 @@ async fn an_ro_with_a_full_disk_goes_on_only_from_what_is_on_it() {
     let Some((disk, ballast)) = small_disk(dir.path()) else { return };
     let mut cluster = Cluster::start(&[], &[]).await;
     let mut ro = cluster.ro("ro", cluster.rw.address(), "shm");
-    ro.set("data-dir", disk.path().join("data").display()).start().await;
+    ro.set(HTTP.0, HTTP.1).set("data-dir", disk.path().join("data").display()).start().await;
     ro.attached().await;
     cluster.ros.push(ro);
     let rw = cluster.rw.connect().await;
@@ -130,9 +135,10 @@ async fn an_ro_with_a_full_disk_goes_on_only_from_what_is_on_it() {
     };
     let fill = async || {
         write().await;
-        cluster.ros[0].log().contains("no room for this node's copy of the log").then_some(())
+        cluster.ros[0].log().contains("disk full; replication waits for space").then_some(())
     };
     eventually("the RO's disk is full", fill).await;
+    shown(&cluster.ros[0], ProblemKind::DiskFull).await;
     // It has this in memory only when the link ends.
     for _ in 0..20 {
         write().await;
@@ -142,13 +148,14 @@ async fn an_ro_with_a_full_disk_goes_on_only_from_what_is_on_it() {
     cluster.ros[0].logged("the link with the RW is closed").await;
     fs::remove_file(&ballast).unwrap();
     cluster.all_attached().await;
+    cleared(&cluster.ros[0], ProblemKind::DiskFull).await;
     let rw = cluster.rw.connect().await;
     assert!(matches!(append(&rw, head).await, Ok(Cas::Committed(..))));
 
     cluster.ros[0].kill();
     cluster.ros[0].start().await;
     cluster.all_attached().await;
-    assert!(!cluster.ros[0].log().contains("this node begins anew"), "its log has a hole");
+    assert!(!cluster.ros[0].log().contains("log quarantined"), "its log has a hole");
     let ours = snapshot(&rw, Consistency::Strong, PATIENCE).await.unwrap();
     let theirs = snapshot(&cluster.ros[0].connect().await, Consistency::Strong, PATIENCE).await.unwrap();
     assert!(ours == theirs);

@@ -132,7 +132,7 @@ async fn what_waits_for_ros_does_not_hold_up_a_deposed_rw() {
     let log = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap().log();
     let (_, called) = log.split_once("promotion accepted").unwrap();
     let (called, _) = called.split_once("log opened").unwrap();
-    assert!(!called.contains("trying on"), "it went on asking whom to follow:\n{called}");
+    assert!(!called.contains("; retrying"), "it went on asking whom to follow:\n{called}");
     cluster.rw.resume();
     cluster.settled(promoted.epoch).await;
     assert_eq!(write.await.unwrap().unwrap_err().kind(), ErrorKind::Indeterminate);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headwater_protocol::Consistency;
+use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::proxy::{Mode, Proxy};
@@ -56,25 +56,48 @@ async fn the_page_says_what_is_wrong_and_where() {
     browser.show(1120, 900, false);
 
     network.set(Mode::SlowFromUpstream(25_000));
-    until_headline(&mut browser, "ro1 is behind").await;
+    until_headline(&mut browser, "ro1: Replication lags").await;
     browser.until("views.at(-1).nodes.get('ro1').upstream.lag_ms > 4000").await;
     browser.picture(&pictures.join("page-behind.png"));
     network.set(Mode::Open);
     until_headline(&mut browser, "All is well").await;
 
     cluster.rw.kill();
-    until_headline(&mut browser, "No node takes writes").await;
-    browser.until("views.at(-1).at - began.get('no rw') > 3000").await;
+    until_headline(&mut browser, "No RW accepts writes").await;
+    browser.until("views.at(-1).at - began.get('no-rw') > 3000").await;
     assert_eq!(browser.eval("document.querySelectorAll('.rw.gone').length"), 1);
     browser.picture(&pictures.join("page-no-rw.png"));
     assert_eq!(browser.complaints(), [""; 0]);
 
     // The page is of this node.
     cluster.ros[0].pause();
-    until_headline(&mut browser, "This page hears nothing from its node").await;
+    until_headline(&mut browser, "This page has lost its connection").await;
     cluster.ros[0].resume();
-    until_headline(&mut browser, "No node takes writes").await;
+    until_headline(&mut browser, "No RW accepts writes").await;
     load.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_shows_sizes_and_a_failing_archive() {
+    let archive = tempfile::tempdir().unwrap();
+    let path = archive.path().to_str().unwrap();
+    let flags =
+        [("http-listen", "127.0.0.1:0"), ("cluster", "orders"), ("archive", path), ("archive-every", "1s")];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let mut browser = page(&cluster.ros[0]).await;
+    browser.show(1120, 480, false);
+    until_headline(&mut browser, "All is well").await;
+    cluster.rw.until("it is archived", |status| status.positions.archived == status.positions.visible).await;
+    archive.close().unwrap();
+    let shard = ShardName::new("a").unwrap();
+    cluster.client().await.compare_and_set(&shard, None, "abc".into()).await.unwrap();
+    until_headline(&mut browser, "rw: Archiving fails").await;
+    browser
+        .until("/caught up1 shard · 3 B data · .* MiB memory.*lagnone/.test(rows.get('ro0').row.textContent)")
+        .await;
+    browser.picture(&pictures().join("page-archive.png"));
+    assert_eq!(browser.complaints(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,10 +132,12 @@ async fn the_page_shows_read_leases() {
         statuses.get('ro0').read_lease = null;
         statuses.get('ro1').read_lease.state = 'unsupported';
         const nodes = [...statuses.values()].map(status => ({ address: status.address, status, silent_since_ms: null }));
-        show({ at_ms: Date.now(), by: '', nodes });",
-);
+        const { address } = statuses.get('ro1');
+        const problems = [{ problem: 'read-lease-missing', address, summary: 'No read lease', detail: '', remedy: '' }];
+        show({ at_ms: Date.now(), by: '', nodes, problems });",
+    );
     assert_eq!(browser.eval(LEASES), ",,read lease unsupported");
-    until_headline(&mut browser, "ro1 has no read lease").await;
+    until_headline(&mut browser, "ro1: No read lease").await;
     assert_eq!(browser.complaints(), [""; 0]);
     load.stop().await;
 }

@@ -175,7 +175,7 @@ async fn three_hosts() {
         let mut ro = Node::ro(dir.path(), "ro", &rw_address, "verbs");
         ro.set("rdma", &ips[host]).listen_at(&ro_address(host));
         ro.start().await;
-        ro.logged("the RW stopped in order").await;
+        ro.logged("the RW shut down gracefully").await;
         return;
     }
     let mut rw = Node::rw(dir.path(), "rw");

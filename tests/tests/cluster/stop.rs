@@ -75,7 +75,7 @@ async fn stop_under_load(entries: u64) -> bool {
     // The ROs were told that nothing follows, and have everything.
     let mut states = Vec::new();
     for ro in &cluster.ros {
-        ro.logged("the RW stopped in order").await;
+        ro.logged("the RW shut down gracefully").await;
         states.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
     }
     assert!(states[0] == states[1], "the ROs differ");

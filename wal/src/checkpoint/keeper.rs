@@ -96,7 +96,7 @@ struct Keeper {
 impl Keeper {
     fn run(&self, shared: &Shared) {
         let mut last_bytes = self.newest_bytes();
-        let mut pause = LOOK;
+        let (mut pause, mut write_error) = (LOOK, None);
         loop {
             {
                 let mut sleep = shared.sleep.lock();
@@ -117,19 +117,21 @@ impl Keeper {
                     match self.checkpoint(&about, &shared.stop) {
                         Ok(Some(info)) => {
                             shared.newest.store(info.from.lsn.get(), Ordering::Relaxed);
-                            last_bytes = info.bytes;
+                            (last_bytes, write_error) = (info.bytes, None);
                         }
                         Ok(None) => return,
                         Err(error) => {
-                            warn!(%error, "no checkpoint was written; the log is kept, and it is tried again");
-                            pause = RETRY;
+                            warn!(%error, "cannot write a checkpoint; retrying");
+                            (pause, write_error) = (RETRY, Some(error));
                         }
                     }
                 }
                 _ => {}
             }
-            if let Err(error) = self.recycle() {
-                warn!(%error, "the log cannot be recycled");
+            let delete_error = self.recycle().err();
+            self.dir.health().set_checkpoint_error(write_error.as_ref().or(delete_error.as_ref()));
+            if let Some(error) = delete_error {
+                warn!(%error, "cannot delete old segments or checkpoints; retrying");
                 pause = RETRY;
             }
         }

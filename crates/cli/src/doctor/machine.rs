@@ -29,7 +29,7 @@ fn cores() -> Check {
             cores.get() >= 2,
             "cores",
             cores.to_string(),
-            "give a node 2 or more: it flushes, ships and answers at the same time",
+            "give a node 2 or more: it flushes, replicates and serves requests concurrently",
         ),
         Err(e) => Check::warn("cores", e.to_string(), "the number of cores cannot be read"),
     }
@@ -65,7 +65,8 @@ fn memlock() -> Check {
 }
 
 fn open_files() -> Check {
-    let advice = "each client takes one: raise nofile in limits.conf, or LimitNOFILE in the unit";
+    let advice =
+        "each connection needs a file descriptor: raise nofile in limits.conf, or LimitNOFILE in the unit";
     limit(Resource::Nofile, OPEN_FILES_MIN, "open files limit", units::count, advice)
 }
 

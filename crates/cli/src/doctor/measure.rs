@@ -18,15 +18,17 @@ const LOOPBACK_P99_MAX: Duration = Duration::from_millis(1);
 pub(crate) fn fdatasync(dir: &Path) -> Check {
     let check = format!("fdatasync in {}", dir.display());
     match flush_times(dir).map(quantiles) {
-        Err(e) => {
-            Check::fail(&check, e.to_string(), "an RW cannot keep its log there: check path, owner and room")
-        }
+        Err(e) => Check::fail(
+            &check,
+            e.to_string(),
+            "a node cannot write its WAL there: check the path, owner and free space",
+        ),
         Ok((p50, p99)) => {
             let found = format!("p50 {}, p99 {}", units::time(p50), units::time(p99));
             if p99 > FLUSH_P99_MAX {
-                Check::warn(&check, found, "slow: every commit waits for one; use a local SSD or NVMe disk")
+                Check::warn(&check, found, "every commit waits for a flush; use a local SSD or NVMe disk")
             } else {
-                let advice = "too fast for a disk: on a tmpfs, or with a cache that lies, a crash of the machine loses commits";
+                let advice = "too fast for a disk: on a tmpfs, or with a volatile write cache, a host crash loses commits";
                 Check::good_if(p50 >= FLUSH_P50_MIN, &check, found, advice)
             }
         }
@@ -40,7 +42,7 @@ pub(crate) fn loopback() -> Check {
         Err(e) => Check::fail(CHECK, e.to_string(), "nothing can connect on this host: check its network"),
         Ok((p50, p99)) => {
             let found = format!("p50 {}, p99 {}", units::time(p50), units::time(p99));
-            Check::good_if(p99 <= LOOPBACK_P99_MAX, CHECK, found, "the machine is busy: expect slow answers")
+            Check::good_if(p99 <= LOOPBACK_P99_MAX, CHECK, found, "the machine is busy: expect high latency")
         }
     }
 }

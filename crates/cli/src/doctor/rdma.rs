@@ -74,7 +74,7 @@ fn of_port(device: &Device, port: &Port) -> Check {
         addressed,
         &check,
         format!("active, {found}"),
-        "give its interface an IP address: RDMA connections are made by it",
+        "give its interface an IP address: RDMA connections need one",
     )
 }
 
@@ -90,7 +90,7 @@ fn huge_pages() -> Check {
     let advice = if enough {
         ""
     } else {
-        "optional: with sysctl vm.nr_hugepages=64 a NIC needs fewer look-ups for a ring"
+        "optional: with sysctl vm.nr_hugepages=64 the NIC needs fewer address translations for the ring buffer"
     };
     Check { check: "huge pages".into(), verdict: Verdict::Ok, found, advice: advice.into() }
 }
@@ -118,10 +118,9 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
             let (p50, p99) = quantiles(times);
             Check::ok(&check, format!("a fetch takes p50 {}, p99 {}", units::time(p50), units::time(p99)))
         }
-        Err(AttachError::NotToBeHad { why, .. }) => Check::ok(&check, format!("not to be had: {why}")),
+        Err(AttachError::NotToBeHad { why, .. }) => Check::ok(&check, format!("unavailable: {why}")),
         Err(error) => {
-            let advice =
-                "ROs here will use another transport: look at the RW's log, and at the network between";
+            let advice = "ROs here will use another transport: check the RW's log and the network";
             Check::warn(&check, error.to_string(), advice)
         }
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 use headwater_protocol::status::{NodeReport, ReadLeaseGrants, ReadLeaseState};
+use headwater_protocol::text::Name;
 
 use crate::output::{Output, Verdict};
 use crate::units;
@@ -23,7 +24,7 @@ pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
             }
             (None, None) => Cell::new("not in this node's version"),
         };
-        table.add_row([Cell::new(&node.name), cell]);
+        table.add_row([Cell::new(Name(&node.name)), cell]);
     }
     Some(table.to_string())
 }
@@ -36,7 +37,7 @@ fn uses_leases(node: &NodeReport) -> bool {
 }
 
 fn describe_grants(grants: &ReadLeaseGrants) -> String {
-    let names: Vec<_> = grants.holders.iter().map(|holder| holder.name.as_str()).collect();
+    let names: Vec<_> = grants.holders.iter().map(|holder| Name(&holder.name).to_string()).collect();
     let holders =
         if names.is_empty() { "no holders".into() } else { format!("commits wait for {}", names.join(", ")) };
     format!(

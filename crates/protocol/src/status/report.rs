@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FailoverStatus, NodeStatus};
+use super::{ArchiveStatus, FailoverStatus, HealthStatus, NodeStatus};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -25,11 +25,24 @@ pub struct NodeReport {
     /// Its log and its part in a failover.
     #[serde(default)]
     pub failover: Option<FailoverStatus>,
+    /// On an RW with an archive: the archiver's state.
+    #[serde(default)]
+    pub archive: Option<ArchiveStatus>,
+    /// The state of its process, disk and dependencies.
+    #[serde(default)]
+    pub health: Option<HealthStatus>,
 }
 
 impl From<NodeStatus> for NodeReport {
     fn from(status: NodeStatus) -> NodeReport {
-        NodeReport { status, read_lease: None, read_lease_grants: None, failover: None }
+        NodeReport {
+            status,
+            read_lease: None,
+            read_lease_grants: None,
+            failover: None,
+            archive: None,
+            health: None,
+        }
     }
 }
 

@@ -11,8 +11,8 @@ use crate::pins::{self, Facts, fields};
 use crate::support::{LONG_LEASE, Process, cli, closed_address, cluster_with_lease_holder, succeed};
 
 /// Labels whose values are a fixed set.
-const ENUMERATED: [&str; 9] =
-    ["error", "le", "position", "request", "role", "served", "stage", "state", "transport"];
+const ENUMERATED: [&str; 10] =
+    ["problem", "error", "le", "position", "request", "role", "served", "stage", "state", "transport"];
 
 /// An RW and an RO in a state in which every optional field and metric is present.
 async fn cluster() -> Cluster {
@@ -78,7 +78,9 @@ async fn status_fields() {
     cluster.ros[0].pause();
     let failed = |report: Value| {
         let has_error = |node: &&Value| node["error"].as_str().is_some_and(|error| !error.is_empty());
-        report["nodes"].as_array()?.iter().find(has_error).map(fields)
+        let node = report["nodes"].as_array()?.iter().find(has_error)?;
+        pins::check("status.txt", "problems", &fields(&report));
+        Some(fields(node))
     };
     let node =
         eventually("status reports the RO as failed", async || failed(status("status").next_json()?)).await;

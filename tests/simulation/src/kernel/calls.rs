@@ -390,6 +390,10 @@ fn disk(mut look: Look, call: &Call) -> isize {
     match call.number {
         libc::SYS_open | libc::SYS_openat => {
             let place = usize::from(call.number == libc::SYS_openat);
+            // Real memory use differs between two runs of one seed.
+            if call.path(place) == c"/proc/self/statm" {
+                return error(libc::ENOENT);
+            }
             let flags = look.disks.opens(call.path(place), call.args[place + 1] as i32);
             look.opened(call.forward_with(place + 1, flags as usize))
         }

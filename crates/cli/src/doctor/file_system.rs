@@ -1,0 +1,30 @@
+//! Whether a node survives a full disk on this file system (W5).
+
+use std::path::Path;
+
+use headwater_wal::CopyOnWrite;
+
+use super::Check;
+
+pub(super) fn copy_on_write(dir: &Path) -> Check {
+    let check = format!("copy-on-write in {}", dir.display());
+    match tempfile::tempfile_in(dir).and_then(|probe| CopyOnWrite::inspect(dir, &probe)) {
+        Ok(CopyOnWrite::Disabled) => {
+            Check::ok(&check, "btrfs, with NOCOW for WAL segments; avoid snapshots".into())
+        }
+        Ok(CopyOnWrite::Segment(file)) => Check::warn(
+            &check,
+            format!("btrfs, and {} lacks NOCOW", file.display()),
+            "a full disk can stop the node until it starts a new segment; upgrade it, then restart or switch over the RW",
+        ),
+        Ok(CopyOnWrite::Always(name)) => Check::warn(
+            &check,
+            format!("{name} needs free space for each overwrite"),
+            "a full disk stops the node; use ext4 or XFS, or monitor free space",
+        ),
+        Ok(_) => Check::ok(&check, "not detected".into()),
+        Err(error) => {
+            Check::warn(&check, error.to_string(), "pass an existing directory, and run as the node's user")
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! How `status` prints problems.
+
+use headwater_protocol::status::{Problem, Severity};
+use headwater_protocol::text::{Message, Name};
+
+use super::{Node, Report};
+use crate::output::Verdict;
+
+/// The names of the problems of the node at `address`, if it has any.
+pub(super) fn of_node(report: &Report, address: &str) -> Option<(Verdict, String)> {
+    let own = || report.problems.iter().filter(|problem| problem.address.as_deref() == Some(address));
+    let verdict = if is_critical(own().next()?) { Verdict::Fail } else { Verdict::Warn };
+    let mut names: Vec<_> = own().map(|problem| problem.kind.name()).collect();
+    names.dedup();
+    Some((verdict, names.join(", ")))
+}
+
+/// Each problem with its remedy; `None` for a healthy cluster.
+pub(super) fn list(report: &Report) -> Option<String> {
+    let lines = report.problems.iter().map(|problem| {
+        let severity = if is_critical(problem) { "critical" } else { "warning" };
+        let node = Name(problem.address.as_deref().map_or("cluster", |address| name_at(report, address)));
+        let (summary, remedy) = (problem.kind.summary(), problem.kind.remedy());
+        format!("{severity} [{node}] {summary}: {}\n    {remedy}\n", Message(&problem.detail))
+    });
+    (!report.problems.is_empty()).then(|| lines.collect())
+}
+
+fn is_critical(problem: &Problem) -> bool {
+    problem.kind.severity() == Severity::Critical
+}
+
+fn name_at<'a>(report: &'a Report, wanted: &'a str) -> &'a str {
+    let name = report.nodes.iter().find_map(|node| match node {
+        Node::Known { address, status } if address == wanted => Some(status.name.as_str()),
+        _ => None,
+    });
+    name.unwrap_or(wanted)
+}

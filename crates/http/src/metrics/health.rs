@@ -1,0 +1,29 @@
+//! Metrics of degraded states, memory and the archive.
+
+use headwater_protocol::status::{NodeReport, ProblemKind};
+
+use super::Text;
+
+impl Text {
+    pub(super) fn health(&mut self, report: &NodeReport) {
+        let problems = report.problems();
+        let samples = ProblemKind::ALL.iter().filter(|kind| kind.is_local()).map(|kind| {
+            let is_present = problems.iter().any(|problem| problem.kind == *kind);
+            (vec![("problem", kind.name())], f64::from(is_present))
+        });
+        self.family("headwater_problem", "gauge", "1 while the node has this problem, otherwise 0.", samples);
+        self.gauge("headwater_disk_full", "1 while the WAL cannot grow.", report.disk_full);
+        let health = report.health.as_ref();
+        if let Some(bytes) = health.and_then(|health| health.memory_bytes) {
+            self.gauge("headwater_memory_bytes", "Resident memory of the process.", bytes as f64);
+        }
+        if let Some(ms) = health.and_then(|health| health.staleness_ms) {
+            let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
+            self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);
+        }
+        if let Some(archive) = &report.archive {
+            let help = "Age of the oldest committed change that is not archived.";
+            self.gauge("headwater_archive_lag_seconds", help, archive.lag_ms as f64 / 1e3);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+use std::collections::BTreeSet;
+
+use headwater_protocol::status::{ProblemKind, Role};
+use serde_json::json;
+
+use super::*;
+
+pub(crate) fn status(role: Role) -> NodeStatus {
+    report(role).status
+}
+
+/// Of a node that has everything that one of its role can have.
+fn report(role: Role) -> NodeReport {
+    let timing = json!({ "counts": [2, 0, 1], "sum_s": 0.5 });
+    let mut status = json!({
+        "role": role, "name": "a \"node\"", "address": "a:1", "cluster": "c", "cluster_id": null, "version": "0.1.0",
+        "uptime_s": 5, "epoch": 1, "shards": 1, "entries": 2, "data_bytes": 3, "connections": 4, "timed_out": 0,
+        "strong_reads": 9, "fetches": 3, "served": { "page": 1200 }, "errors": { "overloaded": 7 },
+        "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local",
+    });
+    let more = match role {
+        Role::Rw => json!({
+            "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
+            "timings": { "write": timing, "flush": timing },
+            "archive": { "interval_ms": 1000, "lag_ms": 90_000, "has_gap": false },
+            "read_lease_grants": {
+                "duration_ms": 100, "suspensions": 2, "expirations": 3,
+                "holders": [{ "name": "ro", "address": "b:2", "remaining_ms": 90 }],
+            },
+            "replicas": [{
+                "name": "ro", "address": "b:2", "transport": "shm", "why": "", "shipped": 8, "source": "ring",
+                "received": 8, "applied": 8, "persisted": 8, "uncounted": "", "lag_bytes": 1016, "silent_ms": 20,
+            }],
+        }),
+        Role::Ro => json!({
+            "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
+            "timings": { "read": timing, "fetch": timing },
+            "health": { "memory_bytes": 4096, "staleness_ms": 30 },
+            "read_lease": { "state": "held", "remaining_ms": 80 },
+            "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
+            "upstream": {
+                "address": "a:1", "connected": true, "transport": "tcp", "why": "", "lease_ms": 400,
+                "lag_bytes": 1024, "lag_ms": 30,
+            },
+        }),
+    };
+    let (all, more) = (status.as_object_mut().unwrap(), more.as_object().unwrap());
+    all.extend(more.clone());
+    serde_json::from_value(status).unwrap()
+}
+
+fn exported() -> BTreeSet<String> {
+    let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+    let names = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    names.map(String::from).collect()
+}
+
+#[test]
+fn dashboard_and_alerts_ask_for_what_there_is() {
+    let exported = exported();
+    for file in [
+        include_str!("../../../../deploy/grafana/headwater.json"),
+        include_str!("../../../../deploy/prometheus/alerts.yml"),
+    ] {
+        let words = file.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let names: BTreeSet<&str> = words.filter(|word| word.starts_with("headwater_")).collect();
+        assert!(!names.is_empty());
+        for name in names {
+            let family = ["_bucket", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
+            assert!(exported.contains(name) || exported.contains(family.unwrap_or(name)), "{name}");
+        }
+    }
+}
+
+#[test]
+fn each_metric_is_in_the_documentation_and_each_there_is_one() {
+    let page = include_str!("../../../../docs/monitoring.md");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `headwater_")?.split_once('`'));
+    let documented: BTreeSet<String> = rows.map(|(name, _)| format!("headwater_{name}")).collect();
+    assert_eq!(documented, exported());
+}
+
+#[test]
+fn each_problem_has_an_alert_a_definition_and_a_runbook() {
+    for name in ProblemKind::ALL.iter().map(|kind| kind.name()) {
+        for (file, expected) in [
+            (include_str!("../../../../deploy/prometheus/alerts.yml"), format!(" problem: {name}\n")),
+            (include_str!("../../../../docs/monitoring.md"), format!("| `{name}` |")),
+            (include_str!("../../../../docs/runbooks.md"), format!("`{name}`")),
+        ] {
+            assert!(file.contains(&expected), "{expected}");
+        }
+    }
+}
+
+#[test]
+fn a_histogram_counts_upwards_and_labels_are_escaped() {
+    let text = text(Some(&report(Role::Rw)));
+    for line in [
+        r#"headwater_commit_stage_duration_seconds_bucket{stage="flush",le="0.000001"} 2"#,
+        r#"headwater_commit_stage_duration_seconds_bucket{stage="flush",le="0.000002"} 2"#,
+        r#"headwater_commit_stage_duration_seconds_bucket{stage="flush",le="+Inf"} 3"#,
+        r#"headwater_commit_stage_duration_seconds_sum{stage="flush"} 0.5"#,
+        r#"headwater_commit_stage_duration_seconds_count{stage="flush"} 3"#,
+        r#"headwater_archive_lag_seconds 90"#,
+        r#"headwater_problem{problem="archive-late"} 1"#,
+        r#"headwater_problem{problem="archive-gap"} 0"#,
+        r#"headwater_ring_used_bytes 3072"#,
+        r#"headwater_errors_total{error="overloaded"} 7"#,
+    ] {
+        assert!(text.lines().any(|other| other == line), "{line} is not in\n{text}");
+    }
+    assert!(text.contains(r#"name="a \"node\"""#), "{text}");
+}
+
+#[test]
+fn read_leases_are_exported() {
+    let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+    let samples = text.lines().filter_map(|line| line.strip_prefix("headwater_read_lease_"));
+    let nonzero: Vec<_> = samples.filter(|line| !line.ends_with(" 0")).collect();
+    assert_eq!(
+        nonzero,
+        [
+            "duration_seconds 0.1",
+            "holders 1",
+            "suspensions_total 2",
+            "expirations_total 3",
+            r#"state{state="held"} 1"#
+        ]
+    );
+}
+
+#[test]
+fn a_detected_rollback_is_exported() {
+    let mut report = report(Role::Ro);
+    assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 1\n"));
+    report.failover.as_mut().unwrap().rollback_detected = false;
+    assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 0\n"));
+}
+
+#[test]
+fn two_ros_of_one_name_are_told_apart() {
+    let mut status = status(Role::Rw);
+    let other = ReplicaStatus { address: "c:3".into(), ..status.replicas[0].clone() };
+    status.replicas.push(other);
+    let text = text(Some(&status.into()));
+    let series: Vec<_> = text.lines().filter_map(|line| line.rsplit_once(' ')).collect();
+    let names: BTreeSet<_> = series.iter().map(|(name, _)| name).collect();
+    assert!(text.contains(r#"headwater_replica_counts{replica="ro",address="c:3"} 1"#), "{text}");
+    assert_eq!(names.len(), series.len(), "{text}");
+}
+
+#[test]
+fn a_node_without_a_role_says_only_that() {
+    assert_eq!(text(None).lines().last(), Some("headwater_serving 0"));
+}

@@ -1,0 +1,49 @@
+//! Collects the part of a node's health that does not depend on its role.
+
+use std::time::Instant;
+
+use headwater_protocol::status::HealthStatus;
+use headwater_security::{Guard, Identity, SecurityError};
+
+use crate::counters::TOO_MANY_CONNECTIONS;
+use crate::current::EtcdProbe;
+use crate::logging::stderr::last_drop;
+use crate::{Counters, Host};
+
+/// Observes the process on demand; it runs no background task.
+pub struct HealthProbe {
+    guard: Guard,
+    /// The advertised address and the trusted authorities, if nodes verify each other's certificates.
+    peer_tls: Option<(String, Identity)>,
+    etcd: Option<EtcdProbe>,
+}
+
+impl HealthProbe {
+    /// A probe for the process that `host` describes.
+    pub fn of(host: &Host) -> HealthProbe {
+        let peer_tls = host.common.tls_ca.as_ref().map(|_| (host.address.clone(), host.identity.clone()));
+        HealthProbe { guard: host.guard.clone(), peer_tls, etcd: host.current.etcd_probe() }
+    }
+
+    /// The current observations. The role adds those about its disk and replication.
+    pub fn observe(&self, counters: &Counters) -> HealthStatus {
+        let ms_ago = |at: Instant| at.elapsed().as_millis() as u64;
+        let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
+        let mut health = HealthStatus::default();
+        health.memory_bytes = resident_bytes();
+        health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
+        health.reload_errors = texts(self.guard.reload_errors());
+        if let Some((address, identity)) = &self.peer_tls {
+            health.certificate_errors = texts(self.guard.certificate_errors(address, identity));
+        }
+        health.overloaded_ms_ago = counters.last_error("overloaded").map(ms_ago);
+        health.connection_rejected_ms_ago = counters.last_error(TOO_MANY_CONNECTIONS).map(ms_ago);
+        health.log_dropped_ms_ago = last_drop().map(ms_ago);
+        health
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let pages: u64 = std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}

@@ -1,0 +1,188 @@
+//! Derives problems from reports, without I/O. `status`, `doctor`, the metrics and the status page all use these rules.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use super::ProblemKind::{self, *};
+use super::{
+    ArchiveStatus, HealthStatus, NodeReport, NodeStatus, Problem, ReadLeaseState, Role, UpstreamStatus,
+};
+use crate::CommitMode;
+
+const LAG_MAX_MS: u64 = 1_000;
+const DISK_WAIT_MAX_MS: u64 = 5_000;
+/// The time allowed for uploads, in addition to two archive intervals.
+const UPLOAD_MAX_MS: u64 = 30_000;
+/// How long a single event, such as a rejected connection, remains a problem.
+const RECENT_MS: u64 = 60_000;
+
+/// The problems of a cluster, the most urgent first, given each node's address and its report or error.
+pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -> Vec<Problem> {
+    let reports = || nodes.iter().filter_map(|(_, report)| report.as_ref().ok());
+    let rws = || reports().filter(|report| report.role == Role::Rw);
+    let mut problems = Vec::new();
+    if reports().next().is_some() && rws().next().is_none() {
+        problems.push(Problem { kind: NoRw, address: None, detail: "no reachable node is the RW".into() });
+    }
+    for (address, report) in nodes {
+        let mut found = Findings { address, problems: &mut problems };
+        match report {
+            Err(error) => found.add(Unreachable, error),
+            Ok(report) => {
+                found.node(report);
+                let successor =
+                    rws().find(|rw| rw.cluster_id == report.cluster_id && rw.epoch > report.epoch);
+                if let Some(rw) = successor.filter(|_| report.role == Role::Rw) {
+                    found.add(StaleRw, format!("{} is the RW of the later epoch {}", rw.name, rw.epoch));
+                }
+            }
+        }
+    }
+    problems.sort_by_key(|problem| problem.kind);
+    problems
+}
+
+impl NodeReport {
+    /// This node's problems, the most urgent first. Reports of earlier versions show fewer kinds.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        Findings { address: &self.address, problems: &mut problems }.node(self);
+        problems.sort_by_key(|problem| problem.kind);
+        problems
+    }
+}
+
+impl UpstreamStatus {
+    /// Whether the RO has applied every commit that it knows of, and its epoch lease shows that this knowledge is recent.
+    pub fn is_caught_up(&self) -> bool {
+        self.connected && self.lease_ms > 0 && self.lag_bytes == 0 && self.lag_ms.is_some()
+    }
+}
+
+struct Findings<'a> {
+    address: &'a str,
+    problems: &'a mut Vec<Problem>,
+}
+
+impl Findings<'_> {
+    fn add(&mut self, kind: ProblemKind, detail: impl Display) {
+        self.problems.push(Problem { kind, address: Some(self.address.into()), detail: detail.to_string() });
+    }
+
+    fn node(&mut self, report: &NodeReport) {
+        self.disk(report);
+        if report.role == Role::Rw {
+            self.quorum(report);
+            self.members(report);
+        }
+        if let Some(upstream) = &report.upstream {
+            self.replication(report, upstream);
+        }
+        if let Some(archive) = &report.archive {
+            self.archive(archive);
+        }
+        if let Some(health) = &report.health {
+            self.process(health);
+        }
+    }
+
+    fn disk(&mut self, report: &NodeReport) {
+        let wait_ms = report.health.as_ref().map_or(0, |health| health.disk_wait_ms);
+        match (report.disk_full, report.role) {
+            (true, Role::Rw) => self.add(DiskFull, "writes are rejected"),
+            (true, Role::Ro) => self.add(DiskFull, "the RO cannot flush the log"),
+            _ if wait_ms > DISK_WAIT_MAX_MS => {
+                self.add(DiskStalled, format!("a WAL write has been pending for {}", seconds(wait_ms)));
+            }
+            _ => {}
+        }
+        if report.fsync_off {
+            self.add(FsyncOff, "a host crash loses acknowledged writes");
+        }
+    }
+
+    fn quorum(&mut self, rw: &NodeReport) {
+        let needed = usize::from(rw.commit.map_or(0, CommitMode::replicas));
+        let counted = rw.replicas.iter().filter(|ro| ro.uncounted.is_empty()).count();
+        if counted < needed {
+            self.add(TooFewReplicas, format!("{needed} required, {counted} attached and counted"));
+        } else if rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired) {
+            self.add(TooFewReplicas, "the quorum lease has expired");
+        }
+    }
+
+    fn members(&mut self, rw: &NodeStatus) {
+        let members = &rw.members.nodes;
+        for (at, member) in members.iter().enumerate().filter(|(_, member)| member.node != rw.node) {
+            // Attached ROs are reported without ids. An address belongs to the member that joined last.
+            let is_replaced = members[at + 1..].iter().any(|later| later.address == member.address);
+            match rw.replicas.iter().find(|ro| ro.address == member.address && !is_replaced) {
+                None => {
+                    self.add(MemberMissing, format!("{} at {} is not attached", member.name, member.address))
+                }
+                Some(ro) if ro.uncounted.is_empty() => {}
+                Some(ro) => self.add(ReplicaUncounted, format!("{}: {}", ro.name, ro.uncounted)),
+            }
+        }
+    }
+
+    fn replication(&mut self, ro: &NodeReport, upstream: &UpstreamStatus) {
+        use ReadLeaseState::{Suspended, Unsupported, Waiting};
+        let lease = ro.read_lease.as_ref().map(|lease| lease.state);
+        match (&ro.failover, upstream.lag_ms) {
+            (Some(failover), _) if failover.candidate => {}
+            (Some(failover), _) if failover.rollback_detected => {
+                self.add(RollbackDetected, "this RO has them and stays detached");
+            }
+            _ if !upstream.connected => self.add(Detached, &upstream.why),
+            (_, None) => self.add(Lagging, "it has not caught up since it started"),
+            (_, Some(ms)) if ms > LAG_MAX_MS && !upstream.is_caught_up() => {
+                self.add(Lagging, format!("up to {} behind the RW", seconds(ms)));
+            }
+            _ => {
+                if let Some(state @ (Waiting | Suspended | Unsupported)) = lease {
+                    self.add(ReadLeaseMissing, format!("{}; strong reads fetch timestamps", state.name()));
+                }
+            }
+        }
+    }
+
+    fn archive(&mut self, archive: &ArchiveStatus) {
+        if archive.has_gap {
+            self.add(ArchiveGap, "recent changes cannot be restored");
+        }
+        if let Some(error) = &archive.error {
+            self.add(ArchiveFailing, error);
+        }
+        if archive.lag_ms > archive.interval_ms.saturating_mul(2).saturating_add(UPLOAD_MAX_MS) {
+            self.add(ArchiveLate, format!("the oldest unarchived change is {} old", seconds(archive.lag_ms)));
+        }
+    }
+
+    fn process(&mut self, health: &HealthStatus) {
+        for (kind, errors) in [
+            (CheckpointFailing, health.checkpoint_error.as_slice()),
+            (EtcdUnavailable, health.etcd_error.as_slice()),
+            (ReloadFailing, health.reload_errors.as_slice()),
+            (CertificateInvalid, health.certificate_errors.as_slice()),
+        ] {
+            errors.iter().for_each(|error| self.add(kind, error));
+        }
+        for (kind, ms_ago) in [
+            (Overloaded, health.overloaded_ms_ago),
+            (ConnectionsRejected, health.connection_rejected_ms_ago),
+            (LogLinesDropped, health.log_dropped_ms_ago),
+        ] {
+            if let Some(ms) = ms_ago.filter(|ms| *ms < RECENT_MS) {
+                self.add(kind, format!("most recently {} ago", seconds(ms)));
+            }
+        }
+    }
+}
+
+fn seconds(ms: u64) -> impl Display {
+    humantime::format_duration(Duration::from_secs(ms.div_ceil(1000)))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::*;
+
+fn member(id: u128, address: &str) -> Value {
+    json!({ "node": Uuid::from_u128(id), "name": "n", "address": address, "counts": true })
+}
+
+/// A healthy node, with the values at some JSON pointers replaced.
+fn node(role: &str, changes: &Value) -> NodeReport {
+    let mut node = json!({
+        "role": role, "name": role, "address": role, "cluster": "c", "version": "1", "uptime_s": 5, "epoch": 1,
+        "positions": {}, "shards": 0, "entries": 0, "data_bytes": 0, "connections": 0, "served": {}, "timed_out": 0,
+        "strong_reads": 0, "fetches": 0, "commit": "flushed 1", "health": {}, "failover": {},
+        "members": { "epoch": 1, "revision": 1, "nodes": [member(0, "rw"), member(1, "ro")] },
+    });
+    if role == "rw" {
+        node["archive"] = json!({ "interval_ms": 60_000, "lag_ms": 0, "has_gap": false });
+        node["replicas"] = json!([{
+            "name": "ro", "address": "ro", "transport": "tcp", "why": "", "shipped": 8, "source": "ring",
+            "received": 8, "applied": 8, "lag_bytes": 0, "silent_ms": 0,
+        }]);
+    } else {
+        node["read_lease"] = json!({ "state": "held", "remaining_ms": 1 });
+        node["upstream"] = json!({
+            "address": "rw", "connected": true, "transport": "tcp", "why": "", "lease_ms": 1, "lag_bytes": 0, "lag_ms": 0,
+        });
+    }
+    for (pointer, value) in changes.as_object().unwrap() {
+        let (parent, field) = pointer.rsplit_once('/').unwrap();
+        node.pointer_mut(parent).unwrap()[field] = value.clone();
+    }
+    serde_json::from_value(node).unwrap()
+}
+
+fn kinds(problems: &[Problem]) -> Vec<ProblemKind> {
+    problems.iter().map(|problem| problem.kind).collect()
+}
+
+#[test]
+fn each_degraded_state_is_found_and_nothing_else() {
+    let cases: &[(&str, Value, &[ProblemKind])] = &[
+        ("rw", json!({}), &[]),
+        ("ro", json!({ "/health": null, "/failover": null, "/read_lease": null }), &[]),
+        ("rw", json!({ "/disk_full": true, "/fsync_off": true }), &[DiskFull, FsyncOff]),
+        ("ro", json!({ "/disk_full": true, "/health/disk_wait_ms": 9000 }), &[DiskFull]),
+        ("ro", json!({ "/health/disk_wait_ms": 5001 }), &[DiskStalled]),
+        ("rw", json!({ "/replicas": [] }), &[TooFewReplicas, MemberMissing]),
+        ("rw", json!({ "/replicas": [], "/commit": "local" }), &[MemberMissing]),
+        ("rw", json!({ "/members/nodes": [member(1, "ro"), member(2, "ro")] }), &[MemberMissing]),
+        ("rw", json!({ "/replicas/0/uncounted": "new" }), &[TooFewReplicas, ReplicaUncounted]),
+        ("rw", json!({ "/replicas/0/uncounted": "no log", "/members/nodes": [], "/commit": "local" }), &[]),
+        ("rw", json!({ "/health/quorum_lease_expired": true }), &[TooFewReplicas]),
+        ("rw", json!({ "/archive/lag_ms": 150_000 }), &[]),
+        ("rw", json!({ "/archive/lag_ms": 150_001 }), &[ArchiveLate]),
+        ("rw", json!({ "/archive/error": "e", "/archive/has_gap": true }), &[ArchiveGap, ArchiveFailing]),
+        ("rw", json!({ "/health/checkpoint_error": "e" }), &[CheckpointFailing]),
+        ("ro", json!({ "/health/etcd_error": "e" }), &[EtcdUnavailable]),
+        ("ro", json!({ "/health/reload_errors": ["e"] }), &[ReloadFailing]),
+        ("ro", json!({ "/health/certificate_errors": ["e"] }), &[CertificateInvalid]),
+        ("rw", json!({ "/health/overloaded_ms_ago": 0 }), &[Overloaded]),
+        ("rw", json!({ "/health/overloaded_ms_ago": 60_000 }), &[]),
+        ("ro", json!({ "/health/connection_rejected_ms_ago": 9 }), &[ConnectionsRejected]),
+        ("ro", json!({ "/health/log_dropped_ms_ago": 9 }), &[LogLinesDropped]),
+        ("ro", json!({ "/upstream/connected": false, "/read_lease/state": "waiting" }), &[Detached]),
+        ("ro", json!({ "/upstream/connected": false, "/failover/candidate": true }), &[]),
+        ("ro", json!({ "/failover/rollback_detected": true }), &[RollbackDetected]),
+        ("ro", json!({ "/upstream/lag_ms": 2000 }), &[]),
+        ("ro", json!({ "/upstream/lag_ms": 2000, "/upstream/lag_bytes": 8 }), &[Lagging]),
+        ("ro", json!({ "/upstream/lag_ms": 2000, "/upstream/lease_ms": 0 }), &[Lagging]),
+        ("ro", json!({ "/upstream/lag_ms": null }), &[Lagging]),
+        ("ro", json!({ "/read_lease/state": "suspended" }), &[ReadLeaseMissing]),
+    ];
+    for (role, changes, expected) in cases {
+        assert_eq!(kinds(&node(role, changes).problems()), *expected, "{role} {changes}");
+    }
+    for kind in ProblemKind::ALL {
+        assert_eq!(cases.iter().any(|case| case.2.contains(kind)), kind.is_local(), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_cluster_needs_exactly_one_rw() {
+    let up = |role, epoch: u64| (format!("{role}{epoch}"), Ok(node(role, &json!({ "/epoch": epoch }))));
+    let down = || ("down".to_owned(), Err("refused"));
+    assert_eq!(kinds(&cluster_problems(&[up("rw", 2), up("ro", 1)])), []);
+    assert_eq!(kinds(&cluster_problems(&[down(), up("ro", 1)])), [NoRw, Unreachable]);
+    assert_eq!(kinds(&cluster_problems(&[down()])), [Unreachable]);
+    let split = cluster_problems(&[up("rw", 2), up("rw", 1)]);
+    assert_eq!((kinds(&split), split[0].address.as_deref()), (vec![StaleRw], Some("rw1")));
+}

@@ -1,0 +1,32 @@
+//! A node's observations about its process, disk and dependencies.
+
+use serde::{Deserialize, Serialize};
+
+/// The facts that [`NodeReport::problems`](super::NodeReport::problems) needs beyond the rest of the report.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HealthStatus {
+    /// The process's resident memory; `None` if `/proc` is unavailable.
+    pub memory_bytes: Option<u64>,
+    /// On an RO: the upper bound on staleness. Even without lag, it grows between two heartbeats.
+    pub staleness_ms: Option<u64>,
+    /// How long the WAL write or flush in progress has taken; 0 if there is none.
+    pub disk_wait_ms: u64,
+    /// On the RW: too few ROs have confirmed it within one lease.
+    pub quorum_lease_expired: bool,
+    /// Why the node cannot write a checkpoint or delete old files.
+    pub checkpoint_error: Option<String>,
+    /// Why requests to etcd fail.
+    pub etcd_error: Option<String>,
+    /// Why a changed users file, cluster secret or certificate cannot be loaded.
+    pub reload_errors: Vec<String>,
+    /// Why other nodes will reject the loaded certificate.
+    pub certificate_errors: Vec<String>,
+    /// Time since a request was last rejected as `overloaded`.
+    pub overloaded_ms_ago: Option<u64>,
+    /// Time since a connection was last rejected at the connection limit.
+    pub connection_rejected_ms_ago: Option<u64>,
+    /// Time since a log line was last dropped.
+    pub log_dropped_ms_ago: Option<u64>,
+}
