@@ -21,27 +21,27 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 /// Which nodes reads go to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadFrom {
-    /// The ROs in turn; the RW if there is none.
+    /// The ROs, round-robin; the RW if there is none.
     #[default]
     Replicas,
     /// The RW.
     Rw,
-    /// The nodes of [`Options::nodes`] in turn, whatever they are.
+    /// The nodes of [`Options::nodes`], round-robin, regardless of role.
     Named,
 }
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Seed addresses: `host:port`, or `host` for port 7600. The client discovers the other nodes.
     pub nodes: Vec<String>,
-    /// Who asks, as the nodes know him.
+    /// The credentials and trusted CAs.
     pub identity: Identity,
-    /// How long one operation may take, all its retries together.
+    /// The time limit of one operation, including retries.
     pub deadline: Duration,
     /// Which nodes reads go to.
     pub read_from: ReadFrom,
-    /// Whether the RW is asked for a read that none of those nodes could serve.
+    /// Whether a read falls back to the RW if none of those nodes can serve it.
     pub forward_to_rw: bool,
 }
 
@@ -58,11 +58,11 @@ impl Default for Options {
     }
 }
 
-/// A client of a cluster: routing, retries, fail-over, and a session's position.
+/// A cluster client with routing, retries, failover and session consistency.
 ///
-/// - A read is asked again, of another node too, until it is answered or the deadline is over; never for less than was asked.
-/// - A write is sent again only where it certainly did not happen. After an indeterminate error it is returned.
-/// - Within a session no read shows less than an earlier answer did, writes included.
+/// - A read is retried, also on other nodes, until it succeeds or the deadline passes. Its consistency is never lowered.
+/// - A write is retried only if it certainly did not commit. An indeterminate error is returned to the caller.
+/// - A session has monotonic reads, and reads its own writes.
 /// - The client pins one cluster id and checks it on every connection. A node of another cluster receives no read or write, and
 ///   is reported as [`ClientError::NotHeadwater`]. A restored cluster has a new id, and needs a new client.
 ///
@@ -76,13 +76,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// Asks the named nodes who they are and which others there are. At least one must be reachable.
+    /// Connects to the seed addresses and discovers the other nodes. At least one seed must be reachable.
     ///
     /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that it is named first or
     /// that the other named nodes occupy addresses of its members. Any other disagreement is an error.
     pub async fn connect(options: Options) -> Result<Client, ClientError> {
         if options.nodes.is_empty() {
-            return Err(ClientError::InvalidArgument("no node's address is given".into()));
+            return Err(ClientError::InvalidArgument("at least one node address is required".into()));
         }
         let client = Client::of(options);
         let expires = client.expiry();
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// The same without asking anybody yet.
+    /// Like [`Client::connect`], but connects on first use.
     pub fn of(mut options: Options) -> Client {
         for node in &mut options.nodes {
             // An invalid address is reported when the client connects.
@@ -119,14 +119,14 @@ impl Client {
         Client { options: Arc::new(options), nodes, session: Arc::default(), commit: None }
     }
 
-    /// A client with a position of its own.
+    /// A client with a new session and the same connections.
     pub fn session(&self) -> Client {
         Client { session: Arc::default(), ..self.clone() }
     }
 
-    /// The same client, whose writes ask for that commit mode; none asks for the RW's default.
+    /// A clone whose writes use this commit mode; `None` selects the RW's default.
     ///
-    /// What was written by a mode that did not hold in time is [`Error::Unknown`]: it is in the log, and becomes visible later.
+    /// If the commit condition is not met in time, a write returns [`Error::Unknown`]: it is in the log, and becomes visible later.
     pub fn with_commit(&self, mode: impl Into<Option<CommitMode>>) -> Client {
         Client { commit: mode.into(), ..self.clone() }
     }
@@ -135,7 +135,7 @@ impl Client {
         &self.options.identity
     }
 
-    /// The largest LSN that any answer in this session reflected.
+    /// The largest LSN that this session has observed.
     pub fn position(&self) -> Lsn {
         self.session.position()
     }
@@ -181,9 +181,9 @@ impl Client {
         self.write(write, self.expiry()).await
     }
 
-    /// Appends `data` after whatever is the head by then. Gives its seqno and the end of its record.
+    /// Appends `data` after the current head. Returns its seqno and the end LSN of its record.
     ///
-    /// After an indeterminate error it may be in the log; asked again it could be there twice.
+    /// After an indeterminate error, the entry may be in the log, so a retry can duplicate it.
     pub async fn append(&self, shard: &ShardName, data: Bytes) -> Result<(Seqno, Lsn), ClientError> {
         let expires = self.expiry();
         // A guess is enough: the compare-and-set checks it.
@@ -199,7 +199,7 @@ impl Client {
         }
     }
 
-    /// First write of a shard, at `seqno`: for a log that begins past 0. Gives the end of its record.
+    /// Writes a shard's first entry at `seqno`, which may be above 0. Returns the end LSN of its record.
     pub async fn begin(&self, shard: &ShardName, seqno: Seqno, data: Bytes) -> Result<Lsn, ClientError> {
         self.write(|| operation::begin(shard, seqno, data.clone(), self.commit), self.expiry()).await
     }
@@ -209,7 +209,7 @@ impl Client {
         self.write(|| operation::truncate(shard, cut, self.commit), self.expiry()).await
     }
 
-    /// Every entry of the shard from `from` on, in order, as each becomes visible. Resumes by itself on another node.
+    /// Streams the shard's entries in order, starting at `from`. Resumes on another node after a failure.
     ///
     /// [`Watch`] describes what happens after a failover.
     pub async fn watch(&self, shard: &ShardName, from: Seqno) -> Result<Watch, ClientError> {
@@ -223,7 +223,7 @@ impl Client {
         Ok(Watch::on_cluster(self.clone(), Cursor::after(shard, head)))
     }
 
-    /// What every node known, named or discovered, says of itself; also with the RW down (E5).
+    /// The status of every seed and discovered node. Works while the RW is down.
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, ClientError>)> {
         let reports = self.reports().await.into_iter();
         reports.map(|(address, report)| (address, report.map(|report| report.status))).collect()

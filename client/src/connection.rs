@@ -34,7 +34,7 @@ const ROOM_BYTES: usize = 1 << 10;
 /// Bytes that wait for a socket that takes none. Past [`IN_FLIGHT_BYTES_MAX`] these are requests that nobody waits for any more.
 const OUTBOX_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 
-/// One connection to one node. Many requests are in flight on it; answers come in any order. It neither retries nor routes.
+/// A multiplexed connection to one node. Responses arrive in any order. It neither retries nor routes.
 ///
 /// Clones share the connection; it closes when the last is dropped. A call whose future is dropped leaves nothing behind,
 /// but a write that was sent may still happen.
@@ -93,15 +93,15 @@ impl Outbox {
 }
 
 impl Connection {
-    /// Connects to `host:port` and makes sure that a node of this version is there. `timeout` covers all of it.
+    /// Connects to `host:port` and performs the handshake, all within `timeout`.
     ///
     /// Every error is determinate: [`ClientError::Unreachable`], [`ClientError::NotHeadwater`], or
-    /// [`ClientError::InvalidArgument`] for an address that is none.
+    /// [`ClientError::InvalidArgument`] for a malformed address.
     pub async fn open(address: &str, timeout: Duration) -> Result<Connection, ClientError> {
         Connection::open_as(&Identity::default(), address, timeout).await
     }
 
-    /// The same as somebody, which nodes may want: else it is [`ClientError::NotAdmitted`].
+    /// Like [`Connection::open`], with credentials and TLS. Returns [`ClientError::NotAdmitted`] if either check fails.
     pub async fn open_as(
         identity: &Identity,
         address: &str,
@@ -126,12 +126,12 @@ impl Connection {
         &self.0.shared.address
     }
 
-    /// Whether it is lost. It does not come back: open another one.
+    /// Whether the connection is closed. It does not reconnect.
     pub fn is_closed(&self) -> bool {
         self.0.shared.calls.lock().lost.is_some()
     }
 
-    /// Sends a request and waits for its answer, no longer than `deadline`.
+    /// Sends a request and waits up to `deadline` for the response.
     ///
     /// A refusal is [`ClientError::Refused`]. Once a write was sent, [`ClientError::ConnectionLost`],
     /// [`ClientError::Timeout`] and [`ClientError::Malformed`] are indeterminate.
@@ -237,7 +237,7 @@ impl Connection {
         Ok(self.perform(operation::compare_and_set(shard, expected, data, None), deadline).await?.0)
     }
 
-    /// First write of a shard, at `seqno`. Gives the end of its record.
+    /// Writes a shard's first entry at `seqno`. Returns the end LSN of its record.
     pub async fn begin(
         &self,
         shard: &ShardName,
@@ -258,7 +258,7 @@ impl Connection {
         Ok(self.perform(operation::truncate(shard, cut, None), deadline).await?.0)
     }
 
-    /// What the node is and how it does.
+    /// The node's status.
     pub async fn status(&self, deadline: Duration) -> Result<NodeStatus, ClientError> {
         Ok(self.report(deadline).await?.status)
     }
@@ -268,14 +268,14 @@ impl Connection {
         Ok(self.perform(operation::status(), deadline).await?.0)
     }
 
-    /// Has the node do its part in a change of the RW. Not sent again by itself; each order may be given twice.
+    /// Sends a control command, without retries. Control commands are safe to repeat.
     pub async fn order(&self, order: &Order, deadline: Duration) -> Result<Obeyed, ClientError> {
         Ok(self.perform(operation::order(order), deadline).await?.0)
     }
 
-    /// Every entry of the shard from `from` on, as each becomes visible, until this node is lost.
+    /// Streams the shard's entries, starting at `from`, until the connection fails.
     ///
-    /// The watch has a connection of its own to the same node, so that a slow consumer holds up nothing but its watch.
+    /// The watch opens its own connection, so a slow consumer does not delay other requests.
     pub async fn watch(&self, shard: &ShardName, from: Seqno) -> Result<Watch, ClientError> {
         Watch::on_node(&self.0.shared.identity, self.address(), shard, from).await
     }
@@ -325,7 +325,7 @@ impl Shared {
         {
             let mut outbox = self.outbox.lock();
             if outbox.bytes.len() + frame.len() > OUTBOX_BYTES_MAX {
-                return Err("its socket takes nothing any more".into());
+                return Err("the socket is closed for writing".into());
             }
             if outbox.busy {
                 outbox.bytes.unsplit(frame);
@@ -418,7 +418,7 @@ struct Ends(Arc<Shared>);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        self.0.lose("the runtime that it was opened on has ended".into());
+        self.0.lose("its tokio runtime has shut down".into());
     }
 }
 

@@ -28,7 +28,7 @@ pub enum ClientError {
         in_flight_write: bool,
     },
     /// The deadline passed. A read can be retried; a write that was sent may have committed, or may still commit.
-    #[error("{address} gave no answer within {after:?}{}", unknown_outcome(*.in_flight_write))]
+    #[error("{address} did not respond within {after:?}{}", unknown_outcome(*.in_flight_write))]
     Timeout {
         /// The node's address.
         address: String,
@@ -54,7 +54,7 @@ pub enum ClientError {
         why: String,
     },
     /// No node that could be reached knows an RW. Retry when there is one.
-    #[error("none of {nodes} is an RW or knows one")]
+    #[error("no RW found through {nodes}; check `headwater status`")]
     NoRw {
         /// The addresses tried, for display.
         nodes: String,
@@ -64,9 +64,9 @@ pub enum ClientError {
     Malformed {
         /// The node's address.
         address: String,
-        /// What is wrong with the answer.
+        /// What is wrong with the response.
         why: String,
-        /// Whether it was the answer to a write.
+        /// Whether the request was a write.
         in_flight_write: bool,
     },
     /// The request is invalid and was not sent.

@@ -1,4 +1,4 @@
-//! Members that will never come back.
+//! Member removal.
 
 use headwater_protocol::order::Order;
 use headwater_protocol::status::Role;
@@ -7,10 +7,10 @@ use tokio::time::Instant;
 use crate::{Client, ClientError, ControlPlane};
 
 impl Client {
-    /// Takes a node that is gone for good off the cluster's members, by its name, address or id: no promotion asks for it any more, and no RO that
-    /// joins waits for it. It must not come back with what it has.
+    /// Removes a permanently lost member by name, address or id. Promotions and joining ROs no longer wait for it.
+    /// The node must not rejoin with its old data.
     ///
-    /// Refused while it is attached, and until as many other ROs have all of the log as commits wait for: it may have writes that they have not.
+    /// Refused while the node is attached, and until a commit quorum of other ROs has the complete log: it may hold writes that they lack.
     pub async fn forget(&self, node: &str) -> Result<(), ClientError> {
         let expires = self.expiry();
         let statuses =

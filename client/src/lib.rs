@@ -1,15 +1,15 @@
-//! The client of Headwater: the contract's operations over tokio.
+//! The asynchronous Headwater client, built on tokio.
 //!
-//! - [`Connection`] speaks to one node and nothing more: many requests in flight, no retries, no routing.
+//! - [`Connection`] multiplexes requests to one node, without retries or routing.
 //! - [`Client`] knows the cluster: it sends writes to the RW and reads to the ROs, retries where that is safe, fails over,
 //!   and keeps a session's position so that a session reads its own writes.
 //!
 //! `examples/commit.rs` is a program that uses it.
 //!
-//! A write is never sent again once it may have happened. [`ClientError::kind`] says which errors those are.
+//! A write that may have committed is never retried. [`ClientError::kind`] identifies these errors.
 //!
-//! The bytes of an entry that was read are a slice of what came off the connection, not a copy: who keeps small entries
-//! for long copies them.
+//! An entry's data shares the connection's receive buffer. Copy small entries that you keep for long,
+//! so that the buffer can be freed.
 
 mod client;
 mod connection;

@@ -236,7 +236,7 @@ impl Nodes {
         let mut known = self.known.lock();
         let address = |rw: &Option<Arc<Node>>| rw.as_ref().map(|node| node.address.clone());
         if address(&known.rw) != address(&rw) {
-            info!(before = address(&known.rw), now = address(&rw), "the RW is another node");
+            info!(before = address(&known.rw), now = address(&rw), "RW changed");
         }
         *known = Known { nodes, rw, ros, rw_epoch, asked: began };
     }

@@ -1,4 +1,4 @@
-//! The contract's operations: what each asks, and what its answer is taken for.
+//! The request and the result type of each operation.
 
 use bytes::Bytes;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX};
@@ -10,12 +10,12 @@ use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, ShardName};
 
 use crate::ClientError;
 
-/// The answer to a head.
+/// The result of a head read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     /// The entry with the largest seqno; none if the shard was never written.
     pub entry: Option<Entry>,
-    /// What the answer rests on.
+    /// The log position that the result reflects.
     pub reflects: Reflects,
 }
 
@@ -24,9 +24,9 @@ pub struct Head {
 pub struct Scan {
     /// The entries, ascending, without gaps.
     pub entries: Vec<Entry>,
-    /// Whether the limit or the byte cap cut them.
+    /// Whether more entries follow, beyond the count or size limit.
     pub more: bool,
-    /// What the answer rests on.
+    /// The log position that the result reflects.
     pub reflects: Reflects,
 }
 
@@ -35,13 +35,13 @@ pub struct Scan {
 pub struct Shards {
     /// The names, in order.
     pub names: Vec<ShardName>,
-    /// Whether the limit cut them.
+    /// Whether more names follow, beyond the limit.
     pub more: bool,
-    /// What the answer rests on.
+    /// The log position that the result reflects.
     pub reflects: Reflects,
 }
 
-/// The answer to a compare-and-set. A mismatch is an answer, not an error.
+/// The result of a compare-and-set. A mismatch is not an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cas {
     /// The entry is durable and visible at that seqno; the LSN is the end of its record.
@@ -50,17 +50,17 @@ pub enum Cas {
     Mismatch {
         /// The head; none if the shard was never written.
         head: Option<Seqno>,
-        /// A read at least this far sees that head.
+        /// A read at this LSN or later sees that head.
         lsn: Lsn,
     },
 }
 
-/// The answer to a truncate.
+/// The result of a truncation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Truncated {
-    /// Entries removed; 0 where none lay below the cut.
+    /// The number of entries removed.
     pub removed: u64,
-    /// A read at least this far sees the shard without them.
+    /// A read at this LSN or later sees the truncation.
     pub lsn: Lsn,
 }
 
@@ -183,10 +183,10 @@ pub(crate) fn check(request: &Request) -> Result<(), ClientError> {
     let invalid = |why: String| Err(ClientError::InvalidArgument(why));
     match request {
         Request::CompareAndSet { data, .. } | Request::Begin { data, .. } if data.len() > ENTRY_BYTES_MAX => {
-            invalid(format!("an entry has at most {ENTRY_BYTES_MAX} bytes, this one has {}", data.len()))
+            invalid(format!("the entry has {} bytes, but the limit is {ENTRY_BYTES_MAX}", data.len()))
         }
         Request::Shards { prefix, after, .. } if prefix.len().max(after.len()) > SHARD_NAME_BYTES_MAX => {
-            invalid(format!("a shard's name has at most {SHARD_NAME_BYTES_MAX} bytes"))
+            invalid(format!("`prefix` and `after` must not exceed {SHARD_NAME_BYTES_MAX} bytes"))
         }
         Request::CompareAndSet { commit: Some(mode), .. }
         | Request::Begin { commit: Some(mode), .. }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use headwater_protocol::frame::{self, CLIENT, Frame, VERSIONS};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
+use headwater_protocol::text::Name;
 use headwater_security::{GreetingError, Identity, Stream, greet};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -39,12 +40,12 @@ pub(crate) async fn open(
     expires: Instant,
 ) -> Result<(Reader, Writer), ClientError> {
     if !address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
-        return Err(ClientError::InvalidArgument(format!("an address is host:port, not {address:?}")));
+        return Err(ClientError::InvalidArgument(format!("expected host:port, found {}", Name(address))));
     }
     let unreachable = |why: String| ClientError::Unreachable { address: address.into(), why };
     let stream = timeout_at(expires, connect(address, expires))
         .await
-        .map_err(|_| unreachable("it does not answer".into()))?
+        .map_err(|_| unreachable("the connection timed out".into()))?
         .map_err(|e| unreachable(e.to_string()))?;
     let greeted = timeout_at(expires, greet(stream, address, CLIENT, identity))
         .await
@@ -57,7 +58,9 @@ pub(crate) async fn open(
             why: format!("is not a Headwater node: {error}"),
         },
         GreetingError::Version(theirs) => {
-            let why = format!("speaks {theirs} of the protocol, this client {VERSIONS}");
+            let why = format!(
+                "supports protocol {theirs}, but this client supports {VERSIONS}; upgrade the older one"
+            );
             ClientError::NotHeadwater { address: address.into(), why }
         }
     })?;
@@ -126,13 +129,13 @@ async fn connect(address: &str, expires: Instant) -> io::Result<TcpStream> {
 
 /// Each address gets its share of the time, because a host that is down does not respond at all.
 async fn connect_to_any(addresses: &[SocketAddr], expires: Instant) -> io::Result<TcpStream> {
-    let mut connected = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    let mut connected = Err(io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address"));
     for (tried, address) in addresses.iter().enumerate() {
         let left = expires.saturating_duration_since(Instant::now());
         let share = left / (addresses.len() - tried) as u32;
         connected = match timeout(share, TcpStream::connect(address)).await {
             Ok(connected) => connected,
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")),
         };
         if connected.is_ok() {
             break;

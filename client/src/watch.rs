@@ -13,11 +13,11 @@ use crate::{Client, ClientError};
 pub(crate) use cursor::Cursor;
 use subscription::Subscription;
 
-/// Every entry of a shard from one on, in order.
+/// An ordered stream of a shard's entries.
 ///
 /// - Entries come without gaps and without repeats, also across nodes.
-/// - After an error comes nothing more.
-/// - Two of a node's messages are held at most: a consumer that is slow stops the reading, not memory.
+/// - An error ends the stream.
+/// - At most two messages are buffered, so a slow consumer causes backpressure.
 ///
 /// A [`Client`]'s watch resumes on another node if its node fails, stops responding or is superseded. It first compares the last
 /// entries that it delivered (up to 1,000 or 1 MiB, at least one) with that node's log. If the cluster has lost or replaced one, the
@@ -46,7 +46,7 @@ impl Drop for Watch {
 }
 
 impl Watch {
-    /// The next entry, as soon as there is one; none after an error. Dropping the future loses nothing.
+    /// Waits for the next entry; `None` after an error. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Entry, ClientError>> {
         while self.entries.is_empty() {
             match self.batches.recv().await? {

@@ -209,7 +209,7 @@ async fn what_is_no_node_is_told() {
     async fn error(listener: Listener, timeout: Duration) -> (ClientError, String) {
         let open = async || Connection::open(&listener.address, timeout).await.err().unwrap();
         // The deadline may be over before the kernel has connected them.
-        let is_early = |error: &ClientError| error.to_string().ends_with("it does not answer");
+        let is_early = |error: &ClientError| error.to_string().ends_with("the connection timed out");
         let error = in_time(is_early, open).await;
         assert_eq!(error.kind(), ErrorKind::Determinate);
         let text = error.to_string();

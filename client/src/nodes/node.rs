@@ -109,7 +109,7 @@ impl Node {
             ClientError::Refused(Error::Overloaded(_) | Error::DiskFull | Error::TooFewReplicas { .. }) => {}
             _ if Instant::now() >= expires && began + FAIR > expires => {}
             _ if error.is_of_the_node() => {
-                debug!(node = self.address, %error, "a node failed and is asked last for a while");
+                debug!(node = self.address, %error, "node failed; backing off");
                 let (mut failed, now) = (self.failed.lock(), Instant::now());
                 // Many may have waited for the same failure.
                 *failed = Some(match *failed {
@@ -139,7 +139,7 @@ impl Node {
     ) -> Result<(Arc<Link>, MutexGuard<'_, Option<Arc<Link>>>), ClientError> {
         let mut slot = timeout_at(expires, self.link.lock()).await.map_err(|_| ClientError::Unreachable {
             address: self.address.clone(),
-            why: "it does not answer".into(),
+            why: "the connection timed out".into(),
         })?;
         // An address that led to another cluster may resolve to a different node next time.
         let is_usable = |link: &Arc<Link>| {
