@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, ValueEnum};
 use headwater_protocol::text::Name;
-use headwater_security::{NODE, Role, User};
+use headwater_security::{NODE, Principal, Role, User};
 use serde::Serialize;
 use serde_json::json;
 
@@ -80,8 +80,12 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
         })?;
         text = format!("{secret}\n");
     } else {
-        entry = args.user(None, secret)?.entry(name);
-        note = format!("{}'s secret, shown only now: {secret}", Name(name));
+        let user = args.user(None, secret)?;
+        entry = user.entry(name);
+        // An appended entry also replaces the permissions, so show them.
+        let Principal { role, shards, .. } = user.principal(name);
+        let scope = if shards.is_empty() { "all shards".into() } else { format!("prefix {}", Name(&shards)) };
+        note = format!("{} on {scope}; {}'s secret, shown only now: {secret}", role.name(), Name(name));
         // The file that this is appended to may lack its final newline.
         text = format!("\n{entry}");
     }

@@ -15,10 +15,18 @@ const ALSO_ACCEPT: &str = "also-accept:";
 /// A BOM stays in the secret: SCRAM's normalization (RFC 4013) removes it.
 fn read_secrets(path: &Path, check: fn(&str) -> Result<(), String>) -> Result<Vec<String>, SecurityError> {
     let text = read_text(path)?;
+    // Otherwise a secret that is commented out would silently stay valid.
+    for (at, _) in text.match_indices(ALSO_ACCEPT) {
+        if !text[..at].trim_end_matches([' ', '\t']).ends_with('\n') {
+            let why = format!(
+                "`{ALSO_ACCEPT}` must start a line after the first secret; to revoke a secret, delete it"
+            );
+            return Err(SecurityError::after(path, &text.as_bytes()[..at], &why));
+        }
+    }
     let mut start = 0;
     let secrets = text.split(ALSO_ACCEPT).map(|part| {
-        check(part.trim_start_matches(BOM).trim())
-            .map_err(|why| SecurityError::after(path, &text.as_bytes()[..start], &why))?;
+        check(part.trim()).map_err(|why| SecurityError::after(path, &text.as_bytes()[..start], &why))?;
         start += part.len() + ALSO_ACCEPT.len();
         Ok(part.trim().to_owned())
     });
@@ -35,7 +43,7 @@ pub(crate) fn cluster_secrets(path: &Path) -> Result<Vec<String>, SecurityError>
 }
 
 pub(crate) fn user_secrets(path: &Path) -> Result<Vec<String>, SecurityError> {
-    read_secrets(path, |secret| match secret {
+    read_secrets(path, |secret| match secret.trim_start_matches(BOM) {
         "" => Err("the secret is empty; save the one that `headwater user` printed".into()),
         _ => Ok(()),
     })

@@ -84,11 +84,19 @@ fn a_node_accepts_each_secret_in_its_file() {
 }
 
 #[test]
+fn a_bom_counts_toward_the_minimum_length_as_in_the_first_release() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "\u{feff}0123456789abc").unwrap();
+    log_in(&Users::open(None, file.path()).unwrap(), NODE, "0123456789abc").unwrap();
+}
+
+#[test]
 fn an_invalid_secret_file_is_explained_without_its_contents() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (contents, expected) in [
         (&b"sesame"[..], "line 1: the cluster secret needs at least 16 bytes"),
         (b"sesame 0123456789\nalso-accept:\n", "line 2: the cluster secret needs"),
+        (b"sesame 0123456789\n# also-accept: sesame 9876543210\n", "line 2: `also-accept:` must start"),
         (b"\xff\xfes\0e\0", "UTF-16"),
         (b"sesame\n\x80", "line 2: invalid UTF-8"),
     ] {

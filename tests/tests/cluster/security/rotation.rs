@@ -49,6 +49,7 @@ async fn appending_a_user_again_replaces_the_secret() {
     let files = Files::new();
     let append = || {
         let output = headwater(&["user", "ann", "--role", "writer"]);
+        assert!(output.stderr.starts_with(b"writer on all shards;"), "{output:?}");
         // Some editors drop the final newline.
         let contents = [files.read("users.toml").trim_end().as_bytes(), &output.stdout].concat();
         fs::write(files.path("users.toml"), contents).unwrap();
