@@ -79,7 +79,7 @@ impl Drop for Threads {
             // The last handle of a link may die on the link's own thread, inside a waker that it woke. It cannot wait for
             // itself, and ends right after.
             if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-                tracing::error!("a thread of a link has panicked");
+                tracing::error!("link thread panicked");
             }
         }
     }

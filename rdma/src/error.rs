@@ -22,7 +22,7 @@ pub enum LinkError {
         region: RegionId,
     },
     /// The peer exports the region for another use. A mistake of the caller's; nothing happened.
-    #[error("region {region} was not exported for this: {asked:?}")]
+    #[error("region {region} is not exported for {asked:?} access")]
     NotAllowed {
         /// The region asked for.
         region: RegionId,
@@ -31,7 +31,7 @@ pub enum LinkError {
     },
     /// The access is not within the region. A mistake of the caller's; nothing happened.
     #[error(
-        "words {at_word} and on, {count} of them, are not within words {first} to {end} of region {region}"
+        "an access of {count} words at word {at_word} is outside words {first}..{end} of region {region}"
     )]
     OutOfBounds {
         /// The region asked for.
@@ -46,7 +46,7 @@ pub enum LinkError {
         end: usize,
     },
     /// So many reads are in flight that no more are taken; nothing happened. Wait for one of them.
-    #[error("{0} reads are in flight, no more are taken")]
+    #[error("too many reads in flight (limit {0})")]
     TooManyReads(usize),
     /// The link could not be set up: the operating system refused. Another transport may work.
     #[error("cannot {doing}: {source}")]
@@ -59,8 +59,9 @@ pub enum LinkError {
     /// The link could not be set up: the NIC may not lock the memory that it is to reach. Raise the limit, or use another
     /// transport.
     #[error(
-        "cannot register {bytes} bytes with the RDMA device: {source}. It locks them in memory, and RLIMIT_MEMLOCK is {}: raise it \
-         (`ulimit -l`, `LimitMEMLOCK=` of a systemd unit, memlock in limits.conf) or give the capability CAP_IPC_LOCK",
+        "cannot register {bytes} bytes with the RDMA device: {source}. Registration locks memory, and \
+         RLIMIT_MEMLOCK is {}: raise it (`ulimit -l`, `LimitMEMLOCK=` in a systemd unit, or memlock in \
+         limits.conf) or grant the capability CAP_IPC_LOCK",
         .limit.map_or_else(|| "unlimited".into(), |limit| format!("{limit} bytes"))
     )]
     Locked {
@@ -72,7 +73,7 @@ pub enum LinkError {
         source: Arc<io::Error>,
     },
     /// The link could not be set up: what the peer offered was not taken. Another transport may work.
-    #[error("what the peer offers is not taken: {0}")]
+    #[error("the peer's regions were rejected: {0}")]
     Refused(#[from] Violation),
 }
 
@@ -87,25 +88,25 @@ impl LinkError {
 #[derive(Debug, Clone, Error)]
 pub enum Why {
     /// It was closed, or dropped, on this side.
-    #[error("it was closed on this side")]
+    #[error("this node closed it")]
     Here,
     /// The peer closed it or died.
-    #[error("the peer closed it or died")]
+    #[error("the peer disconnected")]
     PeerGone,
     /// The peer said nothing for this long.
-    #[error("the peer said nothing for {0:?}")]
+    #[error("nothing received from the peer for {0:?}")]
     Silent(Duration),
     /// The peer took nothing of what was sent for this long.
-    #[error("the peer took nothing of what was sent for {0:?}")]
+    #[error("the peer accepted no data for {0:?}")]
     Stuck(Duration),
     /// The peer's NIC acknowledges nothing: the host or the network between is down, or the peer has closed its end.
-    #[error("the peer's NIC does not answer")]
+    #[error("the peer's NIC does not respond")]
     NoAnswer,
     /// The peer's NIC refused an access that the peer had exported.
-    #[error("the peer has taken back the right to its memory")]
+    #[error("the peer revoked access to its memory")]
     AccessRefused,
     /// This host's RDMA device is gone.
-    #[error("the RDMA device is gone")]
+    #[error("the RDMA device was removed")]
     DeviceRemoved,
     /// The queue pair is out of service, for a reason that only its provider knows or that the peer's requests gave.
     #[error("the queue pair failed: {meaning} (status {status})")]
@@ -116,7 +117,7 @@ pub enum Why {
         meaning: String,
     },
     /// The peer does not keep to the protocol.
-    #[error("the peer does not keep to the protocol: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Violation(#[from] Violation),
     /// The connection failed.
     #[error("the connection failed: {0}")]
@@ -145,22 +146,22 @@ impl Why {
 #[derive(Debug, Clone, Error)]
 pub enum Violation {
     /// Its first words are not those of this protocol's version.
-    #[error("it begins with {found:#018x}, this version of the protocol does not")]
+    #[error("wrong magic number {found:#018x}: another protocol or version")]
     Magic {
         /// The first word.
         found: u64,
     },
     /// It announced more regions than a link can have.
-    #[error("it announced {0} regions, a link has at most {EXPORTS_MAX}")]
+    #[error("{0} regions announced; the limit is {EXPORTS_MAX}")]
     TooManyExports(u64),
     /// It announced a region that cannot be: an impossible size or access, or a number twice.
-    #[error("it announced region {region} with impossible properties")]
+    #[error("invalid announcement of region {region}")]
     Extent {
         /// The region's number.
         region: RegionId,
     },
     /// It handed over another number of descriptors than of regions.
-    #[error("it handed over {found} descriptors for {announced} regions")]
+    #[error("received {found} file descriptors for {announced} regions")]
     Descriptors {
         /// Regions announced.
         announced: usize,
@@ -168,7 +169,7 @@ pub enum Violation {
         found: usize,
     },
     /// A region's file does not have the announced size.
-    #[error("region {region} has {found} bytes, {announced} were announced")]
+    #[error("region {region} has {found} bytes, but {announced} were announced")]
     Size {
         /// The region's number.
         region: RegionId,
@@ -178,21 +179,21 @@ pub enum Violation {
         found: u64,
     },
     /// A region's file is not sealed against changing its size: to map it would put our own life in the peer's hands.
-    #[error("region {region} is not sealed against changing its size")]
+    #[error("region {region} is not sealed against resizing")]
     NotSealed {
         /// The region's number.
         region: RegionId,
     },
     /// A frame with an operation that there is none of.
-    #[error("a frame with the unknown operation {0}")]
+    #[error("unknown frame operation {0}")]
     Operation(u8),
     /// A frame larger than any may be.
-    #[error("a frame of {0} words")]
+    #[error("invalid frame size: {0} words")]
     FrameSize(usize),
     /// A frame that asks for what was not exported.
-    #[error("a frame asks for what it must not: {0}")]
+    #[error("invalid access: {0}")]
     Access(Box<LinkError>),
     /// An answer, or anything else, that nobody asked for.
-    #[error("it sent what nobody asked for")]
+    #[error("unsolicited data")]
     Unasked,
 }

@@ -28,7 +28,7 @@
 #![cfg_attr(headwater_loom, allow(dead_code, reason = "the network transports are not built for loom"))]
 
 #[cfg(not(all(target_endian = "little", target_pointer_width = "64", target_os = "linux")))]
-compile_error!("regions are shared as little-endian words of 64 bits, by memfd and futex");
+compile_error!("this crate needs 64-bit little-endian Linux: regions use memfd and futex");
 
 #[cfg_attr(headwater_loom, path = "modelled.rs")]
 mod memory;

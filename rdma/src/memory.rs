@@ -47,7 +47,7 @@ impl Mapping {
         let flags = MapFlags::SHARED | MapFlags::POPULATE;
         // SAFETY: a fresh place of the kernel's choice: no memory that anybody uses changes.
         let start = unsafe { rustix::mm::mmap(std::ptr::null_mut(), bytes, access, flags, file, 0) }?;
-        let start = NonNull::new(start.cast()).expect("the kernel maps nothing at address 0 unasked");
+        let start = NonNull::new(start.cast()).expect("mmap does not return address 0 without MAP_FIXED");
         let mapping = Mapping { start, words, bytes, writable };
         // SAFETY: the range is the one just mapped, and the advice changes nothing in this process.
         unsafe { rustix::mm::madvise(mapping.start.as_ptr().cast(), bytes, Advice::LinuxDontFork) }?;
@@ -58,7 +58,7 @@ impl Mapping {
     ///
     /// Panics if the mapping is read-only: a store there would be the end of the process anyway.
     pub(crate) fn words(&self) -> &[AtomicU64] {
-        assert!(self.writable, "words mapped read-only are not to be written");
+        assert!(self.writable, "cannot write to a read-only mapping");
         self.all()
     }
 
@@ -84,7 +84,7 @@ impl Drop for Mapping {
     fn drop(&mut self) {
         // SAFETY: the range was mapped by `new` and nothing borrows from it any longer.
         let unmapped = unsafe { rustix::mm::munmap(self.start.as_ptr().cast(), self.bytes) };
-        debug_assert_eq!(unmapped, Ok(()), "a range that is mapped can be unmapped");
+        debug_assert_eq!(unmapped, Ok(()), "munmap of a mapped range failed");
     }
 }
 

@@ -37,13 +37,13 @@ pub struct Region {
 #[derive(Debug, Error)]
 pub enum RegionError {
     /// No region can be this small or this large; ask for another size.
-    #[error("a region has {BELL_WORDS} to {REGION_WORDS_MAX} words, not {words}")]
+    #[error("a region must have {BELL_WORDS} to {REGION_WORDS_MAX} words, not {words}")]
     Size {
         /// The words asked for.
         words: usize,
     },
     /// The machine has not the memory; ask for less, or free some.
-    #[error("a region of {words} words takes {bytes} bytes, and the machine has {available} available")]
+    #[error("not enough memory for a region of {words} words: {bytes} bytes required, {available} available")]
     Memory {
         /// The words asked for.
         words: usize,
@@ -90,7 +90,7 @@ impl Region {
             None => {
                 // Asked first, because the kernel does not refuse what it has not: it allocates, and kills processes to go on. Huge pages are
                 // set aside, and not counted among what is available.
-                let available = meminfo("MemAvailable:").map_err(failed("find out the memory for"))? << 10;
+                let available = meminfo("MemAvailable:").map_err(failed("read /proc/meminfo for"))? << 10;
                 if bytes > available {
                     return Err(RegionError::Memory { words, bytes, available });
                 }

@@ -29,12 +29,12 @@ use handover::Handed;
 /// (the peer went away or did not take ours). Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or one
 /// number twice.
 pub fn link(stream: UnixStream, exports: Vec<Export>, timeout: Duration) -> Result<Arc<dyn Link>, LinkError> {
-    stream.set_nonblocking(false).map_err(LinkError::io("use the stream"))?;
+    stream.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let peer = handover::exchange(&stream, &exports, Instant::now() + timeout)?;
     stream
         .set_read_timeout(None)
         .and_then(|()| stream.set_write_timeout(None))
-        .map_err(LinkError::io("use the stream"))?;
+        .map_err(LinkError::io("configure the socket"))?;
 
     let shared = Arc::new(Shared { stream, closing: Closing::new(Transport::Shm, exports) });
     let mut link = ShmLink { peer, shared, threads: Threads::default() };

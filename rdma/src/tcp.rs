@@ -139,7 +139,7 @@ impl Shared {
 
     /// Sends what `frames` holds, and after it `payload`. The caller holds `posting`, whose content `frames` is.
     fn send(&self, frames: &mut Vec<u64>, payload: &[u64]) -> Result<(), LinkError> {
-        debug_assert!(self.posting.is_locked(), "frames are sent one after the other");
+        debug_assert!(self.posting.is_locked(), "frames are sent under the posting lock");
         self.closing.check()?;
         let mut parts =
             [IoSlice::new(bytemuck::cast_slice(frames)), IoSlice::new(bytemuck::cast_slice(payload))];

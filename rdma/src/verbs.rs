@@ -87,7 +87,7 @@ pub fn link(
 ) -> Result<Arc<dyn Link>, LinkError> {
     let (deadline, stream) = (Instant::now() + timeout, stream.into());
     let socket = stream.socket();
-    socket.set_nonblocking(false).map_err(LinkError::io("use the stream"))?;
+    socket.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let endpoint = match side {
         Side::Connecting(Route(id), token) => {
             let endpoint = Endpoint::new(id, &exports)?;
@@ -95,7 +95,7 @@ pub fn link(
             endpoint
                 .id
                 .connect(&private_data(token), depth)
-                .map_err(LinkError::io("ask the peer for a connection"))?;
+                .map_err(LinkError::io("request an RDMA connection"))?;
             endpoint
         }
         Side::Accepting(Request { id, depth: asked, .. }) => {
@@ -103,7 +103,7 @@ pub fn link(
             let depth = endpoint.limits.reads;
             let depth =
                 ReadDepth { theirs: asked.theirs.min(depth.theirs), ours: asked.ours.min(depth.ours) };
-            endpoint.id.accept(depth).map_err(LinkError::io("take the peer's connection"))?;
+            endpoint.id.accept(depth).map_err(LinkError::io("accept the RDMA connection"))?;
             endpoint
         }
     };
@@ -113,10 +113,10 @@ pub fn link(
     socket
         .set_write_timeout(None)
         .and_then(|()| socket.set_nonblocking(true))
-        .map_err(LinkError::io("use the stream"))?;
+        .map_err(LinkError::io("configure the socket"))?;
 
     let Endpoint { id, channel, registered, parts, .. } = endpoint;
-    let queue = Queue::new(parts).map_err(LinkError::io("use the connection"))?;
+    let queue = Queue::new(parts).map_err(LinkError::io("query the queue pair"))?;
     let closing = Closing::new(Transport::Verbs, exports);
     let shared = Arc::new(Shared {
         queue: Mutex::new(queue),

@@ -130,7 +130,7 @@ impl<F: Future> Lamport<F> {
                         fetch = waits;
                         (*sent_at, under_way.clone(), false)
                     }
-                    (None, None) => unreachable!("a call that led has returned"),
+                    (None, None) => unreachable!("the call that sent the fetch has already returned"),
                 }
             };
             let fetched = under_way.clone().await;

@@ -36,7 +36,7 @@ impl Table {
     ///
     /// Panics if the layout is invalid or `words` are fewer than it needs: the memory is allocated by this layout.
     pub fn new(words: Words, layout: Layout, epoch: Epoch, recovered: Lsn) -> Table {
-        layout.validate().expect("a layout is checked where it is read");
+        layout.validate().expect("the caller has validated the layout");
         let table = Table { words, layout };
         let all = &(*table.words).as_ref()[layout.global()..layout.words()];
         for word in all {
@@ -58,7 +58,7 @@ impl Table {
     /// durable, before anybody can see it (W3). However many seqnos were removed, each word is stamped once.
     pub fn stamp_truncate(&self, shard: &str, removed: Range<Seqno>, lsn: Lsn) {
         if let Some(last) = removed.end.get().checked_sub(1).filter(|&last| last >= removed.start.get()) {
-            let last = Seqno::new(last).expect("less than a seqno");
+            let last = Seqno::new(last).expect("a number below a seqno is a valid seqno");
             let pages = self.layout.page_of(removed.start)..=self.layout.page_of(last);
             self.layout.page_words(shard, pages).for_each(|word| self.stamp(word, lsn));
         }

@@ -41,7 +41,7 @@ fn main() -> Result<()> {
     println!("{} shards, {} entries, {} bytes of data", log.len(), log.entries(), log.data_bytes());
 
     let (info, took) = timed(|| write(dir.path(), &log, &AtomicBool::new(false)))?;
-    let info = info.ok_or("nobody stops it")?;
+    let info = info.ok_or("the checkpoint was stopped")?;
     println!("write: {took:.2?} for {} bytes", info.bytes);
 
     for kind in ["disk", "page cache"] {

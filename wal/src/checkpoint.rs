@@ -139,8 +139,8 @@ pub fn list(dir: &Path) -> Result<Vec<(Lsn, PathBuf)>, FileError> {
 
 /// Keeps one that is damaged for people, and from everybody else.
 pub fn set_aside(path: &Path, why: &OpenError) -> Result<(), FileError> {
-    tracing::error!(error = %why, "a checkpoint is damaged, and is set aside");
-    fs::rename(path, path.with_extension(DAMAGED)).map_err(FileError::of("set aside", path))
+    tracing::error!(error = %why, "corrupt checkpoint quarantined");
+    fs::rename(path, path.with_extension(DAMAGED)).map_err(FileError::of("quarantine", path))
 }
 
 /// What a checkpoint says of itself. Header, history and trailer are verified, and that the file has the right length;

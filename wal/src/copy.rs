@@ -184,7 +184,7 @@ impl Drop for LogCopy {
         self.shared.waiting.lock().stopping = true;
         self.shared.changed.notify_one();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the WAL writer panicked");
+            tracing::error!("WAL writer panicked");
         }
     }
 }

@@ -165,7 +165,7 @@ impl DataDir {
         let _writing = self.writing.lock();
         match fs::read(&file) {
             Ok(json) => {
-                let what = "it does not hold what this node wrote there";
+                let what = "its contents cannot be parsed";
                 serde_json::from_slice(&json).map_err(|_| OpenError::SmallFile { file, what })
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
@@ -183,7 +183,7 @@ impl DataDir {
     /// An error of shortage if there is no room for a segment of so many bytes.
     pub fn check_room(&self, segment_bytes: u64) -> Result<(), FileError> {
         let disk =
-            rustix::fs::statvfs(&self.path).map_err(FileError::of("inspect the disk of", &self.path))?;
+            rustix::fs::statvfs(&self.path).map_err(FileError::of("read the free space of", &self.path))?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < segment_bytes + BLOCK_BYTES as u64 {
             return Err(FileError::of("reserve a segment in", &self.path)(io::Error::from(
                 io::ErrorKind::StorageFull,
@@ -229,11 +229,11 @@ fn move_log(dir: &Path, folder: &Path) -> Result<PathBuf, OpenError> {
     write_node_id(dir, Uuid::new_v4())?;
     for file in files_of_log(dir)? {
         let name = file.file_name().unwrap_or_default();
-        fs::rename(&file, folder.join(name)).map_err(FileError::of("set aside", &file))?;
+        fs::rename(&file, folder.join(name)).map_err(FileError::of("quarantine", &file))?;
     }
     sync_dir(folder)?;
     let whole = folder.with_extension("");
-    fs::rename(folder, &whole).map_err(FileError::of("set aside", folder))?;
+    fs::rename(folder, &whole).map_err(FileError::of("quarantine", folder))?;
     sync_dir(dir)?;
     Ok(whole)
 }
@@ -274,7 +274,7 @@ fn node_id(dir: &Path) -> Result<Uuid, OpenError> {
     // Left by a first start that was interrupted: it is of no log.
     remove_if_there(&path.with_extension(UNNAMED))?;
     if !files_of_log(dir)?.is_empty() {
-        return Err(OpenError::SmallFile { file: path, what: "it is missing, and there is a log" });
+        return Err(OpenError::SmallFile { file: path, what: "it is missing, but the directory has a log" });
     }
     let node = Uuid::new_v4();
     write_node_id(dir, node)?;
@@ -291,7 +291,7 @@ pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
     match fs::read(&path) {
         Ok(text) => match Uuid::try_parse_ascii(text.trim_ascii()) {
             Ok(node) => Ok(Some(node)),
-            Err(_) => Err(OpenError::SmallFile { file: path, what: "it holds no node's id" }),
+            Err(_) => Err(OpenError::SmallFile { file: path, what: "it does not contain a node id" }),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(FileError::of("read", &path)(error).into()),

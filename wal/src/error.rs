@@ -14,19 +14,19 @@ pub enum Flaw {
     #[error("no record: only zeros")]
     Zeros,
     /// A kind of record that this version does not know.
-    #[error("unknown kind of record: {0}")]
+    #[error("unknown record kind {0}")]
     Kind(u8),
     /// A length that no record of its kind has.
-    #[error("impossible length of {0} bytes")]
+    #[error("invalid record length: {0} bytes")]
     Length(u64),
     /// Bytes that must be zero are not.
-    #[error("bytes that must be zero are not")]
+    #[error("nonzero padding or reserved bytes")]
     NotZero,
     /// The record says that it ends elsewhere.
-    #[error("it belongs to another place: it says that it ends at LSN {0}")]
+    #[error("misplaced record: its header has LSN {0}")]
     Lsn(Lsn),
     /// The record is of another epoch.
-    #[error("it belongs to epoch {found}, not {expected}")]
+    #[error("the record belongs to epoch {found}, not {expected}")]
     Epoch {
         /// The epoch that it carries.
         found: Epoch,
@@ -34,25 +34,25 @@ pub enum Flaw {
         expected: Epoch,
     },
     /// It says that the log was flushed before it was appended up to where no record can end, or to after its own start.
-    #[error("it claims a flushed LSN of {0}, which cannot be")]
+    #[error("the record header has the invalid commit LSN {0}")]
     Flushed(Lsn),
     /// The chained checksum does not continue that of the record before it.
-    #[error("its header does not continue the chained checksum")]
+    #[error("chained checksum mismatch in the record header")]
     Chain,
     /// The body does not have the checksum that the header says.
-    #[error("its body does not have the checksum in its header")]
+    #[error("checksum mismatch in the record body")]
     Body,
     /// The checksums hold, but the body means nothing.
-    #[error("its body is malformed")]
+    #[error("malformed record body")]
     Content,
     /// An epoch-start record that disagrees with the log's history, or one at a place where no epoch starts.
-    #[error("it does not agree with the log's history of epochs")]
+    #[error("the record contradicts the log's epoch history")]
     History,
     /// It would reach past the end of the log's bytes.
-    #[error("it reaches past the end of the log's bytes")]
+    #[error("the record extends past the end of the log")]
     PastEnd,
     /// A segment file is not there.
-    #[error("this segment file is missing")]
+    #[error("the segment file is missing")]
     Missing,
     /// A segment file has the wrong length.
     #[error("the segment file has {found} bytes, not {expected}")]
@@ -114,19 +114,19 @@ pub struct Damage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum CheckpointFlaw {
     /// It is shorter than any checkpoint.
-    #[error("it ends here, and every checkpoint is longer")]
+    #[error("the file is too short")]
     Short,
     /// It does not begin as a checkpoint does.
-    #[error("it is not a Headwater checkpoint")]
+    #[error("not a Headwater checkpoint")]
     Magic,
     /// The bytes of this part are not what was written there.
-    #[error("the checksum of this part is wrong")]
+    #[error("checksum mismatch")]
     Checksum,
     /// The file does not end with the trailer that belongs to its header: it was cut off, or something follows it.
-    #[error("it does not end with the trailer that belongs to its header")]
+    #[error("the trailer is missing or does not match the header")]
     Trailer,
     /// The file has another length than its trailer says.
-    #[error("it has {found} bytes, not {expected}")]
+    #[error("the file has {found} bytes, not {expected}")]
     Length {
         /// Bytes that it has.
         found: u64,
@@ -134,7 +134,7 @@ pub enum CheckpointFlaw {
         expected: u64,
     },
     /// The checksums hold, but this cannot be: a faulty program wrote it.
-    #[error("the checksums hold, and yet this cannot be: {0}")]
+    #[error("{0}, although the checksums match")]
     Content(&'static str),
 }
 
@@ -145,7 +145,7 @@ pub enum OpenError {
     #[error("invalid option: {0}")]
     InvalidOptions(&'static str),
     /// Another process has the log open: stop it, or use another directory.
-    #[error("{} is in use by another process", .0.display())]
+    #[error("{} is in use by another process: stop that process, or use another data directory", .0.display())]
     InUse(PathBuf),
     /// The directory cannot be created or written: correct its path, owner or mode.
     #[error("{} is not writable: {source}", dir.display())]
@@ -159,7 +159,11 @@ pub enum OpenError {
     #[error("there is no log in {}", .0.display())]
     NoLog(PathBuf),
     /// The log is another cluster's: correct the directory or the name.
-    #[error("{} belongs to the cluster '{found}', not '{expected}'", file.display())]
+    #[error(
+        "{} belongs to the cluster '{found}', not '{expected}': check the cluster name and the data \
+         directory",
+        file.display()
+    )]
     OtherCluster {
         /// The file that says so.
         file: PathBuf,
@@ -169,7 +173,10 @@ pub enum OpenError {
         expected: String,
     },
     /// A later version of Headwater wrote it: use that version.
-    #[error("{} has format version {found}; this program knows version {known}", file.display())]
+    #[error(
+        "{} has format version {found}, but this program supports version {known}: use a newer release",
+        file.display()
+    )]
     Version {
         /// The file.
         file: PathBuf,
@@ -179,7 +186,7 @@ pub enum OpenError {
         known: u32,
     },
     /// A segment file's header is damaged, or is not of this log: restore the file.
-    #[error("{} does not begin with a valid segment header: {what}", file.display())]
+    #[error("{} has an invalid segment header: {what}", file.display())]
     Header {
         /// The file.
         file: PathBuf,
@@ -187,7 +194,7 @@ pub enum OpenError {
         what: &'static str,
     },
     /// One of the small files beside the log is damaged: restore it. Nothing is guessed in its place.
-    #[error("{} is damaged: {what}", file.display())]
+    #[error("{} is corrupt: {what}", file.display())]
     SmallFile {
         /// The file.
         file: PathBuf,
@@ -197,13 +204,15 @@ pub enum OpenError {
     /// The log is damaged where it had been durable: restore it, or rebuild from another node. Starting anyway
     /// would lose acknowledged writes.
     #[error(
-        "the log is damaged at LSN {} (byte {} of {}): {}; these bytes had been durable, so the log is not opened; \
-         `headwater wal check` shows more", .0.lsn, .0.offset, .0.file.display(), .0.what
+        "the log is corrupt at LSN {} (byte {} of {}): {}. These bytes were durable, so opening the log \
+         could lose acknowledged writes; run `headwater wal check` for details",
+        .0.lsn, .0.offset, .0.file.display(), .0.what
     )]
     Damaged(Box<Damage>),
     /// A record in the log is larger than the ring, by which every RO gets it: configure a larger one.
     #[error(
-        "the log has a record of {record_bytes} bytes at LSN {lsn}, and a ring of {ring_bytes} cannot carry it to ROs"
+        "the log has a record of {record_bytes} bytes at LSN {lsn}, which a ring buffer of {ring_bytes} \
+         bytes cannot ship to ROs: increase ring_bytes"
     )]
     RingBytes {
         /// The record's LSN.
@@ -214,7 +223,7 @@ pub enum OpenError {
         ring_bytes: u64,
     },
     /// A checkpoint is torn, damaged or none at all: use an older one, or the log from its beginning.
-    #[error("{} is not a sound checkpoint: byte {offset}: {what}", file.display())]
+    #[error("the checkpoint {} is corrupt at byte {offset}: {what}", file.display())]
     Checkpoint {
         /// The file.
         file: PathBuf,
@@ -240,10 +249,10 @@ pub enum OpenError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AppendError {
     /// As much is in flight as is allowed (W6): try again later.
-    #[error("the log has as many unflushed bytes as it allows")]
+    #[error("the log has reached its limit of unflushed bytes")]
     Overloaded,
     /// No disk space is left for it (W5): it heals by itself when there is room.
-    #[error("the log has no room to grow")]
+    #[error("the log cannot grow: out of disk space or file descriptors")]
     DiskFull,
     /// The log was closed, or its disk failed: this process appends no more.
     #[error("the log is closed")]
@@ -253,14 +262,14 @@ pub enum AppendError {
 /// A write or flush failed: nothing more will be flushed by this process (W5). What was appended and not flushed
 /// may or may not be found by a restart.
 #[derive(Debug, Error)]
-#[error("the log can no longer be written: {0}")]
+#[error("WAL write or fsync failed: {0}")]
 pub struct FlushError(#[from] pub FileError);
 
 /// Why log bytes were not read.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The range is not wholly inside the flushed bytes of one epoch.
-    #[error("the log has no flushed bytes from LSN {from} to {to} in one epoch")]
+    #[error("LSNs {from} to {to} are not within the flushed log of one epoch")]
     OutOfRange {
         /// Where the range begins.
         from: Lsn,
@@ -283,7 +292,7 @@ pub enum ReadError {
 /// The bytes were, or may have been, overwritten in the ring while they were copied (S5), or were never in it: read
 /// them from the segment files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("the ring no longer holds these bytes")]
+#[error("the ring buffer no longer holds these bytes")]
 pub struct Overwritten;
 
 /// Bytes in the ring that should be a record are none (S2): wait, or have them written again.

@@ -60,7 +60,7 @@ impl Drop for Flusher {
         self.wal.flusher.stopping.store(true, Ordering::Release);
         self.wal.bell.ring();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the log's flusher panicked");
+            tracing::error!("WAL flusher panicked");
         }
     }
 }
@@ -79,8 +79,8 @@ pub fn spawn_flusher(
     on_failed: impl FnOnce(FlushError) + Send + 'static,
 ) -> io::Result<Flusher> {
     let parker = wal.flusher.parker.lock().take();
-    let parker =
-        parker.ok_or_else(|| io::Error::new(io::ErrorKind::AlreadyExists, "the log has had its flusher"))?;
+    let parker = parker
+        .ok_or_else(|| io::Error::new(io::ErrorKind::AlreadyExists, "the WAL flusher was already started"))?;
     *wal.flusher.turn.lock() = Some(Turn {
         writer: SegmentWriter::after(wal.layout.clone(), wal.flushed()),
         words: Vec::new(),
@@ -245,7 +245,7 @@ impl Wal {
     }
 
     fn flushing_failed(&self, error: FlushError, turn: Option<Turn>) {
-        tracing::error!(%error, flushed = %self.flushed(), "flushing failed: no more writes are accepted");
+        tracing::error!(%error, flushed = %self.flushed(), "WAL flush failed; rejecting writes");
         self.flusher.ended.store(true, Ordering::Release);
         if let Some(turn) = turn {
             (turn.on_failed)(error);

@@ -216,7 +216,7 @@ impl Found {
         if cluster_id != self.cluster_id {
             return Err(OpenError::Header {
                 file: path.clone(),
-                what: "its epoch start is of another cluster",
+                what: "its epoch-start record belongs to another cluster",
             });
         }
         self.history.0.push(start);
@@ -437,7 +437,7 @@ impl Window<'_> {
             return Ok(Err(Flaw::PastEnd));
         }
         let words = self.get(start, HEADER_WORDS, limit)?;
-        let head = words.first_chunk().expect("as many words as were asked for");
+        let head = words.first_chunk().expect("get returns the requested length");
         let header = match cursor.header(head) {
             Ok(header) if header.lsn > limit => return Ok(Err(Flaw::PastEnd)),
             Ok(header) => header,

@@ -136,7 +136,7 @@ impl DataDir {
     pub fn adopt(&self, file: &Path, about: &About) -> Result<(), OpenError> {
         let path = self.path().join(checkpoint::file_name(about.from.lsn));
         self.set_origin(about.from.lsn)?;
-        fs::rename(file, &path).map_err(FileError::of("name", &path))?;
+        fs::rename(file, &path).map_err(FileError::of("rename a file to", &path))?;
         sync_dir(self.path())?;
         let layout = Layout { dir: self.path().to_owned(), segment_bytes: about.segment_bytes };
         layout.remove_from(Lsn::ZERO)?;
@@ -151,7 +151,7 @@ impl DataDir {
         let layout = Layout { dir: self.path().to_owned(), segment_bytes };
         let removed = layout.remove_before(lsn)?;
         if removed > 0 {
-            tracing::debug!(segments = removed, before = %lsn, "log recycled");
+            tracing::debug!(segments = removed, before = %lsn, "old segments deleted");
         }
         Ok(())
     }
@@ -192,10 +192,10 @@ impl DataDir {
         match &report.torn {
             Some(torn) => tracing::warn!(
                 file = %torn.file.display(), offset = torn.offset, lsn = %torn.lsn, bytes = torn.bytes, what = %torn.what,
-                "torn tail cut: these bytes were never flushed, as far as the log shows"
+                "torn tail truncated"
             ),
             None => tracing::info!(
-                end = %report.end, closed = report.closed, records = report.records, from = %found.origin.lsn, "log read back"
+                end = %report.end, closed = report.closed, records = report.records, from = %found.origin.lsn, "log recovered"
             ),
         }
         found.make_durable(&report)?;

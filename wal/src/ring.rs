@@ -30,11 +30,14 @@ pub(crate) struct RingMemory {
 impl RingMemory {
     /// Panics if the memory is too small or the size no power of two of at least 4,096: both are the caller's choice.
     pub(crate) fn new(words: Words, first_word: usize, bytes: u64) -> RingMemory {
-        assert!(bytes.is_power_of_two() && bytes >= RING_BYTES_MIN, "a ring of {bytes} bytes");
+        assert!(
+            bytes.is_power_of_two() && bytes >= RING_BYTES_MIN,
+            "invalid ring buffer size: {bytes} bytes"
+        );
         let len = (*words).as_ref().len();
         assert!(
             first_word + bytes as usize / WORD_BYTES <= len,
-            "a ring of {bytes} bytes from word {first_word} does not fit into {len} words"
+            "a ring buffer of {bytes} bytes at word {first_word} does not fit in {len} words"
         );
         RingMemory { words, first_word, bytes }
     }

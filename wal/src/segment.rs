@@ -93,7 +93,7 @@ impl SegmentHeader {
         let word = |at| u64::from_le_bytes(array(block, at));
         let half = |at| u32::from_le_bytes(array(block, at));
         if array(block, 0) != MAGIC {
-            return Err(bad("it is not a Headwater log"));
+            return Err(bad("not a Headwater segment file"));
         }
         let checksum_holds = xxh3_64(&block[..CHECKSUM_AT]) == word(CHECKSUM_AT);
         match half(VERSION_AT) {
@@ -101,7 +101,7 @@ impl SegmentHeader {
             found if found > VERSION => {
                 return Err(OpenError::Version { file: file.to_owned(), found, known: VERSION });
             }
-            _ => return Err(bad("its checksum is wrong")),
+            _ => return Err(bad("checksum mismatch")),
         }
         let name = block[NAME_AT..ZEROS_AT].get(..half(NAME_BYTES_AT) as usize).unwrap_or_default();
         let cluster = std::str::from_utf8(name).unwrap_or_default().to_owned();
@@ -114,13 +114,13 @@ impl SegmentHeader {
             epoch: Epoch::new(word(EPOCH_AT)),
         };
         if header.cluster.is_empty() {
-            return Err(bad("the cluster's name is malformed"));
+            return Err(bad("invalid cluster name"));
         }
         if !valid_segment_bytes(header.segment_bytes)
             || !header.first.get().is_multiple_of(header.segment_bytes)
             || !header.first.is_possible()
         {
-            return Err(bad("the segment's size or first LSN is impossible"));
+            return Err(bad("invalid segment size or first LSN"));
         }
         Ok(header)
     }
@@ -163,12 +163,12 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
         let file_bytes = file.metadata().map_err(FileError::of("inspect", &path))?.len();
         let mut block = [0; BLOCK_BYTES];
         if file_bytes < BLOCK_BYTES as u64 {
-            return Err(OpenError::Header { file: path, what: "it is shorter than a header" });
+            return Err(OpenError::Header { file: path, what: "the file is shorter than a header" });
         }
         file.read_exact_at(&mut block, 0).map_err(FileError::of("read", &path))?;
         let header = SegmentHeader::decode(&block, &path)?;
         if path.file_name().is_none_or(|name| name != file_name(header.first).as_str()) {
-            return Err(OpenError::Header { file: path, what: "its first LSN is not the one in its name" });
+            return Err(OpenError::Header { file: path, what: "its first LSN does not match the file name" });
         }
         segments.push(SegmentFile { path, header, file_bytes });
     }
@@ -233,7 +233,7 @@ impl Layout {
         let unnamed = path.with_extension(UNNAMED);
         let created = self
             .fill(&unnamed, header, records)
-            .and_then(|()| fs::rename(&unnamed, &path).map_err(FileError::of("name", &path)));
+            .and_then(|()| fs::rename(&unnamed, &path).map_err(FileError::of("rename a file to", &path)));
         if let Err(error) = created {
             // It frees the space that was taken; if it fails, the next start removes the file.
             let _ = fs::remove_file(&unnamed);
@@ -344,7 +344,7 @@ impl Layout {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         };
-        cut().map_err(FileError::of("cut", &path))
+        cut().map_err(FileError::of("truncate", &path))
     }
 
     /// Gives the disk space back that the file of `end` has reserved after it. The file stays as long as it is.

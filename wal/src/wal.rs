@@ -158,10 +158,12 @@ impl Wal {
         let LogIdentity { cluster, cluster_id, segment_bytes, ring_bytes: ring_bytes_before, mut history } =
             identity;
         if !(1..=CLUSTER_NAME_BYTES_MAX).contains(&cluster.len()) {
-            return Err(OpenError::InvalidOptions("a cluster's name has 1 to 64 bytes"));
+            return Err(OpenError::InvalidOptions("the cluster name must be 1 to 64 bytes long"));
         }
         if !valid_segment_bytes(segment_bytes) {
-            return Err(OpenError::InvalidOptions("segment bytes are a power of two from 64 KiB to 1 GiB"));
+            return Err(OpenError::InvalidOptions(
+                "the segment size must be a power of two from 64 KiB to 1 GiB",
+            ));
         }
         let layout = Layout { dir: dir.path().to_owned(), segment_bytes };
         let next = history.epoch().next();

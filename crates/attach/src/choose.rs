@@ -152,7 +152,7 @@ fn by_shm(peer: &Peer, welcome: &Welcome, stand: Stand) -> Result<Up, Not> {
 /// The socket by which an RO on the RW's host reaches it, or why there is none.
 pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Not> {
     let never = |why: String| Not::Ever(Transport::Shm, why);
-    let host = shm::boot_id().map_err(|error| never(format!("this host's boot has no name: {error}")))?;
+    let host = shm::boot_id().map_err(|error| never(format!("cannot read this host's boot id: {error}")))?;
     if welcome.boot_id != host {
         return Err(never("the RW is on another host".into()));
     }
@@ -176,7 +176,7 @@ pub(crate) fn route(peer: &Peer, welcome: &Welcome) -> Result<Route, Not> {
     let here = |why: String| Not::Here(Transport::Verbs, why);
     verbs::devices().map_err(|unavailable| here(unavailable.to_string()))?;
     let from = peer.rdma_address().map_err(here)?;
-    let mut not = here(format!("the RW offers none: {}", welcome.no_verbs));
+    let mut not = here(format!("the RW offers no RDMA address: {}", welcome.no_verbs));
     let deadline = Instant::now() + ROUTES_MAX;
     for to in in_order(&welcome.verbs, &peer.rw) {
         let left = deadline.saturating_duration_since(Instant::now());

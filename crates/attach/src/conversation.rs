@@ -86,7 +86,7 @@ pub(crate) fn join(peer: &Peer, token: Uuid) -> Result<Wire, AttachError> {
 /// Connects, and finds out whether a node is there that lets us in.
 fn dial(address: &str, identity: &Identity) -> Result<Wire, AttachError> {
     let io = AttachError::io(address);
-    let mut failure = io::Error::other("the name has no address");
+    let mut failure = io::Error::other("the host name resolves to no address");
     for resolved in address.to_socket_addrs().map_err(&io)? {
         match TcpStream::connect_timeout(&resolved, OPENING_MAX) {
             Ok(stream) => {

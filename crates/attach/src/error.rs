@@ -19,13 +19,16 @@ pub enum AttachError {
         source: io::Error,
     },
     /// Something else listens there: correct the address.
-    #[error("{address} is no Headwater node")]
+    #[error("{address} is not a Headwater node; check the address")]
     NotHeadwater {
         /// Where.
         address: String,
     },
     /// The two sides have no version in common: a release talks with the one before it and the one after it.
-    #[error("{address} speaks {theirs} of the protocol, this program {VERSIONS}")]
+    #[error(
+        "no common protocol version: {address} supports {theirs}, this program {VERSIONS}; upgrade the \
+         older one"
+    )]
     Version {
         /// Where.
         address: String,
@@ -41,7 +44,7 @@ pub enum AttachError {
         why: String,
     },
     /// The RW does not want us.
-    #[error("{address} refuses: {message}")]
+    #[error("{address} rejected this node: {message}")]
     Refused {
         /// Where.
         address: String,
@@ -53,7 +56,7 @@ pub enum AttachError {
         rw: String,
     },
     /// It reigns an epoch that is over, as this node knows; somebody will tell it.
-    #[error("{address} reigns epoch {epoch}, and this node follows none before {at_least}")]
+    #[error("stale RW at {address}: its epoch is {epoch}, but this node requires {at_least} or later")]
     Deposed {
         /// Where.
         address: String,
@@ -63,13 +66,13 @@ pub enum AttachError {
         at_least: Epoch,
     },
     /// It does not keep to the conversation.
-    #[error("{address} says something else than was asked")]
+    #[error("{address} sent an unexpected response in the replication handshake")]
     Unexpected {
         /// Where.
         address: String,
     },
     /// It offers what no RW can.
-    #[error("{address} offers what cannot be: {what}")]
+    #[error("{address} sent an invalid replication handshake: {what}")]
     Nonsense {
         /// Where.
         address: String,
@@ -77,7 +80,7 @@ pub enum AttachError {
         what: String,
     },
     /// The link could not be made. Try again, or another transport.
-    #[error("no link with {address}: {source}")]
+    #[error("cannot open a link to {address}: {source}")]
     Link {
         /// With whom.
         address: String,
@@ -85,10 +88,10 @@ pub enum AttachError {
         source: LinkError,
     },
     /// There is no memory for the ring.
-    #[error("shared memory: {0}")]
+    #[error("cannot create the ring buffer: {0}")]
     Region(#[from] RegionError),
     /// Only a transport will do that cannot be had.
-    #[error("{transport} was asked for and cannot be had: {why}")]
+    #[error("the requested transport {transport} is unavailable: {why}")]
     NotToBeHad {
         /// Which.
         transport: &'static str,

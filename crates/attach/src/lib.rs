@@ -41,7 +41,7 @@ impl Peer {
     fn rdma_address(&self) -> Result<Option<IpAddr>, String> {
         match &*self.rdma {
             "auto" => Ok(None),
-            "off" => Err("this node is told to use no RDMA".into()),
+            "off" => Err("RDMA is disabled on this node (rdma = off)".into()),
             device => {
                 let address = device.parse().or_else(|_| verbs::address_of(device));
                 address.map(Some).map_err(|unavailable| unavailable.to_string())

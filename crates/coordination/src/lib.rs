@@ -82,11 +82,11 @@ impl Coordinator {
         security: Security,
     ) -> Result<Coordinator, Error> {
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
-            return Err(Error::Invalid(format!("a TTL of {ttl:?}; it is {TTL_MIN:?} to {TTL_MAX:?}")));
+            return Err(Error::Invalid(format!("etcd_ttl must be {TTL_MIN:?} to {TTL_MAX:?}, not {ttl:?}")));
         }
         if cluster.is_empty() || cluster.contains('/') {
             return Err(Error::Invalid(format!(
-                "a cluster of the name {cluster:?}, which is empty or has a /"
+                "invalid cluster name {cluster:?}: it must not be empty or contain a slash"
             )));
         }
         let access = Access::new(endpoints, security).map_err(Error::Invalid)?;

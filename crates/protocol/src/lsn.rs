@@ -36,7 +36,7 @@ impl Lsn {
     pub const fn advance(self, bytes: u64) -> Lsn {
         match self.0.checked_add(bytes) {
             Some(end) => Lsn(end),
-            None => panic!("the log is at its last LSN"),
+            None => panic!("LSN overflow"),
         }
     }
 

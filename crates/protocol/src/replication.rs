@@ -231,15 +231,15 @@ impl Welcome {
     /// What in it cannot be, for people; none if it makes sense. The layout of the timestamp table is not looked at.
     pub fn nonsense(&self) -> Option<String> {
         if !(1..=CLUSTER_NAME_BYTES_MAX).contains(&self.cluster.len()) {
-            Some(format!("a cluster's name cannot have {} bytes", self.cluster.len()))
+            Some(format!("invalid cluster name length: {} bytes", self.cluster.len()))
         } else if !SEGMENT_BYTES.contains(&self.segment_bytes) || !self.segment_bytes.is_power_of_two() {
-            Some(format!("a segment cannot have {} bytes", self.segment_bytes))
+            Some(format!("invalid segment size: {} bytes", self.segment_bytes))
         } else if self.history.0.is_empty() || !self.history.is_sound(self.segment_bytes) {
-            Some("its history of epochs is none".into())
+            Some("the epoch history is empty or inconsistent".into())
         } else if !RING_BYTES.contains(&self.ring_bytes) || !self.ring_bytes.is_power_of_two() {
-            Some(format!("a ring cannot have {} bytes", self.ring_bytes))
+            Some(format!("invalid ring buffer size: {} bytes", self.ring_bytes))
         } else if !LEASE.contains(&self.lease()) {
-            Some(format!("a lease cannot be {:?}", self.lease()))
+            Some(format!("invalid lease duration: {:?}", self.lease()))
         } else {
             None
         }
@@ -309,7 +309,7 @@ pub fn receive<M: DeserializeOwned>(stream: &mut impl Read) -> io::Result<M> {
 
 fn check_length(length: u32) -> io::Result<()> {
     if length > MESSAGE_BYTES_MAX {
-        let why = format!("a message of {length} bytes cannot be");
+        let why = format!("a handshake message of {length} bytes exceeds the limit of {MESSAGE_BYTES_MAX}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(())

@@ -29,8 +29,11 @@ impl Map {
 
     /// Adds a shard that is not there.
     pub(crate) fn insert(&mut self, hash: u64, name: ShardName, shard: Shard) {
-        debug_assert!(self.get(hash, name.as_str()).is_none(), "shard {name:?} is there: two threads apply");
-        let place = u32::try_from(self.shards.len()).expect("memory ends before a map has 2^32 shards");
+        debug_assert!(
+            self.get(hash, name.as_str()).is_none(),
+            "shard {name:?} already exists: concurrent apply"
+        );
+        let place = u32::try_from(self.shards.len()).expect("a map holds fewer than 2^32 shards");
         self.shards.push((name, shard));
         self.places.insert_unique(hash, place, |place| hash_of(self.shards[*place as usize].0.as_str()));
     }

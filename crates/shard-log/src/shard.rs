@@ -87,13 +87,13 @@ impl Shard {
 
     /// A shard whose entries are these, from `lo` on. Panics if there are none, or if they pass the largest seqno.
     pub(crate) fn of(lo: Seqno, lsn: Lsn, mut entries: VecDeque<Bytes>) -> Shard {
-        let newest = entries.pop_back().expect("no shard has 0 entries");
+        let newest = entries.pop_back().expect("a shard has at least one entry");
         // Of a single entry's queue nothing stays.
         entries.shrink_to_fit();
         let older = entries;
         assert!(
             older.len() as u64 <= Seqno::MAX.get() - lo.get(),
-            "no shard has {} entries from {lo} on",
+            "{} entries starting at {lo} exceed the largest seqno",
             older.len() + 1
         );
         Shard { lo, lsn, newest, older }

@@ -46,11 +46,11 @@ pub(super) fn exchange(
 
     wait_until(stream, deadline)
         .and_then(|()| (&*stream).write_all(&[TAKEN]))
-        .map_err(failed("tell the peer that its regions are mapped"))?;
+        .map_err(failed("acknowledge the peer's regions"))?;
     let mut taken = [0];
     wait_until(stream, deadline)
         .and_then(|()| (&*stream).read_exact(&mut taken))
-        .map_err(failed("hear from the peer that it mapped ours"))?;
+        .map_err(failed("receive the peer's acknowledgement"))?;
     if taken != [TAKEN] {
         return Err(Violation::Unasked.into());
     }
@@ -63,7 +63,7 @@ pub(super) fn give(stream: &UnixStream, exports: &[Export], deadline: Instant) -
         // From here on the file cannot be written, nor mapped to be written, by anybody, whatever descriptor they have or make
         // of it. Our own mapping, older than the seal, stays writable.
         rustix::fs::fcntl_add_seals(export.region.file(), SealFlags::FUTURE_WRITE)
-            .map_err(LinkError::io("seal a region that is only to be read"))?;
+            .map_err(LinkError::io("seal a read-only region"))?;
     }
     let message = announce::encode(exports);
     let files: Vec<BorrowedFd<'_>> = exports.iter().map(|export| export.region.file()).collect();
@@ -82,9 +82,9 @@ pub(super) fn send(
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !files.is_empty() {
         let fits = control.push(SendAncillaryMessage::ScmRights(files));
-        debug_assert!(fits, "there is room for a link's exports");
+        debug_assert!(fits, "the control buffer holds all exports");
     }
-    let giving = "hand over our regions";
+    let giving = "send the regions to the peer";
     wait_until(stream, deadline).map_err(failed(giving))?;
     // The descriptors go with the first byte; what is left, if anything, follows without them.
     let sent = retry_on_intr(|| {
@@ -96,7 +96,7 @@ pub(super) fn send(
 
 /// Receives the peer's announcement with its descriptors, one for each region. Whatever else came is closed.
 pub(super) fn take(stream: &UnixStream, deadline: Instant) -> Result<(Vec<Extent>, Vec<OwnedFd>), LinkError> {
-    let taking = "take the peer's regions";
+    let taking = "receive the peer's regions";
     let mut message = [0u64; announce::WORDS];
     let bytes: &mut [u8] = bytemuck::cast_slice_mut(&mut message);
     let mut files = Vec::new();
@@ -137,7 +137,7 @@ fn map(extent: Extent, file: BorrowedFd<'_>) -> Result<Handed, LinkError> {
         return Err(Violation::NotSealed { region }.into());
     }
     // After the seals: from now on it stays what it is.
-    let about = rustix::fs::fstat(file).map_err(LinkError::io("look at a region's size"))?;
+    let about = rustix::fs::fstat(file).map_err(LinkError::io("read a region's size"))?;
     let (found, page) = (about.st_size as u64, (about.st_blksize as u64).max(1));
     let announced = (extent.words * WORD_BYTES) as u64;
     // In huge pages it ends with one.
@@ -145,7 +145,7 @@ fn map(extent: Extent, file: BorrowedFd<'_>) -> Result<Handed, LinkError> {
         return Err(Violation::Size { region, announced, found }.into());
     }
     let mapping = Mapping::new(file, extent.words, extent.access == Access::Write)
-        .map_err(LinkError::io("map a region of the peer's"))?;
+        .map_err(LinkError::io("map the peer's region"))?;
     Ok(Handed { extent, mapping })
 }
 

@@ -17,7 +17,7 @@ pub(super) fn run(shared: &Shared) -> Why {
     let mut answers = Vec::new();
     loop {
         let room = &mut bytemuck::cast_slice_mut(&mut buffer)[filled_bytes..];
-        debug_assert!(!room.is_empty(), "a whole buffer holds a whole frame");
+        debug_assert!(!room.is_empty(), "a full buffer holds a complete frame");
         match (&shared.agent).read(room) {
             Ok(0) => return Why::PeerGone,
             Ok(n) => filled_bytes += n,

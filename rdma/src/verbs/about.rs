@@ -76,13 +76,13 @@ pub enum Unavailable {
     #[error("this program was built without the feature `verbs`")]
     NotBuilt,
     /// A C library is not there; install rdma-core.
-    #[error("{0} is not installed (package rdma-core, or libibverbs1, ibverbs-providers and librdmacm1)")]
+    #[error("{0} is not installed: install rdma-core, or libibverbs1, ibverbs-providers and librdmacm1")]
     Library(&'static str),
     /// The kernel knows no RDMA: load `ib_uverbs`, or use one that has it.
-    #[error("the kernel has no RDMA (module ib_uverbs)")]
+    #[error("the kernel has no RDMA support: load the module ib_uverbs")]
     Kernel,
     /// The kernel has RDMA, but not its connection manager: load `rdma_ucm`.
-    #[error("the RDMA connection manager cannot be used (module rdma_ucm): {0}")]
+    #[error("the RDMA connection manager is unavailable: {0}; check the module rdma_ucm")]
     ConnectionManager(io::Error),
     /// There is no device.
     #[error("there is no RDMA device")]
@@ -94,7 +94,10 @@ pub enum Unavailable {
     #[error("there is no RDMA device {0}")]
     NoSuchDevice(String),
     /// The device has no address that rdma_cm could use: give its network interface one.
-    #[error("the RDMA device {0} has no IP address of its own among its GIDs: give the address instead")]
+    #[error(
+        "the RDMA device {0} has no usable IP address among its GIDs: specify an address instead of the \
+         device name"
+    )]
     NoAddress(String),
     /// The system refused to tell of a device.
     #[error("cannot {doing} the RDMA device {device}: {source}")]

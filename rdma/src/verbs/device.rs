@@ -71,7 +71,7 @@ impl List {
     }
 
     fn device(&self, i: usize) -> Result<Device, Unavailable> {
-        assert!(i < self.count, "only devices of the list");
+        assert!(i < self.count, "device index out of range");
         // SAFETY: within the list, so the sum is.
         let entry = unsafe { self.first.as_ptr().add(i) };
         // SAFETY: the list is alive and has so many entries.

@@ -30,13 +30,15 @@ impl Endpoint {
     /// Makes one on the device of `id`, which has an address but is not connected.
     pub(super) fn new(id: Id, exports: &[Export]) -> Result<Endpoint, LinkError> {
         let making = |doing| LinkError::io::<io::Error>(doing);
-        id.set_ack_timeout(ACK_TIMEOUT_EXPONENT).map_err(making("set the device's timeout"))?;
+        id.set_ack_timeout(ACK_TIMEOUT_EXPONENT).map_err(making("set the RDMA acknowledgement timeout"))?;
         let id = Arc::new(id);
-        let domain = Domain::new(id.clone()).map_err(making("make a protection domain"))?;
+        let domain = Domain::new(id.clone()).map_err(making("allocate a protection domain"))?;
         let domain = Arc::new(domain);
-        let limits = domain.limits().map_err(making("find out what the device can do"))?;
+        let limits = domain.limits().map_err(making("query the RDMA device's limits"))?;
         if limits.queue < SEND_DEPTH {
-            return Err(making("make queues as long as are needed")(io::ErrorKind::Unsupported.into()));
+            return Err(making("create a send queue of the required depth")(
+                io::ErrorKind::Unsupported.into(),
+            ));
         }
         let registered = exports
             .iter()
@@ -51,12 +53,13 @@ impl Endpoint {
         let staging = register(&domain, private("rdma-staging", STAGING_WORDS)?, Right::Source)?;
         let landing = register(&domain, private("rdma-landing", LANDING_WORDS)?, Right::Landing)?;
 
-        let channel = CompletionChannel::new(id.clone()).map_err(making("make a completion channel"))?;
+        let channel = CompletionChannel::new(id.clone()).map_err(making("create a completion channel"))?;
         let channel = Arc::new(channel);
-        let queue = |depth| CompletionQueue::new(&channel, depth).map_err(making("make a completion queue"));
+        let queue =
+            |depth| CompletionQueue::new(&channel, depth).map_err(making("create a completion queue"));
         let (sends, receives) = (Arc::new(queue(SEND_DEPTH)?), Arc::new(queue(RECEIVES)?));
         let pair = QueuePair::new(&domain, &sends, &receives, SEND_DEPTH, RECEIVES)
-            .map_err(making("make a queue pair"))?;
+            .map_err(making("create a queue pair"))?;
         pair.post_receives(RECEIVES as usize).map_err(making("post receives"))?;
         let parts = Parts { pair, sends, receives, staging, landing };
         Ok(Endpoint { id, channel, registered, parts, limits })
@@ -71,7 +74,7 @@ fn private(name: &str, words: usize) -> Result<Arc<Region>, LinkError> {
     })
 }
 
-const PRIVATE: &str = "make a region to send from and to read into";
+const PRIVATE: &str = "create the RDMA staging buffers";
 
 fn register(domain: &Arc<Domain>, region: Arc<Region>, right: Right) -> Result<Registration, LinkError> {
     let bytes = size_of_val(region.words());
@@ -80,6 +83,6 @@ fn register(domain: &Arc<Domain>, region: Arc<Region>, right: Right) -> Result<R
             let limit = getrlimit(Resource::Memlock).current;
             LinkError::Locked { bytes, limit, source: Arc::new(error) }
         }
-        _ => LinkError::io("register memory with the device")(error),
+        _ => LinkError::io("register memory with the RDMA device")(error),
     })
 }

@@ -51,11 +51,11 @@ impl Listener {
     ///
     /// Errors: [`LinkError::Io`]; [`Unavailable`](super::Unavailable) says better what is missing if there are no devices.
     pub fn bind(address: SocketAddr) -> Result<Listener, LinkError> {
-        let id = Id::new().map_err(LinkError::io("use the RDMA connection manager"))?;
-        id.bind(address).map_err(LinkError::io("bind to the address for RDMA"))?;
+        let id = Id::new().map_err(LinkError::io("open the RDMA connection manager"))?;
+        id.bind(address).map_err(LinkError::io("bind the RDMA address"))?;
         id.listen(REQUESTS_MAX).map_err(LinkError::io("listen for RDMA connections"))?;
         let stopped = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(LinkError::io("make an event descriptor"))?;
+            .map_err(LinkError::io("create an eventfd"))?;
         Ok(Listener { id, stopped, undecided: Arc::default() })
     }
 
@@ -63,7 +63,7 @@ impl Listener {
     ///
     /// Errors: [`LinkError::Io`].
     pub fn address(&self) -> Result<SocketAddr, LinkError> {
-        self.id.address().map_err(LinkError::io("find out the address for RDMA"))
+        self.id.address().map_err(LinkError::io("read the RDMA listener's address"))
     }
 
     /// Waits for the next request of a peer that speaks this protocol; none once [`stop`](Listener::stop) was called. Others are
@@ -81,16 +81,19 @@ impl Listener {
                 Some(Event::Request(Incoming { id, private, depth })) => {
                     let undecided = Undecided::count(&self.undecided);
                     let Some(token) = token(&private) else {
-                        tracing::warn!("an RDMA connection is turned down: it is of another protocol");
+                        tracing::warn!("RDMA connection rejected: unknown protocol");
                         continue;
                     };
                     if self.undecided.load(Ordering::Relaxed) > REQUESTS_MAX {
-                        tracing::warn!("an RDMA connection is turned down: {REQUESTS_MAX} are undecided");
+                        tracing::warn!(
+                            limit = REQUESTS_MAX,
+                            "RDMA connection rejected: too many pending requests"
+                        );
                         continue;
                     }
                     return Ok(Some(Request { token, depth, id, undecided }));
                 }
-                Some(Event::Failed(error)) => tracing::warn!(%error, "an RDMA connection could not be taken"),
+                Some(Event::Failed(error)) => tracing::warn!(%error, "cannot accept an RDMA connection"),
                 Some(Event::DeviceRemoved) => {
                     return Err(LinkError::Closed { why: Why::DeviceRemoved });
                 }
@@ -145,7 +148,7 @@ pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<
     loop {
         match resolve(to, from, deadline) {
             Err(Why::Io(error)) if error.kind() == ErrorKind::TimedOut && Instant::now() < deadline => {}
-            resolved => return resolved.map_err(named("find an RDMA device that leads to the peer")),
+            resolved => return resolved.map_err(named("resolve an RDMA route to the peer")),
         }
     }
 }

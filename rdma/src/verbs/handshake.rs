@@ -38,7 +38,7 @@ pub(super) fn give(
         .and_then(|left| stream.socket().set_write_timeout(Some(left)))
         // So small that it fits into the socket's buffer.
         .and_then(|()| (&*stream).write_all(bytemuck::cast_slice(&message)))
-        .map_err(failed("tell the peer of our regions"))
+        .map_err(failed("send the regions to the peer"))
 }
 
 /// Hears from the peer where its exports are.
@@ -47,7 +47,7 @@ pub(super) fn take(stream: &Wire, deadline: Instant) -> Result<Vec<Remote>, Link
     let bytes: &mut [u8] = bytemuck::cast_slice_mut(&mut message);
     let mut filled = 0;
     while filled < bytes.len() {
-        let taking = "hear of the peer's regions";
+        let taking = "receive the peer's regions";
         let left = until(deadline).map_err(failed(taking))?;
         stream.socket().set_read_timeout(Some(left)).map_err(failed(taking))?;
         match (&*stream).read(&mut bytes[filled..]) {
@@ -58,7 +58,7 @@ pub(super) fn take(stream: &Wire, deadline: Instant) -> Result<Vec<Remote>, Link
         }
     }
     let (announced, places) = message.split_at(announce::WORDS);
-    let announced = announced.try_into().expect("split at its size");
+    let announced = announced.try_into().expect("the slice has the announcement's length");
     let extents = announce::decode(announced)?;
     let remotes = extents.into_iter().zip(places.chunks_exact(2)).map(|(extent, place)| {
         // Where the peer says its words are is its own business: its NIC refuses what it has not registered. But it must be

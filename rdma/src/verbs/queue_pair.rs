@@ -477,7 +477,7 @@ impl QueuePair {
         let revoked = errno(unsafe { ibv_modify_qp(self.qp.as_ptr(), about.as_mut_ptr(), what) });
         if let Err(error) = revoked {
             // It is destroyed next, which ends all access too.
-            tracing::warn!(%error, "a queue pair could not be put out of service");
+            tracing::warn!(%error, "cannot move a queue pair to the error state");
         }
     }
 }
@@ -501,6 +501,6 @@ fn errno(answer: i32) -> io::Result<()> {
 /// Says so if something could not be given back: only a device that is gone does that, or a fault of ours.
 fn dropped(what: &str, answer: i32) {
     if let Err(error) = errno(answer) {
-        tracing::warn!(what, %error, "the NIC does not give back a resource");
+        tracing::warn!(what, %error, "cannot release an RDMA resource");
     }
 }

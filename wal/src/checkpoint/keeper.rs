@@ -81,7 +81,7 @@ impl Drop for Checkpointer {
         drop(self.shared.sleep.lock());
         self.shared.wake.notify_all();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the checkpointer panicked");
+            tracing::error!("checkpointer panicked");
         }
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn flawed(path: &Path, offset: u64, what: CheckpointFlaw) -> OpenErro
 pub(super) fn encode_head(about: &About, created: u64) -> (Vec<u8>, u64) {
     assert!(
         (1..=CLUSTER_NAME_BYTES_MAX).contains(&about.cluster.len()),
-        "a cluster named {:?}",
+        "invalid cluster name {:?}",
         about.cluster
     );
     let history: Vec<u8> = about.history.0.iter().flat_map(encode_epoch).collect();
@@ -184,14 +184,17 @@ impl Opened {
         let history_bytes =
             history_bytes
                 .filter(|history_bytes| *history_bytes <= trailer_at - history_at)
-                .ok_or_else(|| bad(EPOCHS_AT as u64, CheckpointFlaw::Content("the history's length")))?;
+                .ok_or_else(|| bad(EPOCHS_AT as u64, CheckpointFlaw::Content("invalid history length")))?;
         let mut history = vec![0; history_bytes as usize];
         read(&mut history, history_at)?;
         let Header { from, created, checksum, .. } = header;
         let about = header.with_history(&history, path)?;
         let whole = Lsn::new(field(2));
         if !from.lsn.is_possible() || !whole.is_possible() {
-            return Err(bad(FROM_AT as u64, CheckpointFlaw::Content("where it is from")));
+            return Err(bad(
+                FROM_AT as u64,
+                CheckpointFlaw::Content("invalid start LSN or consistency point"),
+            ));
         }
         Ok(Opened {
             file,
@@ -255,7 +258,11 @@ impl Header {
         }
         let history = History(bytes.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect());
         if !history.is_sound(segment_bytes) {
-            return Err(flawed(path, HEADER_BYTES as u64, CheckpointFlaw::Content("the history")));
+            return Err(flawed(
+                path,
+                HEADER_BYTES as u64,
+                CheckpointFlaw::Content("inconsistent epoch history"),
+            ));
         }
         Ok(About { cluster, cluster_id, segment_bytes, history, from })
     }
@@ -277,15 +284,15 @@ impl Header {
         let name = block[NAME_AT..ZEROS_AT].get(..half(block, NAME_BYTES_AT) as usize);
         let cluster = name.and_then(|name| std::str::from_utf8(name).ok()).filter(|name| !name.is_empty());
         let cluster =
-            cluster.ok_or_else(|| bad(NAME_AT, CheckpointFlaw::Content("the cluster's name")))?.to_owned();
+            cluster.ok_or_else(|| bad(NAME_AT, CheckpointFlaw::Content("invalid cluster name")))?.to_owned();
         let segment_bytes = word(block, SEGMENT_BYTES_AT);
         if !valid_segment_bytes(segment_bytes) {
-            return Err(bad(SEGMENT_BYTES_AT, CheckpointFlaw::Content("the segment's size")));
+            return Err(bad(SEGMENT_BYTES_AT, CheckpointFlaw::Content("invalid segment size")));
         }
         let cluster_id = block[CLUSTER_ID_AT..SEGMENT_BYTES_AT].first_chunk().copied();
         Ok(Header {
             cluster,
-            cluster_id: Uuid::from_bytes(cluster_id.expect("it has 16 bytes")),
+            cluster_id: Uuid::from_bytes(cluster_id.expect("the cluster id has 16 bytes")),
             segment_bytes,
             from: LastRecord {
                 lsn: Lsn::new(word(block, FROM_AT)),
@@ -308,10 +315,10 @@ fn words<const N: usize>(words: [u64; N]) -> Vec<u8> {
 
 /// The word at a place that lies inside.
 pub(super) fn word(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the word lies inside"))
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the word is within bounds"))
 }
 
 /// The half of a word at a place that lies inside.
 pub(super) fn half(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the half word lies inside"))
+    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the half word is within bounds"))
 }

@@ -43,10 +43,18 @@ pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
     }
     let info = &opened.info;
     if blocks.chain != opened.chain {
-        return Err(flawed(path, opened.trailer, CheckpointFlaw::Content("what ends the last block")));
+        return Err(flawed(
+            path,
+            opened.trailer,
+            CheckpointFlaw::Content("the trailer does not match the last block"),
+        ));
     }
     if (shards, entries, data_bytes) != (info.shards, info.entries, info.data_bytes) {
-        return Err(flawed(path, opened.trailer, CheckpointFlaw::Content("the counts")));
+        return Err(flawed(
+            path,
+            opened.trailer,
+            CheckpointFlaw::Content("the trailer's counts do not match the contents"),
+        ));
     }
     Ok((opened.about, opened.info))
 }
@@ -75,10 +83,10 @@ impl Shard {
     fn read(blocks: &mut Blocks<'_>, whole: Lsn) -> Result<Shard, OpenError> {
         let header = Shard::read_header(blocks)?;
         let name = ShardName::from_bytes(blocks.take(usize::from(header.name_bytes))?);
-        let name = name.map_err(|_| blocks.malformed("the shard's name"))?;
-        let head = Seqno::new(header.head).map_err(|_| blocks.malformed("the shard's head"))?;
+        let name = name.map_err(|_| blocks.malformed("invalid shard name"))?;
+        let head = Seqno::new(header.head).map_err(|_| blocks.malformed("invalid shard head"))?;
         if header.lsn > whole {
-            return Err(blocks.malformed("the shard's LSN"));
+            return Err(blocks.malformed("a shard's LSN is past the consistency point"));
         }
         let mut shard = Shard {
             name,
@@ -92,9 +100,9 @@ impl Shard {
         let mut earliest = 0;
         loop {
             let first = Seqno::new(run.first).ok().filter(|first| first.get() >= earliest && *first <= head);
-            let first = first.ok_or_else(|| blocks.malformed("the run's first seqno"))?;
+            let first = first.ok_or_else(|| blocks.malformed("invalid first seqno in a run"))?;
             if u64::from(run.entries) > head.get() - first.get() + 1 {
-                return Err(blocks.malformed("the run's entries"));
+                return Err(blocks.malformed("a run extends past its shard's head"));
             }
             if run.first > earliest || shard.entries.is_empty() {
                 shard.entries.clear();
@@ -111,17 +119,17 @@ impl Shard {
             }
             run = Shard::read_header(blocks)?;
             if (run.lsn, run.head, run.name_bytes) != (header.lsn, header.head, 0) {
-                return Err(blocks.malformed("a run that does not go on with its shard"));
+                return Err(blocks.malformed("a run does not continue its shard"));
             }
         }
     }
 
     fn read_header(blocks: &mut Blocks<'_>) -> Result<RunHeader, OpenError> {
-        let bytes = blocks.take(RUN_HEADER_BYTES)?.first_chunk().expect("as many were taken");
+        let bytes = blocks.take(RUN_HEADER_BYTES)?.first_chunk().expect("take returns the requested length");
         RunHeader::decode(bytes)
             .filter(|run| (1..=RUN_ENTRIES_MAX).contains(&run.entries))
             .filter(|run| usize::from(run.name_bytes) <= SHARD_NAME_BYTES_MAX)
-            .ok_or_else(|| blocks.malformed("the run's header"))
+            .ok_or_else(|| blocks.malformed("invalid run header"))
     }
 }
 
@@ -177,7 +185,7 @@ impl<'a> Blocks<'a> {
         let bytes = half(self.take(size_of::<u32>())?, 0) as usize;
         let left = self.end - self.at + (self.to - self.from) as u64;
         if bytes as u64 > left {
-            return Err(self.malformed("the length of an entry"));
+            return Err(self.malformed("invalid entry length"));
         }
         let mut data = Vec::with_capacity(bytes);
         loop {
@@ -195,7 +203,7 @@ impl<'a> Blocks<'a> {
     fn read_block(&mut self) -> Result<(), OpenError> {
         let bytes = (self.end - self.at).min(BLOCK_BYTES as u64) as usize;
         if bytes <= CHECKSUM_BYTES {
-            return Err(self.malformed("it ends in the middle of a shard"));
+            return Err(self.malformed("the data ends within a shard"));
         }
         self.read_ahead();
         self.buffer.copy_within(self.from..self.to, 0);

@@ -63,7 +63,7 @@ pub fn write(
 /// As [`write()`], of a state that nobody changes meanwhile, and with all of the disk's time.
 pub fn write_alone(dir: &Path, about: &About, log: &ShardLog) -> Result<Info, FileError> {
     let written = write_with_pauses(dir, about, log, || about.from.lsn, &AtomicBool::new(false), 0)?;
-    Ok(written.expect("nobody stops it"))
+    Ok(written.expect("the stop flag is never set"))
 }
 
 fn write_with_pauses(
@@ -139,7 +139,7 @@ fn create(
     let trailer = encode_trailer(&info, blocks.chain, header_checksum);
     file.write_all_at(&trailer, blocks.at).map_err(FileError::of("write", unnamed))?;
     flush_all(&file).map_err(FileError::of("flush", unnamed))?;
-    fs::rename(unnamed, path).map_err(FileError::of("name", path))?;
+    fs::rename(unnamed, path).map_err(FileError::of("rename a file to", path))?;
     Ok(info)
 }
 
@@ -181,7 +181,7 @@ impl Shards<'_> {
     /// truncation too, finds nothing to remove.
     fn write(&mut self, name: &ShardName) -> Result<(), Halt> {
         let run = &mut self.run;
-        let there = "a shard that was written never goes";
+        let there = "shards are never removed";
         let first_run = |bounds: Bounds, mut left: Entries<'_>| {
             run.take(bounds.lo, bounds.head, &mut left);
             // With it there is something to write even when everything else is truncated meanwhile.

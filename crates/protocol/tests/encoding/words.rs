@@ -43,7 +43,7 @@ fn positions_are_measured_from_earlier_to_later() {
 }
 
 #[test]
-#[should_panic(expected = "last LSN")]
+#[should_panic(expected = "LSN overflow")]
 fn no_position_follows_the_last() {
     let _ = Lsn::new(u64::MAX).advance(8);
 }

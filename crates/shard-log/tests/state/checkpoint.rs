@@ -81,13 +81,13 @@ async fn who_watches_hears_of_an_installed_shard() {
 }
 
 #[test]
-#[should_panic(expected = "no shard has 0 entries")]
+#[should_panic(expected = "a shard has at least one entry")]
 fn an_empty_shard_is_none() {
     install(&ShardLog::new(), 0, 8, &[]);
 }
 
 #[test]
-#[should_panic(expected = "no shard has 2 entries")]
+#[should_panic(expected = "2 entries starting at 9223372036854775807 exceed the largest seqno")]
 fn no_shard_passes_the_largest_seqno() {
     assert!(install(&ShardLog::new(), i64::MAX as u64, 8, &["last"]));
     install(&ShardLog::new(), i64::MAX as u64, 8, &["last", "too many"]);

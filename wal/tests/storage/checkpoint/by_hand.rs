@@ -137,7 +137,7 @@ fn only_the_last_block_is_shorter() {
     fs::write(&path, file(&about(1), 0, &[&run, &[]], [8, 1, 1, 1])).unwrap();
     assert_eq!(flaw(&path), (BLOCKS_AT, CheckpointFlaw::Checksum));
     fs::write(&path, file(&about(1), 0, &[&[]], [8, 0, 0, 0])).unwrap();
-    assert_eq!(flaw(&path).1, CheckpointFlaw::Content("it ends in the middle of a shard"));
+    assert_eq!(flaw(&path).1, CheckpointFlaw::Content("the data ends within a shard"));
 }
 
 /// The checksums hold, and what they cover cannot be.
@@ -161,33 +161,33 @@ fn nonsense_is_refused() {
         vec![run]
     };
     let one = [8, 1, 2, 2];
-    refused("the run's header", &cut(good(), 30, &[1]), one);
-    refused("the run's header", &cut(good(), 24, &0u32.to_le_bytes()), one);
-    refused("the run's header", &cut(good(), 24, &16_385u32.to_le_bytes()), one);
-    refused("the run's header", &cut(good(), 28, &1025u16.to_le_bytes()), one);
-    refused("the shard's name", &[run(8, 1, 0, "", &[b"x", b"y"])], one);
-    refused("the shard's name", &cut(good(), 32, &[0xff]), one);
-    refused("the shard's head", &[run(8, u64::MAX, 0, "a", &[b"x"])], one);
-    refused("the shard's LSN", &[run(16, 1, 0, "a", &[b"x", b"y"])], one);
-    refused("the run's first seqno", &[run(8, 1, 2, "a", &[b"x"])], one);
-    refused("the run's first seqno", &[run(8, 1, u64::MAX, "a", &[b"x"])], one);
+    refused("invalid run header", &cut(good(), 30, &[1]), one);
+    refused("invalid run header", &cut(good(), 24, &0u32.to_le_bytes()), one);
+    refused("invalid run header", &cut(good(), 24, &16_385u32.to_le_bytes()), one);
+    refused("invalid run header", &cut(good(), 28, &1025u16.to_le_bytes()), one);
+    refused("invalid shard name", &[run(8, 1, 0, "", &[b"x", b"y"])], one);
+    refused("invalid shard name", &cut(good(), 32, &[0xff]), one);
+    refused("invalid shard head", &[run(8, u64::MAX, 0, "a", &[b"x"])], one);
+    refused("a shard's LSN is past the consistency point", &[run(16, 1, 0, "a", &[b"x", b"y"])], one);
+    refused("invalid first seqno in a run", &[run(8, 1, 2, "a", &[b"x"])], one);
+    refused("invalid first seqno in a run", &[run(8, 1, u64::MAX, "a", &[b"x"])], one);
     refused(
-        "the run's first seqno",
+        "invalid first seqno in a run",
         &[run(8, 2, 0, "a", &[b"x", b"y"]), run(8, 2, 1, "", &[b"y", b"z"])],
         one,
     );
-    refused("the run's entries", &[run(8, 1, 0, "a", &[b"x", b"y", b"z"])], one);
-    refused("the length of an entry", &cut(good(), 33, &u32::MAX.to_le_bytes()), one);
-    refused("the length of an entry", &cut(good(), 33, &7u32.to_le_bytes()), one);
-    refused("it ends in the middle of a shard", &[run(8, 2, 0, "a", &[b"x", b"y"])], one);
-    refused("it ends in the middle of a shard", &[good()[..33].to_vec()], one);
+    refused("a run extends past its shard's head", &[run(8, 1, 0, "a", &[b"x", b"y", b"z"])], one);
+    refused("invalid entry length", &cut(good(), 33, &u32::MAX.to_le_bytes()), one);
+    refused("invalid entry length", &cut(good(), 33, &7u32.to_le_bytes()), one);
+    refused("the data ends within a shard", &[run(8, 2, 0, "a", &[b"x", b"y"])], one);
+    refused("the data ends within a shard", &[good()[..33].to_vec()], one);
     let other = |lsn, head, name| [run(8, 1, 0, "a", &[b"x"]), run(lsn, head, 1, name, &[b"y"])];
-    let stranger = "a run that does not go on with its shard";
+    let stranger = "a run does not continue its shard";
     refused(stranger, &other(7, 1, ""), one);
     refused(stranger, &other(8, 2, ""), one);
     refused(stranger, &other(8, 1, "b"), one);
     for trailer in [[8, 2, 2, 2], [8, 1, 3, 2], [8, 1, 2, 1]] {
-        refused("the counts", &[good()], trailer);
+        refused("the trailer's counts do not match the contents", &[good()], trailer);
     }
     let mut bytes = file(&about(1), 0, &[&good()], one);
     fs::write(&path, &bytes).unwrap();
@@ -199,7 +199,10 @@ fn nonsense_is_refused() {
     let checksum = xxh3_64_with_seed(&bytes[trailer..trailer + 56], header);
     bytes[trailer + 56..].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, &bytes).unwrap();
-    assert_eq!(flaw(&path), (trailer as u64, CheckpointFlaw::Content("what ends the last block")));
+    assert_eq!(
+        flaw(&path),
+        (trailer as u64, CheckpointFlaw::Content("the trailer does not match the last block"))
+    );
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn a_log_that_cannot_be_is_none() {
         fs::write(&path, file(about, 0, &[&run(8, 0, 0, "a", &[b"x"])], [whole, 1, 1, 1])).unwrap();
         flaw(&path).1
     };
-    let place = CheckpointFlaw::Content("where it is from");
+    let place = CheckpointFlaw::Content("invalid start LSN or consistency point");
     for lsn in [(64 << 10) - 3, u64::MAX - 7] {
         let from = LastRecord { lsn: Lsn::new(lsn), ..about(1).from };
         assert_eq!(refused(&About { from, ..about(1) }, 16), place);
@@ -218,5 +221,5 @@ fn a_log_that_cannot_be_is_none() {
     }
     let mut other = about(1);
     other.history.0.remove(0);
-    assert_eq!(refused(&other, 16), CheckpointFlaw::Content("the history"));
+    assert_eq!(refused(&other, 16), CheckpointFlaw::Content("inconsistent epoch history"));
 }
