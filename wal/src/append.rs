@@ -1,4 +1,4 @@
-//! Giving records their place in the log.
+//! Appends records to the log and assigns their LSNs.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::error::AppendError;
 use crate::record::{HEADER_BYTES, Prepared};
 use crate::wal::Wal;
 
-/// The log's single writer. The RW keeps it inside its own lock, and that orders the log (W1).
+/// The log's single writer. The RW keeps it under its writer lock, which orders the log (W1).
 ///
 /// - `chain` is the chained checksum at [`Wal::appended`].
 pub struct Appender {
@@ -28,7 +28,7 @@ impl Appender {
         &self.wal
     }
 
-    /// Copies the record into the ring and returns its LSN. Wakes the flusher only if it sleeps.
+    /// Copies the record into the ring buffer and returns its LSN. Wakes the flusher if it sleeps.
     ///
     /// Errors are those of [`Appender::append_quietly`].
     pub fn append(&mut self, record: &Prepared) -> Result<Lsn, AppendError> {
@@ -37,10 +37,11 @@ impl Appender {
         Ok(lsn)
     }
 
-    /// The same for who holds a lock that others want, as waking takes a while: he calls [`Wal::wake_flusher`] when he has let go of it.
+    /// Appends without waking the flusher, which is too slow to do under a contended lock. Call
+    /// [`Wal::wake_flusher`] after releasing the lock.
     ///
-    /// Nothing was appended after an [`AppendError`]. A record must fit into the ring, or it is refused for ever as
-    /// [`AppendError::Overloaded`]; whoever accepts entries bounds them so.
+    /// After an [`AppendError`], nothing was appended. A record larger than the ring buffer always fails with
+    /// [`AppendError::Overloaded`], so the caller must limit the entry size.
     pub fn append_quietly(&mut self, record: &Prepared) -> Result<Lsn, AppendError> {
         // The close record always finds room, so that the next RW can be told where the log will end.
         let usable_end = self.wal.usable_end().get().saturating_sub(HEADER_BYTES as u64);
@@ -73,11 +74,11 @@ impl Appender {
         self.chain
     }
 
-    /// Appends the close record, which proves that nothing is missing before it; later appends are refused. The caller has published
-    /// all of it.
+    /// Appends the close record, which proves that the log before it is complete, and rejects later appends.
+    /// The caller must have committed all earlier records.
     ///
-    /// So it waits first until all before it is flushed, if a flusher runs. Errors are those of [`Appender::append`];
-    /// the log is closed all the same.
+    /// If a flusher runs, this first waits until they are flushed. Errors are those of [`Appender::append`];
+    /// the log is closed even then.
     pub fn close(&mut self) -> Result<Lsn, AppendError> {
         {
             let mut running = self.wal.flusher.running.lock();

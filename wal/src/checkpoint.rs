@@ -1,15 +1,15 @@
-//! Checkpoints: the whole state in one file, so that a start need not replay the log from its beginning.
+//! Checkpoints: the whole state in one file, so that recovery need not replay the log from its start.
 //!
-//! A checkpoint is written shard by shard while changes are applied beside it, and each shard comes with its own last
-//! LSN. `from` is the log's last record when it began, and everything up to there is in it; `whole` is where the state
-//! stood when its last shard was taken. So it is the state of no one LSN until the log has been replayed over it from
-//! `from` to `whole` at least ([`ShardLog::replay`](headwater_shard_log::ShardLog::replay) passes over what a shard
-//! has already).
+//! A checkpoint is fuzzy: it is written shard by shard while changes are applied, and each shard has its own
+//! last LSN. It contains everything up to `from`, the log's last record when writing began. `whole`, the
+//! consistency point, is the applied LSN when the last shard was copied. The state is consistent only once
+//! the log has been replayed from `from` to at least `whole`
+//! ([`ShardLog::replay`](headwater_shard_log::ShardLog::replay) skips changes that a shard already has).
 //!
 //! # Format
 //!
-//! The file `<from LSN, 20 digits>.checkpoint`, little-endian: a header block of 4,096 bytes, the history, blocks of
-//! 1 MiB (the last may be shorter), and a trailer of 64 bytes.
+//! The file `<from LSN, 20 digits>.checkpoint` is little-endian: a 4,096-byte header, the history, blocks of
+//! 1 MiB (the last may be shorter), and a 64-byte trailer.
 //!
 //! | byte | size | header |
 //! | --- | --- | --- |
@@ -22,20 +22,20 @@
 //! | 48 | 8 | `from`: where the record begins |
 //! | 56 | 8 | `from`: the chained checksum after it |
 //! | 64 | 8 | `from`: its epoch |
-//! | 72 | 8 | `from`: when it was appended, ms since 1970 |
-//! | 80 | 8 | when writing began, ms since 1970 |
+//! | 72 | 8 | `from`: when it was appended, in Unix ms |
+//! | 80 | 8 | when writing began, in Unix ms |
 //! | 88 | 8 | epochs in the history |
 //! | 96 | 8 | XXH3-64 of the history |
 //! | 104 | 64 | cluster's name, then zeros |
 //! | 168 | 3,920 | zeros |
 //! | 4,088 | 8 | XXH3-64 of the bytes before it |
 //!
-//! The history has 56 bytes an epoch, oldest first: u64 epoch, start, previous end, previous chain, lease in ms; 16 bytes, the node that
-//! reigns.
+//! The history has 56 bytes per epoch, oldest first: the epoch, start, previous end, previous chain and lease
+//! in ms as u64, then the RW's 16-byte node id.
 //!
-//! A block ends with 8 bytes: XXH3-64 of the bytes before them in the block, seeded with what ends the block before it
-//! (for the first: with what ends the header). Together the blocks without these 8 bytes are one run of entries after
-//! the other, cut anywhere:
+//! A block ends with an 8-byte checksum: the XXH3-64 of its other bytes, seeded with the previous block's
+//! checksum (for the first block, the header's). Without their checksums, the blocks concatenate to a
+//! sequence of runs of entries, which may span blocks:
 //!
 //! | byte | size | run |
 //! | --- | --- | --- |
@@ -43,12 +43,12 @@
 //! | 8 | 8 | the shard's head |
 //! | 16 | 8 | seqno of the run's first entry |
 //! | 24 | 4 | entries, 1 to 16,384 |
-//! | 28 | 2 | bytes of the shard's name; 0 in a run that goes on with the shard of the run before it |
+//! | 28 | 2 | bytes of the shard's name; 0 in a run that continues the previous run's shard |
 //! | 30 | 2 | zeros |
 //! | 32 | ... | name; then for each entry u32 bytes of data, data |
 //!
-//! A shard's last run ends with its head. Where a run begins past the end of the one before it, the shard was truncated
-//! in between: what came before does not belong to the shard, whose lowest seqno is the run's first.
+//! A shard's last run ends with its head. If a run starts past the end of the previous one, the shard was
+//! truncated in between: the earlier runs are discarded, and this run's first seqno is the shard's lowest.
 //!
 //! | byte | size | trailer |
 //! | --- | --- | --- |
@@ -58,10 +58,10 @@
 //! | 24 | 8 | shards |
 //! | 32 | 8 | entries |
 //! | 40 | 8 | bytes of data in them |
-//! | 48 | 8 | what ends the last block (without blocks: the header) |
-//! | 56 | 8 | XXH3-64 of the bytes before it in the trailer, seeded with what ends the header |
+//! | 48 | 8 | the last block's checksum (without blocks: the header's) |
+//! | 56 | 8 | XXH3-64 of the bytes before it in the trailer, seeded with the header's checksum |
 //!
-//! A file gets its name only when it is whole and durable; until then `.creating` follows it.
+//! The file has the suffix `.creating` until it is complete and durable.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -83,14 +83,14 @@ pub use layout::inspect_prefix;
 pub use load::{load, verify};
 pub use write::{write, write_alone};
 
-/// The log that a checkpoint belongs to, and the place in it.
+/// The log that a checkpoint belongs to, and its position in that log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct About {
     /// The cluster's name, 1 to 64 bytes.
     pub cluster: String,
     /// The cluster's id.
     pub cluster_id: Uuid,
-    /// Bytes of the log in each of its segments.
+    /// The log bytes per segment.
     pub segment_bytes: u64,
     /// The log's epochs at `from`.
     pub history: History,
@@ -98,29 +98,28 @@ pub struct About {
     pub from: LastRecord,
 }
 
-/// What a checkpoint holds.
+/// A summary of a checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Info {
     /// The file.
     pub path: PathBuf,
     /// The last record that was applied when writing began. Replay begins after it.
     pub from: LastRecord,
-    /// Where replay must have come before the state is one that was.
+    /// The consistency point: the LSN that replay must reach to make the state consistent.
     pub whole: Lsn,
-    /// Bytes of the file.
+    /// The file's size.
     pub bytes: u64,
-    /// Shards in it.
+    /// The number of shards.
     pub shards: u64,
-    /// Entries in these.
+    /// The number of entries.
     pub entries: u64,
-    /// Bytes of data in these.
+    /// The total size of the entries' data.
     pub data_bytes: u64,
-    /// When writing began, ms since 1970, by the clock of the node that wrote it.
+    /// When writing began, in Unix milliseconds by the writer's clock.
     pub created: u64,
 }
 
-/// The checkpoints in a directory, by name: each with the LSN that it is from, newest first. Nothing in them is looked
-/// at.
+/// The checkpoints in a directory with their start LSNs, newest first. Reads only the file names.
 pub fn list(dir: &Path) -> Result<Vec<(Lsn, PathBuf)>, FileError> {
     let mut checkpoints = Vec::new();
     for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
@@ -137,14 +136,14 @@ pub fn list(dir: &Path) -> Result<Vec<(Lsn, PathBuf)>, FileError> {
     Ok(checkpoints)
 }
 
-/// Keeps one that is damaged for people, and from everybody else.
+/// Quarantines a corrupt checkpoint: renames it so that it can be inspected but is no longer used.
 pub fn set_aside(path: &Path, why: &OpenError) -> Result<(), FileError> {
     tracing::error!(error = %why, "corrupt checkpoint quarantined");
     fs::rename(path, path.with_extension(DAMAGED)).map_err(FileError::of("quarantine", path))
 }
 
-/// What a checkpoint says of itself. Header, history and trailer are verified, and that the file has the right length;
-/// the blocks are not read.
+/// Reads a checkpoint's metadata. Verifies the header, history, trailer and file length, but does not read
+/// the blocks.
 pub fn inspect(path: &Path) -> Result<(About, Info), OpenError> {
     let opened = layout::Opened::open(path)?;
     Ok((opened.about, opened.info))

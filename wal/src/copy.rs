@@ -1,10 +1,11 @@
-//! An RO's own copy of the log on disk: verified records, written by one thread, a batch at a time.
+//! An RO's on-disk copy of the log: verified records, written in batches by one thread.
 //!
-//! It has the same files as the RW's own log. What is past the flushed LSN is marked by the records themselves: each says how far the log
-//! was durable when it was appended, and a restart applies no further than the last one says (S3). That was so on the RW's disk; a mark
-//! beside the files says how much is durable on this one.
+//! It has the same files as the RW's log. Each record carries the commit LSN at the time of its append, and
+//! recovery applies no further than the last record's (S3). That LSN describes the RW's disk; a separate
+//! marker file records how much is durable on this one.
 //!
-//! What nobody waits for is gathered before it is written and flushed: nodes that share a disk wait for each other's flushes.
+//! Records that no commit waits for are batched before they are written and flushed, because nodes that share
+//! a disk wait for each other's flushes.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -58,21 +59,24 @@ struct Shared {
     persisted: AtomicU64,
 }
 
-/// The copy and its thread. Dropped, it writes what waits, however long there is no room for it, and ends.
+/// The log copy and its writer thread. Dropping it writes the pending records, waiting for disk space unless
+/// `gives_up` returns true, and ends the thread.
 ///
-/// - Records come in order, without a gap; what is on disk is a prefix of what came.
-/// - `persisted` is a record's end, and everything before it is durable here.
+/// - Records arrive in order and without gaps, and the disk holds a prefix of them.
+/// - `persisted` is a record's end, and everything before it is durable on this node.
 pub struct LogCopy {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogCopy {
-    /// Goes on with the log of `dir` after `end`, a record's end or zero; what the files hold past it is erased first.
+    /// Continues the log in `dir` after `end`, which is a record's end or zero. First erases anything past
+    /// `end`.
     ///
-    /// `on_persisted` is called with each new [`LogCopy::persisted`], `on_failed` when the disk fails: then nothing more is written or
-    /// believed (W5). `gives_up` is asked while there is no room: once it is true what waits is left out, and nobody may go on from there but
-    /// by reading the files again. All of them run on the thread.
+    /// `on_persisted` is called with each new [`LogCopy::persisted`]. `on_failed` is called if the disk
+    /// fails, after which nothing more is written or reported as persisted (W5). `gives_up` is polled while
+    /// the disk is full. If it returns true, the pending records are dropped, and the log must be recovered
+    /// from its files before further use. All callbacks run on the writer thread.
     pub fn spawn(
         dir: Arc<DataDir>,
         identity: LogIdentity,
@@ -127,12 +131,12 @@ impl LogCopy {
         Ok(LogCopy { shared, thread: Some(thread) })
     }
 
-    /// Whether it takes more: false while too much waits for the disk.
+    /// Whether it accepts more records; false while too much is waiting for the disk.
     pub fn has_room(&self) -> bool {
         self.shared.waiting.lock().bytes < WAITING_BYTES_MAX
     }
 
-    /// Takes the record after the last one; its words as they lie in the log.
+    /// Queues the next record, with its words as they appear in the log.
     pub fn push(&self, received: &Received, header: &[u64], body: &[u64]) {
         let mut waiting = self.shared.waiting.lock();
         let before = waiting.bytes;
@@ -163,7 +167,7 @@ impl LogCopy {
         }
     }
 
-    /// Has what was pushed written and flushed at once: an answer rests on its being here.
+    /// Has the queued records written and flushed at once, because a response depends on them.
     pub fn hurry(&self) {
         let mut waiting = self.shared.waiting.lock();
         if !waiting.stretches.is_empty() && !waiting.hurry {
@@ -173,7 +177,7 @@ impl LogCopy {
         }
     }
 
-    /// Everything before it is durable on this node's disk.
+    /// The end of the log that is durable on this node's disk.
     pub fn persisted(&self) -> Lsn {
         Lsn::new(self.shared.persisted.load(Ordering::Acquire))
     }

@@ -1,6 +1,6 @@
-//! Following the log record by record: what the next record must be, given what came before it.
+//! Verifies a log record by record, each against its predecessors.
 //!
-//! Recovery follows the log in segment files, a receiver in its ring; what they demand of a record is the same.
+//! Recovery from segment files and an RO's ring buffer receiver apply the same checks.
 
 use headwater_protocol::{History, Lsn};
 

@@ -1,20 +1,20 @@
-//! A node's data directory: the same layout whatever the node's role.
+//! A node's data directory, with the same layout in both roles.
 //!
-//! | name | what |
+//! | name | contents |
 //! | --- | --- |
-//! | `<first LSN>.wal` | a segment of the log (`segment.rs`) |
+//! | `<first LSN>.wal` | a log segment (`segment.rs`) |
 //! | `lock` | locked by the process that has the directory open |
-//! | `node` | the node's id, drawn when it began with nothing |
-//! | `pledge` | what the node has pledged itself to, JSON |
-//! | `<from LSN>.checkpoint` | the state at some place (`checkpoint.rs`) |
-//! | `<from LSN>.damaged` | a checkpoint that could not be read, kept for people |
-//! | `<from LSN>.partial` | a checkpoint that is being fetched from another node |
-//! | `log.origin` | where the log begins after such a checkpoint |
-//! | `log.copied` | how much of a copy of the log is durable here (`copy.rs`) |
-//! | `members` | the nodes of the cluster that keep a log, JSON |
+//! | `node` | the node id, generated when the directory was empty |
+//! | `pledge` | the node's promise, JSON |
+//! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
+//! | `<from LSN>.damaged` | a quarantined checkpoint |
+//! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
+//! | `log.origin` | where the log starts after such a checkpoint |
+//! | `log.copied` | how much of an RO's log is durable (`copy.rs`) |
+//! | `members` | the member list, JSON |
 //! | `commit` | the cluster's default commit mode, JSON |
-//! | `<why>-<n>/` | files that were set aside, kept for people |
-//! | `<why>-<n>.moving/` | the same, not all of them yet |
+//! | `<why>-<n>/` | quarantined files |
+//! | `<why>-<n>.moving/` | a quarantine in progress |
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -57,9 +57,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates it if need be, locks it, and removes what an interrupted start of a file has left.
+    /// Creates the directory if necessary, locks it, and completes an interrupted quarantine.
     ///
-    /// [`OpenError::InUse`] if another process has it, [`OpenError::Unwritable`] if it cannot be used.
+    /// Returns [`OpenError::InUse`] if another process has locked it, and [`OpenError::Unwritable`] if it is
+    /// unusable.
     pub fn open(path: &Path) -> Result<DataDir, OpenError> {
         let unwritable = |source: io::Error| OpenError::Unwritable { dir: path.to_owned(), source };
         let missing =
@@ -102,7 +103,7 @@ impl DataDir {
         &self.path
     }
 
-    /// The node that lives here: who reigns, where its id is in an epoch's start.
+    /// The node id. An epoch's start records it for the epoch's RW.
     pub fn node(&self) -> Uuid {
         *self.node.lock()
     }
@@ -115,43 +116,43 @@ impl DataDir {
         Ok(renewed)
     }
 
-    /// When it was locked: no earlier process has it since.
+    /// When the directory was locked. No earlier process has used it since.
     pub fn locked(&self) -> Instant {
         self.locked
     }
 
-    /// What the node has pledged itself to: it reigns and follows no epoch before that one.
+    /// The node's promise: it neither serves nor follows an earlier epoch.
     pub fn pledge(&self) -> Result<Pledge, OpenError> {
         self.read_json(PLEDGE_FILE)
     }
 
-    /// Keeps a pledge, durably.
+    /// Persists a promise.
     pub fn set_pledge(&self, pledge: Pledge) -> Result<(), FileError> {
         self.write_json(PLEDGE_FILE, &pledge)
     }
 
-    /// The nodes of the cluster that keep a log, as last heard, or as this node has written them down when it reigned.
+    /// The member list, as last received, or as this node persisted it while it was the RW.
     pub fn members(&self) -> Result<Members, OpenError> {
         self.read_json(MEMBERS_FILE)
     }
 
-    /// Keeps them, durably.
+    /// Persists the member list.
     pub fn set_members(&self, members: &Members) -> Result<(), FileError> {
         self.write_json(MEMBERS_FILE, members)
     }
 
-    /// What a write waits for that does not say, as the latest RW says that this node has met, or is; none if there was none.
+    /// The default commit mode of the latest RW that this node followed or was; `None` if there was none.
     pub fn commit(&self) -> Result<Option<CommitMode>, OpenError> {
         self.read_json(COMMIT_FILE)
     }
 
-    /// Keeps that, durably.
+    /// Persists the default commit mode.
     pub fn set_commit(&self, commit: CommitMode) -> Result<(), FileError> {
         self.write_json(COMMIT_FILE, &commit)
     }
 
-    /// Where this node's log begins, whatever its first segment holds before: the place of the checkpoint that it took from another
-    /// node; zero if it never did.
+    /// Where this node's log starts, even if its first segment covers earlier LSNs: the start LSN of the
+    /// checkpoint that it took from another node, or zero.
     pub fn origin(&self) -> Result<Lsn, OpenError> {
         self.read_json(ORIGIN_FILE)
     }
@@ -180,7 +181,7 @@ impl DataDir {
         write_durably(&path, &json)
     }
 
-    /// An error of shortage if there is no room for a segment of so many bytes.
+    /// Fails with a disk-full error if there is no space for a segment of this size.
     pub fn check_room(&self, segment_bytes: u64) -> Result<(), FileError> {
         let disk =
             rustix::fs::statvfs(&self.path).map_err(FileError::of("read the free space of", &self.path))?;
@@ -192,17 +193,19 @@ impl DataDir {
         Ok(())
     }
 
-    /// Whether there is anything of a log.
+    /// Whether the directory contains any log or checkpoint files.
     pub fn has_log(&self) -> Result<bool, FileError> {
         Ok(!files_of_log(&self.path)?.is_empty())
     }
 
-    /// Moves everything of a log into a new folder beside it, so that the node can begin anew and people can look at what it was
-    /// (E1). The folder's name begins with `why`. Gives the folder; none if there was nothing to move.
+    /// Quarantines the log in a new subdirectory whose name starts with `why`, so that the node can
+    /// resynchronize and an operator can inspect the files (E1). Returns the subdirectory, or `None` if there
+    /// was nothing to move.
     ///
-    /// It is another node from then on: what others expect the one before to have, this one has not (E4).
+    /// The node gets a new id, because it lacks the records that others expect under the old one (E4).
     ///
-    /// Interrupted, it is carried on when the directory is opened again: what is left would be a damaged log.
+    /// An interrupted move is completed when the directory is next opened, because the remainder would be a
+    /// corrupt log.
     pub fn set_aside(&self, why: &str) -> Result<Option<PathBuf>, OpenError> {
         if !self.has_log()? {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Flushing to disk: in one place, because tests of what depends on it can turn it off.
+//! All flushes to disk go through here, so that tests can turn them off.
 
 use std::fs::File;
 use std::io;
@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static OFF: AtomicBool = AtomicBool::new(false);
 
-/// From now on nothing that this process writes is flushed: after a crash of the host, or of its power, anything may be missing, and every
-/// restart is one of an RW whose log may end before what it acknowledged (E2). For tests.
+/// Disables all flushes in this process; for tests. A host crash or power loss can then lose anything, so a
+/// restarted RW's log may end before what it acknowledged (E2).
 pub fn turn_flushing_off() {
     OFF.store(true, Ordering::Relaxed);
 }
 
-/// Whether somebody did.
+/// Whether flushing is disabled.
 pub fn flushing_is_off() -> bool {
     OFF.load(Ordering::Relaxed)
 }

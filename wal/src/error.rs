@@ -1,4 +1,4 @@
-//! What can go wrong, and what the caller can do about it.
+//! The errors of this crate, and how to handle them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use headwater_protocol::{Epoch, Lsn};
 use rustix::io::Errno;
 use thiserror::Error;
 
-/// What is wrong with the bytes at a place where a record, or a segment of records, should be.
+/// Why the bytes at a position are not a valid record or segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Flaw {
     /// Nothing but zeros.
@@ -16,50 +16,50 @@ pub enum Flaw {
     /// A kind of record that this version does not know.
     #[error("unknown record kind {0}")]
     Kind(u8),
-    /// A length that no record of its kind has.
+    /// The length is invalid for the record's kind.
     #[error("invalid record length: {0} bytes")]
     Length(u64),
     /// Bytes that must be zero are not.
     #[error("nonzero padding or reserved bytes")]
     NotZero,
-    /// The record says that it ends elsewhere.
+    /// The record's LSN does not match its position.
     #[error("misplaced record: its header has LSN {0}")]
     Lsn(Lsn),
-    /// The record is of another epoch.
+    /// The record belongs to another epoch.
     #[error("the record belongs to epoch {found}, not {expected}")]
     Epoch {
         /// The epoch that it carries.
         found: Epoch,
-        /// The epoch that the log is in at this place.
+        /// The log's epoch at this position.
         expected: Epoch,
     },
-    /// It says that the log was flushed before it was appended up to where no record can end, or to after its own start.
+    /// The commit LSN in its header is not a valid position, or is past the record's own start.
     #[error("the record header has the invalid commit LSN {0}")]
     Flushed(Lsn),
     /// The chained checksum does not continue that of the record before it.
     #[error("chained checksum mismatch in the record header")]
     Chain,
-    /// The body does not have the checksum that the header says.
+    /// The body does not match the checksum in the header.
     #[error("checksum mismatch in the record body")]
     Body,
-    /// The checksums hold, but the body means nothing.
+    /// The checksums match, but the body cannot be decoded.
     #[error("malformed record body")]
     Content,
-    /// An epoch-start record that disagrees with the log's history, or one at a place where no epoch starts.
+    /// An epoch-start record contradicts the log's history, or appears where no epoch starts.
     #[error("the record contradicts the log's epoch history")]
     History,
-    /// It would reach past the end of the log's bytes.
+    /// The record extends past the end of the log.
     #[error("the record extends past the end of the log")]
     PastEnd,
-    /// A segment file is not there.
+    /// A segment file is missing.
     #[error("the segment file is missing")]
     Missing,
     /// A segment file has the wrong length.
     #[error("the segment file has {found} bytes, not {expected}")]
     FileLength {
-        /// Bytes that it has.
+        /// The actual size in bytes.
         found: u64,
-        /// Bytes that it should have.
+        /// The expected size in bytes.
         expected: u64,
     },
 }
@@ -68,11 +68,11 @@ pub enum Flaw {
 #[derive(Debug, Error)]
 #[error("cannot {op} {}: {source}", file.display())]
 pub struct FileError {
-    /// What was tried: a verb.
+    /// The operation, as a verb phrase.
     pub op: &'static str,
     /// The file or directory.
     pub file: PathBuf,
-    /// What the system said.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
@@ -82,8 +82,8 @@ impl FileError {
         move |source| FileError { op, file: file.to_owned(), source: source.into() }
     }
 
-    /// Whether the disk, or a quota on it, is full, or the process may open no more files: nothing is wrong with the disk, and
-    /// somebody may make room.
+    /// Whether the disk or its quota is full, or the process is out of file descriptors. The disk is then
+    /// healthy, and an operator can free the resource.
     pub fn is_shortage(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
             || self.is_want_of_files()
@@ -97,14 +97,14 @@ impl FileError {
     }
 }
 
-/// Bytes that had been durable are not what they were. Boxed in errors: it is large and rare.
+/// Corruption of bytes that were durable. Errors box it, because it is large and rare.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The segment file.
     pub file: PathBuf,
-    /// Byte in that file.
+    /// The byte offset in that file.
     pub offset: u64,
-    /// The same place as a position in the log.
+    /// The same position as an LSN.
     pub lsn: Lsn,
     /// What is wrong there.
     pub what: Flaw,
@@ -113,27 +113,27 @@ pub struct Damage {
 /// What is wrong with a part of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum CheckpointFlaw {
-    /// It is shorter than any checkpoint.
+    /// The file is shorter than any checkpoint.
     #[error("the file is too short")]
     Short,
-    /// It does not begin as a checkpoint does.
+    /// The file lacks a checkpoint's magic number.
     #[error("not a Headwater checkpoint")]
     Magic,
-    /// The bytes of this part are not what was written there.
+    /// This part does not match its checksum.
     #[error("checksum mismatch")]
     Checksum,
-    /// The file does not end with the trailer that belongs to its header: it was cut off, or something follows it.
+    /// The file does not end with the trailer that matches its header: it was truncated or extended.
     #[error("the trailer is missing or does not match the header")]
     Trailer,
-    /// The file has another length than its trailer says.
+    /// The file's length differs from the one in its trailer.
     #[error("the file has {found} bytes, not {expected}")]
     Length {
-        /// Bytes that it has.
+        /// The actual size in bytes.
         found: u64,
-        /// Bytes that it should have.
+        /// The expected size in bytes.
         expected: u64,
     },
-    /// The checksums hold, but this cannot be: a faulty program wrote it.
+    /// The checksums match, but the contents are invalid: a faulty program wrote them.
     #[error("{0}, although the checksums match")]
     Content(&'static str),
 }
@@ -141,7 +141,7 @@ pub enum CheckpointFlaw {
 /// Why a log was not opened. Nothing in it was changed.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// The options make no sense: correct the configuration.
+    /// The options are invalid: correct the configuration.
     #[error("invalid option: {0}")]
     InvalidOptions(&'static str),
     /// Another process has the log open: stop it, or use another directory.
@@ -152,20 +152,20 @@ pub enum OpenError {
     Unwritable {
         /// The log's directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is no log in this directory (only [`check`](crate::check) says so).
+    /// There is no log in this directory. Only [`check`](crate::check) returns this.
     #[error("there is no log in {}", .0.display())]
     NoLog(PathBuf),
-    /// The log is another cluster's: correct the directory or the name.
+    /// The log belongs to another cluster: correct the directory or the cluster name.
     #[error(
         "{} belongs to the cluster '{found}', not '{expected}': check the cluster name and the data \
          directory",
         file.display()
     )]
     OtherCluster {
-        /// The file that says so.
+        /// The file that names the cluster.
         file: PathBuf,
         /// The name in it.
         found: String,
@@ -185,7 +185,7 @@ pub enum OpenError {
         /// The version that this program reads and writes.
         known: u32,
     },
-    /// A segment file's header is damaged, or is not of this log: restore the file.
+    /// A segment's header is corrupt, or belongs to another log: restore the file.
     #[error("{} has an invalid segment header: {what}", file.display())]
     Header {
         /// The file.
@@ -193,7 +193,7 @@ pub enum OpenError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// One of the small files beside the log is damaged: restore it. Nothing is guessed in its place.
+    /// A metadata file is corrupt or missing: restore it. No default is substituted.
     #[error("{} is corrupt: {what}", file.display())]
     SmallFile {
         /// The file.
@@ -201,15 +201,16 @@ pub enum OpenError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// The log is damaged where it had been durable: restore it, or rebuild from another node. Starting anyway
-    /// would lose acknowledged writes.
+    /// Durable records are corrupt: restore the log, or rebuild from another node. Starting anyway would lose
+    /// acknowledged writes.
     #[error(
         "the log is corrupt at LSN {} (byte {} of {}): {}. These bytes were durable, so opening the log \
          could lose acknowledged writes; run `headwater wal check` for details",
         .0.lsn, .0.offset, .0.file.display(), .0.what
     )]
     Damaged(Box<Damage>),
-    /// A record in the log is larger than the ring, by which every RO gets it: configure a larger one.
+    /// A record is larger than the ring buffer, through which it must be shipped to ROs: configure a larger
+    /// one.
     #[error(
         "the log has a record of {record_bytes} bytes at LSN {lsn}, which a ring buffer of {ring_bytes} \
          bytes cannot ship to ROs: increase ring_bytes"
@@ -217,27 +218,27 @@ pub enum OpenError {
     RingBytes {
         /// The record's LSN.
         lsn: Lsn,
-        /// Its bytes.
+        /// Its size in bytes.
         record_bytes: u64,
-        /// The ring's size in the options, bytes.
+        /// The configured ring buffer size in bytes.
         ring_bytes: u64,
     },
-    /// A checkpoint is torn, damaged or none at all: use an older one, or the log from its beginning.
+    /// The file is torn, corrupt or not a checkpoint: use an older one, or replay the log from its start.
     #[error("the checkpoint {} is corrupt at byte {offset}: {what}", file.display())]
     Checkpoint {
         /// The file.
         file: PathBuf,
-        /// Byte in the file: where the part begins in which something is wrong.
+        /// The byte offset of the invalid part.
         offset: u64,
         /// What is wrong there.
         what: CheckpointFlaw,
     },
-    /// A change in the log was not accepted: the log and the program disagree.
+    /// The state machine rejected a change from the log: the log and the program disagree.
     #[error("the record that ends at LSN {lsn} cannot be applied: {what}")]
     Replay {
         /// The record's LSN.
         lsn: Lsn,
-        /// What the state machine said.
+        /// The state machine's error.
         what: String,
     },
     /// The disk or the file system failed.
@@ -245,13 +246,13 @@ pub enum OpenError {
     Io(#[from] FileError),
 }
 
-/// A determinate refusal: nothing was appended.
+/// Why an append was rejected. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AppendError {
-    /// As much is in flight as is allowed (W6): try again later.
+    /// The limit on data in flight is reached (W6): retry later.
     #[error("the log has reached its limit of unflushed bytes")]
     Overloaded,
-    /// No disk space is left for it (W5): it heals by itself when there is room.
+    /// The disk is full (W5). Appends resume automatically when there is space.
     #[error("the log cannot grow: out of disk space or file descriptors")]
     DiskFull,
     /// The log was closed, or its disk failed: this process appends no more.
@@ -259,10 +260,10 @@ pub enum AppendError {
     Closed,
 }
 
-/// A write or flush failed: nothing more will be flushed by this process (W5). What was appended and not flushed
-/// may or may not be found by a restart.
+/// A write or flush failed, and this process flushes nothing more (W5). A restart may or may not recover the
+/// unflushed records.
 #[derive(Debug, Error)]
-#[error("WAL write or fsync failed: {0}")]
+#[error("the WAL is no longer writable: {0}")]
 pub struct FlushError(#[from] pub FileError);
 
 /// Why log bytes were not read.
@@ -279,7 +280,7 @@ pub enum ReadError {
     /// No record begins there.
     #[error("no record begins at LSN {at}: {what}")]
     NotARecord {
-        /// The place.
+        /// The position.
         at: Lsn,
         /// What is wrong there.
         what: Flaw,
@@ -289,13 +290,13 @@ pub enum ReadError {
     Io(#[from] FileError),
 }
 
-/// The bytes were, or may have been, overwritten in the ring while they were copied (S5), or were never in it: read
+/// The bytes may have been overwritten in the ring buffer during the copy (S5), or were never in it: read
 /// them from the segment files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("the ring buffer no longer holds these bytes")]
 pub struct Overwritten;
 
-/// Bytes in the ring that should be a record are none (S2): wait, or have them written again.
+/// The bytes in the ring buffer are not a valid record (S2): wait, or have them shipped again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("no valid record at LSN {at}: {what}")]
 pub struct Unverified {

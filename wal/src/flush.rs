@@ -1,4 +1,5 @@
-//! Group commit: what was appended is written to disk a batch at a time, by one thread; or, where that thread sleeps, by whoever waits for it.
+//! Group commit. One thread flushes appended records in batches; while it sleeps, a waiting writer can flush
+//! inline.
 
 use std::io;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ const YIELDS: usize = 3;
 /// be woken by it.
 const QUICK_FLUSH_MAX: Duration = Duration::from_millis(1);
 
-/// The flusher's owner. Dropping it, or [`Flusher::stop`], flushes all that is appended and joins the thread.
+/// The flusher thread's handle. Dropping it, or [`Flusher::stop`], flushes all appended records and joins the
+/// thread.
 #[must_use = "dropping it stops the flusher"]
 pub struct Flusher {
     wal: Arc<Wal>,
@@ -65,13 +67,14 @@ impl Drop for Flusher {
     }
 }
 
-/// Starts the thread that flushes the log; a log has one, once.
+/// Starts the log's flusher thread. This succeeds at most once per log.
 ///
-/// For each batch it calls `on_batch` before it writes, so that shipping starts at the same time (W2), and `on_flushed`
-/// with the new flushed LSN, a record's end, once the batch is durable. When a write or flush fails it calls
-/// `on_failed`, and never touches the files again (W5). All of them run on the thread, or on that of who calls [`Duty::flush`].
+/// For each batch, it calls `on_batch` before writing, so that shipping starts in parallel (W2). Once the
+/// batch is durable, it calls `on_flushed` with the new flushed LSN, a record's end. If a write or flush
+/// fails, it calls `on_failed` and never touches the files again (W5). The callbacks run on the flusher
+/// thread, or on the thread that calls [`Duty::flush`].
 ///
-/// Fails if the thread cannot be started, or was started before.
+/// Fails if the thread cannot be started, or has been started before.
 pub fn spawn_flusher(
     wal: Arc<Wal>,
     on_batch: impl FnMut() + Send + 'static,
@@ -187,12 +190,14 @@ impl Turn {
     }
 }
 
-/// It is for whoever has this to flush what was appended: the flusher's thread is not woken for it until this is dropped.
+/// The obligation to flush inline. The flusher thread is not woken for appended records until this is
+/// dropped.
 #[must_use = "the flusher is not woken"]
 pub struct Duty<'a>(&'a Wal);
 
 impl Duty<'_> {
-    /// Writes and flushes one batch, and calls what the [flusher](spawn_flusher) calls for one. Blocks for as long as the disk takes.
+    /// Writes and flushes one batch, and runs the [flusher](spawn_flusher)'s callbacks for it. Blocks until
+    /// the disk is done.
     pub fn flush(self) {
         self.0.flush_batch();
     }
@@ -213,8 +218,9 @@ impl Drop for Duty<'_> {
 }
 
 impl Wal {
-    /// Has what was appended flushed. If the flusher sleeps, and the disk was quick the last time, that is the caller's duty, who so waits for no
-    /// other thread. Else the flusher is at it, or is woken.
+    /// Arranges for the appended records to be flushed. If the flusher sleeps and the last flush was fast,
+    /// returns a [`Duty`] to flush inline, which saves waiting for another thread. Otherwise the flusher is
+    /// already running, or is woken.
     pub fn take_duty(&self) -> Option<Duty<'_>> {
         if self.appended() == self.flushed() || !self.bell.answer() {
             return None;

@@ -1,10 +1,12 @@
-//! The write-ahead log of the shard log. It knows no network.
+//! The write-ahead log. It uses no network.
 //!
-//! A change is laid out as a [`Prepared`] record, given its place by the [`Appender`], which copies it into the
-//! [`Ring`], written to segment files by the [`Flusher`], read back by [`DataDir::recover`] and [`check`], and verified on the
-//! far side of the ring by a [`Receiver`]. An LSN is a byte position and always the exclusive end of something.
+//! A change is encoded as a [`Prepared`] record. The [`Appender`] assigns its LSN and copies it into the
+//! [`Ring`], and the [`Flusher`] writes it to segment files. [`DataDir::recover`] and [`check`] read it back,
+//! and on a read replica (RO) a [`Receiver`] verifies it. An LSN is a byte position; a record's LSN is its
+//! exclusive end.
 //!
-//! Positions on the RW: `published <= flushed <= appended <= reserved`, and `reserved - flushed <= ring bytes` (W6).
+//! Positions on the primary (RW): `published <= flushed <= appended <= reserved`, and
+//! `reserved - flushed <= ring bytes` (W6).
 
 #[cfg(not(target_endian = "little"))]
 compile_error!("log words are little-endian in memory and on disk");

@@ -1,4 +1,4 @@
-//! Reading records out of bytes of the log that come in pieces from elsewhere.
+//! Reads records from log bytes that arrive in chunks.
 
 use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
 use uuid::Uuid;
@@ -9,9 +9,9 @@ use crate::record::{
     EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, WORD_BYTES, body_words,
 };
 
-/// Reads a log on from some place, record by record, each verified.
+/// Reads and verifies a log record by record, from a given position.
 ///
-/// - What was pushed and not read begins where the next record does.
+/// - The pushed but unread bytes start with the next record.
 pub struct LogReader {
     cursor: Cursor,
     words: Vec<u64>,
@@ -37,24 +37,25 @@ impl LogReader {
         (found.start == start && header.continues(found.previous_chain)).then_some((found, cluster_id))
     }
 
-    /// Goes on after `from`, in a log with that history.
+    /// Creates a reader that starts after `from`, in a log with this history.
     pub fn new(history: History, from: LastRecord) -> LogReader {
         LogReader { cursor: Cursor::new(history, from.lsn, from.chain), words: Vec::new(), read: 0 }
     }
 
-    /// Where the bytes begin that it needs next. They end with the epoch at the latest.
+    /// The LSN of the next bytes to push. A push must not extend past the end of their epoch.
     pub fn needs(&self) -> Lsn {
         self.cursor.next_start().advance(((self.words.len() - self.read) * WORD_BYTES) as u64)
     }
 
-    /// Takes the bytes at [`LogReader::needs`]; what is no whole word at their end is left out.
+    /// Adds the bytes at [`LogReader::needs`]. A trailing partial word is ignored.
     pub fn push(&mut self, bytes: &[u8]) {
         self.words.drain(..self.read);
         self.read = 0;
         self.words.extend(words(bytes));
     }
 
-    /// The next record; none if not all of it was pushed. An error says why the bytes are not the log's next record.
+    /// The next record, or `None` if it has not been pushed completely. An error says why the bytes are not
+    /// the log's next record.
     pub fn read_record(&mut self) -> Result<Option<(RecordInfo, Record)>, Flaw> {
         let Some((head, rest)) = self.words[self.read..].split_first_chunk::<HEADER_WORDS>() else {
             return Ok(None);

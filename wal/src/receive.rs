@@ -1,4 +1,4 @@
-//! The RO's side of the ring: records verified out of memory that the RW writes from afar.
+//! The RO's side of the ring buffer: verifies records in memory that the RW writes remotely.
 
 use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 
@@ -10,17 +10,17 @@ use crate::ring::{RingMemory, Words};
 /// A record that was received and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Received {
-    /// What it says.
+    /// Its contents.
     pub record: Record,
-    /// Where it begins.
+    /// Its start.
     pub start: Lsn,
-    /// Where it ends: its LSN.
+    /// Its end, which is its LSN.
     pub end: Lsn,
     /// The epoch that wrote it.
     pub epoch: Epoch,
     /// The chained checksum after it.
     pub chain: u64,
-    /// When it was appended, ms since 1970.
+    /// When it was appended, in Unix milliseconds.
     pub time_ms: u64,
 }
 
@@ -30,17 +30,17 @@ impl Received {
         Received { record, start, end, epoch, chain, time_ms }
     }
 
-    /// The place in the log's history that it ends at.
+    /// Its position in the log's history.
     pub fn last_record(&self) -> LastRecord {
         let Received { start, end: lsn, epoch, chain, time_ms, .. } = *self;
         LastRecord { lsn, start, chain, epoch, time_ms }
     }
 }
 
-/// Reads records out of an RO's ring in order, believing nothing but the records (S2).
+/// Reads records in order from an RO's ring buffer, and trusts only what it has verified (S2).
 ///
-/// - Every record that it gives continues the one before by position, epoch and chained checksum.
-/// - Bytes are copied out first and verified then, so what is given cannot change any more (S5).
+/// - Each record continues the previous one in position, epoch and chained checksum.
+/// - Bytes are copied before they are verified, so a returned record cannot change (S5).
 pub struct Receiver {
     memory: RingMemory,
     cursor: Cursor,
@@ -50,10 +50,11 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Continues after `position`, where the chained checksum is `chain` ([`Lsn::ZERO`] and 0 for an empty RO), in a
-    /// log with that history. A record's bytes lie at LSN mod `ring_bytes` from word `first_word` on.
+    /// Starts after `position` with the chained checksum `chain` ([`Lsn::ZERO`] and 0 for an empty RO), in a
+    /// log with this history. The ring buffer starts at `first_word`, and holds each record at LSN mod
+    /// `ring_bytes`.
     ///
-    /// Panics if the memory is too small for a ring of that size, or the size is no power of two of at least 4,096.
+    /// Panics if the memory is too small, or `ring_bytes` is not a power of two of at least 4,096.
     pub fn new(
         words: Words,
         first_word: usize,
@@ -70,10 +71,10 @@ impl Receiver {
         }
     }
 
-    /// The next record, if all its bytes are below `tail` and it verifies. None: it is not there yet.
+    /// The next verified record, or `None` if it is not yet completely below `tail`.
     ///
-    /// [`Unverified`]: bytes below `tail` are not the next record (torn, stale, overwritten, or of another epoch).
-    /// Nothing was taken; ask again later, or have the bytes from [`Receiver::received`] on written again.
+    /// [`Unverified`] means that the bytes below `tail` are torn, stale, overwritten or from another epoch.
+    /// Nothing was consumed: retry later, or have the log shipped again from [`Receiver::received`].
     pub fn next(&mut self, tail: Lsn) -> Result<Option<Received>, Unverified> {
         let start = self.cursor.next_start();
         if tail.since(start) < HEADER_BYTES as u64 {
@@ -94,12 +95,12 @@ impl Receiver {
         Ok(Some(Received::new(record, &header.info())))
     }
 
-    /// The words, header and body, of the record that [`Receiver::next`] gave last.
+    /// The header and body words of the record that [`Receiver::next`] last returned.
     pub fn words(&self) -> (&[u64], &[u64]) {
         (&self.header, &self.body)
     }
 
-    /// Where the next record begins: the end of the last one, or, where the log jumps there, the next epoch's start.
+    /// The start of the next record: the last record's end, or the next epoch's start if the log jumps there.
     pub fn received(&self) -> Lsn {
         self.cursor.next_start()
     }

@@ -1,6 +1,6 @@
-//! The record format: one framed change in the log.
+//! The record format.
 //!
-//! Little-endian, aligned to 8 bytes; a record's length is a multiple of 8.
+//! Records are little-endian and aligned to 8 bytes, and their length is a multiple of 8.
 //!
 //! | byte | size | field |
 //! | --- | --- | --- |
@@ -10,8 +10,8 @@
 //! | 6 | 2 | bytes of the shard's name; 0 where there is none |
 //! | 8 | 8 | LSN: the position of the record's end |
 //! | 16 | 8 | epoch |
-//! | 24 | 8 | published LSN when the record was appended: all before it was flushed and visible |
-//! | 32 | 8 | when it was appended: ms since 1970 by the RW's clock, never less than in the record before |
+//! | 24 | 8 | commit LSN when the record was appended: all before it was flushed and visible |
+//! | 32 | 8 | when it was appended: Unix ms by the RW's clock, never less than in the record before |
 //! | 40 | 8 | XXH3-64 of the body, padding not counted |
 //! | 48 | 8 | chain: XXH3-64 of bytes 0 to 47, seeded with the chain of the record before (0 before the first) |
 //! | 56 | … | body, then zeros up to a multiple of 8 |
@@ -20,13 +20,13 @@
 //! | --- | --- | --- |
 //! | 1 | append | u64 seqno, name, data |
 //! | 2 | truncate | u64 cut, name |
-//! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes |
-//! | 4 | close: the log was stopped in order, all before it was flushed | empty |
+//! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes, u64 lease in ms, 16 bytes node id |
+//! | 4 | close: the log was closed gracefully, and all before it was flushed | empty |
 //! | 5 | reserved for checkpoint marks | |
 //!
-//! The chain covers the body by its hash, so that it can be computed from 48 bytes under the append lock. The published
-//! LSN tells a damaged middle from a torn tail, as a record proves that the log had been durable up to there, and it tells a restart how far
-//! the log was visible.
+//! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
+//! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
+//! recovery how far the log was visible.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -55,7 +55,7 @@ pub(crate) const HEADER_WORDS: usize = CHAIN + 1;
 /// The word of a record's header that holds its LSN.
 pub(crate) const LSN_WORD: usize = LSN;
 
-/// Bytes of a record's header.
+/// The size of a record's header.
 pub const HEADER_BYTES: usize = HEADER_WORDS * WORD_BYTES;
 const _: () = assert!(HEADER_BYTES == 56);
 
@@ -81,7 +81,7 @@ pub(crate) const fn record_bytes(body_bytes: usize) -> u64 {
     ((HEADER_WORDS + body_words(body_bytes)) * WORD_BYTES) as u64
 }
 
-/// What a record says.
+/// A record's kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
@@ -91,7 +91,7 @@ pub enum Kind {
     Truncate = 2,
     /// An epoch begins.
     EpochStart = 3,
-    /// The log was stopped in order.
+    /// The log was closed gracefully.
     Close = 4,
 }
 
@@ -114,7 +114,7 @@ impl Kind {
     }
 }
 
-/// A record with its body laid out and hashed; made before any lock is taken.
+/// A record whose body is encoded and hashed, which is done before any lock is taken.
 #[derive(Debug)]
 pub struct Prepared {
     kind: Kind,
@@ -125,9 +125,9 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Lays out a change. Its data is copied here, so that appending copies whole words.
+    /// Encodes a change. Its data is copied here, so that appending copies whole words.
     ///
-    /// The entry must not exceed [`ENTRY_BYTES_MAX`]; whoever accepts it from a client checks that.
+    /// The caller must check that the entry does not exceed [`ENTRY_BYTES_MAX`].
     pub fn new(change: &Change) -> Prepared {
         match change {
             Change::Append { shard, seqno, data } => Prepared::named(Kind::Append, *seqno, shard, data),
@@ -177,7 +177,7 @@ impl Prepared {
         Prepared { kind, name_bytes, body_bytes, body_hash, body }
     }
 
-    /// Bytes that it takes in the log.
+    /// Its size in the log.
     pub fn log_bytes(&self) -> u64 {
         record_bytes(self.body_bytes)
     }
@@ -359,27 +359,28 @@ impl Header {
 pub enum Record {
     /// A change of a shard.
     Change(Change),
-    /// An epoch begins; with the cluster's id and the size of the RW's ring in bytes, which bounds how far the epoch's
-    /// log can reach past what was flushed (E2).
+    /// An epoch starts. Also holds the cluster id and the RW's ring buffer size, which bounds how far the
+    /// epoch's log can extend past the flushed LSN (E2).
     EpochStart(EpochStart, Uuid, u64),
-    /// The log was stopped in order.
+    /// The log was closed gracefully.
     Close,
 }
 
-/// Where a record lies in the log and what its header says.
+/// A record's position and header fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordInfo {
-    /// What it is.
+    /// Its kind.
     pub kind: Kind,
-    /// Where it begins.
+    /// Its start.
     pub start: Lsn,
-    /// Where it ends: its LSN.
+    /// Its end, which is its LSN.
     pub end: Lsn,
     /// The epoch that wrote it.
     pub epoch: Epoch,
-    /// The published LSN when it was appended: all before it was flushed and visible.
+    /// The commit LSN when it was appended: everything before that was flushed and visible.
     pub flushed: Lsn,
-    /// When it was appended, ms since 1970 by the RW's clock; never less than that of the record before.
+    /// When it was appended, in Unix milliseconds by the RW's clock; never less than the previous record's
+    /// time.
     pub time_ms: u64,
     /// The chained checksum after it.
     pub chain: u64,

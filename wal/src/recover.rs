@@ -1,13 +1,13 @@
-//! Reading a log back: every record verified, a torn tail told from a damaged middle.
+//! Log recovery: verifies every record, and distinguishes a torn tail from corruption.
 //!
-//! A crash can leave any part of what was not flushed on disk, in any order of sectors. So where the newest epoch's
-//! records stop verifying, the log is *torn* and ends there, unless something proves that the bytes there had been
-//! durable; then it is *damaged*, and going on would lose acknowledged writes. The proofs:
+//! A crash can leave any subset of the unflushed sectors on disk. Where the newest epoch's records stop
+//! verifying, the log is therefore *torn* and ends, unless there is proof that those bytes were durable. It
+//! is then *corrupt*, and continuing would lose acknowledged writes. These count as proof:
 //!
-//! - a later epoch: it began at the end of what was recovered, and its start says where that was;
-//! - a later record of the same epoch whose published LSN, up to which all was flushed, is past the place. That was so on the disk of the RW: in a
-//!   copy of its log the mark beside it says that (`copy.rs`);
-//! - a segment file that is missing or too short: files get their name whole (see `segment.rs`).
+//! - A later epoch, whose start records where the recovered log ended.
+//! - A later record of the same epoch whose commit LSN is past that position. This holds only on the RW's
+//!   disk; an RO's copy uses its marker file instead (`copy.rs`).
+//! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
 
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,7 @@ use crate::segment::{self, Layout, SegmentFile, SegmentWriter, remove_if_there};
 /// Words that are read from disk at a time.
 const CHUNK_WORDS: usize = (1 << 20) / WORD_BYTES;
 
-/// What a log holds.
+/// A summary of a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     /// The cluster's name.
@@ -47,11 +47,11 @@ pub struct Report {
     pub end: Lsn,
     /// The chained checksum there.
     pub chain: u64,
-    /// The log is known to have been durable up to here: the last record says so.
+    /// The commit LSN in the last record: the log was durable at least up to here.
     pub flushed: Lsn,
-    /// What lies after the last valid record, if anything: the next start cuts it.
+    /// Any bytes after the last valid record. The next start truncates them.
     pub torn: Option<Torn>,
-    /// Whether the log was stopped in order: then nothing is missing from its end.
+    /// Whether the log was closed gracefully, which proves that its end is complete.
     pub closed: bool,
 }
 
@@ -60,20 +60,21 @@ pub struct Report {
 pub struct Torn {
     /// The segment file in which it begins.
     pub file: PathBuf,
-    /// Byte in that file.
+    /// The byte offset in that file.
     pub offset: u64,
-    /// The same place as a position in the log.
+    /// The same position as an LSN.
     pub lsn: Lsn,
-    /// Bytes from there to the last that is not zero.
+    /// The length up to the last nonzero byte.
     pub bytes: u64,
-    /// Why the first of them are no record.
+    /// Why its first bytes are not a valid record.
     pub what: Flaw,
 }
 
-/// Verifies a log and shows each record with its file and the byte in it. Read-only, takes no lock: of a log in use
-/// it sees some moment's state, and may see a record half written as a torn tail.
+/// Verifies a log, and calls `visit` with each record, its file and its offset. It is read-only and takes no
+/// lock, so in a log that is in use a half-written record may appear as a torn tail.
 ///
-/// Fails as [`DataDir::recover`](crate::DataDir::recover) would, at damage after showing the records before it.
+/// Fails as [`DataDir::recover`](crate::DataDir::recover) would. On corruption, it first visits the preceding
+/// records.
 pub fn check(
     dir: &Path,
     visit: &mut dyn FnMut(&Path, u64, &RecordInfo, &Record),

@@ -1,4 +1,4 @@
-//! What a node finds in its data directory when it starts, whatever its role will be.
+//! The state that a node recovers from its data directory, in either role.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -18,30 +18,32 @@ use crate::record::Record;
 use crate::recover::Found;
 use crate::segment::{self, Layout, remove_if_there, sync_dir};
 
-/// What a log is: the same on every node that has it.
+/// A log's identity, the same on every node that has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogIdentity {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's id, drawn when its log was begun.
+    /// The cluster id, generated at bootstrap.
     pub cluster_id: Uuid,
-    /// Bytes of the log in one segment file, the same for the log's whole life.
+    /// The log bytes per segment, fixed for the life of the log.
     pub segment_bytes: u64,
-    /// Bytes of the ring of the newest epoch's RW: how far it can have got past what it flushed (E2).
+    /// The ring buffer size of the newest epoch's RW, which bounds how far it can have appended past its
+    /// flushed LSN (E2).
     pub ring_bytes: u64,
     /// Its epochs.
     pub history: History,
 }
 
 impl LogIdentity {
-    /// The same for a checkpoint of the state after `from`: what comes after that is not known to be of the log that the state comes from.
+    /// The metadata for a checkpoint of the state at `from`. Omits later epochs, which are not known to
+    /// belong to that state's log.
     pub fn about(self, from: LastRecord) -> About {
         let LogIdentity { cluster, cluster_id, segment_bytes, mut history, .. } = self;
         history.0.retain(|epoch| epoch.epoch <= from.epoch);
         About { cluster, cluster_id, segment_bytes, history, from }
     }
 
-    /// A cluster that is being founded.
+    /// The identity of a newly bootstrapped cluster's log.
     pub fn found(cluster: &str, segment_bytes: u64) -> LogIdentity {
         LogIdentity {
             cluster: cluster.to_owned(),
@@ -53,40 +55,40 @@ impl LogIdentity {
     }
 }
 
-/// A log that was read back: replayed as far as it is known to be durable on the RW.
+/// A recovered log, replayed as far as it is known to be durable on the RW.
 ///
-/// - `tail` goes on where `applied` ends, without a gap, and ends at `end`.
+/// - `tail` covers the log from `applied` to `end` without a gap.
 #[derive(Debug)]
 pub struct Recovered {
-    /// What log it is.
+    /// The log's identity.
     pub identity: LogIdentity,
-    /// The last record that was given to be replayed: a later record says that the log had been durable up to there (S3).
+    /// The last replayed record. A later record proves that the log was durable up to it (S3).
     pub applied: LastRecord,
-    /// What lies past that. It may hold acknowledged writes, and it may hold what the RW lost: an RW that starts from it keeps it (E4), an RO
-    /// asks its RW.
+    /// The records after `applied`. They may include acknowledged writes, or records that the RW lost. A node
+    /// that becomes the RW keeps them (E4); an RO asks its RW.
     pub tail: VecDeque<Received>,
-    /// The last record of all.
+    /// The log's last record.
     pub end: LastRecord,
-    /// The largest record's bytes and LSN: what an RW's ring must be able to carry.
+    /// The size and LSN of the largest record, which an RW's ring buffer must be able to hold.
     pub largest: (u64, Lsn),
 }
 
-/// A node's state and the log on its disk that leads to it, both up to `end`.
+/// An RW's initial state: the shards and the on-disk log that produced them, both up to `end`.
 pub struct Standing {
-    /// Where the log is.
+    /// The data directory.
     pub dir: Arc<DataDir>,
-    /// What log it is.
+    /// The log's identity.
     pub identity: LogIdentity,
     /// The state.
     pub log: Arc<ShardLog>,
     /// The last record in both.
     pub end: LastRecord,
-    /// Everything before it is known to have been published.
+    /// Everything before this LSN is known to be committed.
     pub published: Lsn,
 }
 
 impl Recovered {
-    /// [`OpenError::RingBytes`] if the log has a record that a ring of that size cannot carry to ROs.
+    /// Fails with [`OpenError::RingBytes`] if the log has a record larger than a ring buffer of this size.
     pub fn fits(&self, ring_bytes: u64) -> Result<(), OpenError> {
         let (record_bytes, lsn) = self.largest;
         if record_bytes > ring_bytes {
@@ -97,11 +99,11 @@ impl Recovered {
 }
 
 impl DataDir {
-    /// Loads the newest checkpoint that is sound into a new state; an empty one where there is none. Gives what the checkpoint says, and
-    /// where the log must be replayed to before the state is that of one place.
+    /// Loads the newest valid checkpoint into a new state, which is empty if there is none. Also returns the
+    /// checkpoint's metadata and consistency point.
     ///
-    /// One that is damaged is set aside, so that nobody is offered it or counts on it, if an older one or the log from its beginning on has the same;
-    /// if neither is there, it is the error.
+    /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
+    /// older one or the complete log can replace it. Otherwise its error is returned.
     pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(About, Lsn)>), OpenError> {
         let (mut loaded, mut damaged) = (None, Vec::new());
         for (_, path) in checkpoint::list(self.path())? {
@@ -132,7 +134,7 @@ impl DataDir {
         Ok(loaded.unwrap_or_default())
     }
 
-    /// Makes `file`, a whole checkpoint from elsewhere, this node's own, in place of the log that it has.
+    /// Installs `file`, a complete checkpoint from elsewhere, in place of this node's log.
     pub fn adopt(&self, file: &Path, about: &About) -> Result<(), OpenError> {
         let path = self.path().join(checkpoint::file_name(about.from.lsn));
         self.set_origin(about.from.lsn)?;
@@ -146,7 +148,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Gives the disk space of whole segments before `lsn` back, which must be covered by a checkpoint.
+    /// Deletes the segments that end at or before `lsn`. A checkpoint must cover them.
     pub fn recycle(&self, segment_bytes: u64, lsn: Lsn) -> Result<(), FileError> {
         let layout = Layout { dir: self.path().to_owned(), segment_bytes };
         let removed = layout.remove_before(lsn)?;
@@ -156,10 +158,12 @@ impl DataDir {
         Ok(())
     }
 
-    /// Reads the log back from `origin` on, a checkpoint's place, or from its beginning. None: there is no log, and no origin.
+    /// Recovers the log from the checkpoint `origin`, or from its start. Returns `None` if there is neither a
+    /// log nor an origin.
     ///
-    /// Every change up to [`Recovered::applied`] is given to `replay` with its LSN, in order; its error ends the recovery. A torn tail is cut.
-    /// What was read back is made durable before it is believed (W7). At [`OpenError::Damaged`] some changes may have been replayed already.
+    /// Calls `replay` with each change up to [`Recovered::applied`] and its LSN, in order; an error from it
+    /// aborts recovery. Truncates a torn tail, and flushes the recovered log before it is trusted (W7). After
+    /// [`OpenError::Damaged`], some changes may already have been replayed.
     pub fn recover(
         &self,
         cluster: &str,

@@ -1,9 +1,8 @@
-//! The ring: the newest bytes of the log in memory, each at its LSN modulo the ring's size.
+//! The ring buffer: the newest log bytes in memory, each at its LSN modulo the buffer's size.
 //!
-//! The memory comes from the caller, who may let others read it from afar (S1), and is reached word by word with
-//! relaxed atomics only: a word that somebody else writes meanwhile is a stale or a new word, never undefined
-//! behaviour. What makes a copy trustworthy comes from the positions ([`Ring`]) or from verification
-//! ([`Receiver`](crate::Receiver)).
+//! The caller supplies the memory, and may let peers read it remotely (S1). It is accessed only by relaxed
+//! atomics, so a concurrent write yields an old or a new word, never undefined behaviour. A copy is validated
+//! by the positions ([`Ring`]) or by verifying the records ([`Receiver`](crate::Receiver)).
 
 use std::sync::Arc;
 
@@ -81,12 +80,13 @@ impl RingMemory {
     }
 }
 
-/// The RW's side of the ring: one writer, any number of readers.
+/// The RW's side of the ring buffer, with one writer and any number of readers.
 ///
-/// - `start <= appended <= reserved`; all are multiples of 8 and only grow; `appended` is always a record's end.
-/// - The words of `[max(start, reserved - bytes), appended)` are the log's.
-/// - `reserved` grows before the words that it announces are touched, `appended` after: a reader that finds `reserved`
-///   no further than a ring past its first word, after copying, copied no word of a later round (S5).
+/// - `start <= appended <= reserved`. All are multiples of 8 and only grow, and `appended` is always a
+///   record's end.
+/// - The words of `[max(start, reserved - bytes), appended)` hold the log.
+/// - `reserved` advances before words are written, and `appended` after. If, after a copy, `reserved` is at
+///   most the buffer's size past the first word copied, then none of the words was overwritten (S5).
 pub struct Ring {
     memory: RingMemory,
     start: Lsn,
@@ -95,8 +95,8 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// An empty ring of `ring_bytes` (a power of two, at least 4,096) in `words` from `first_word` on, for a log that
-    /// goes on at `start`.
+    /// Creates an empty ring buffer of `ring_bytes` (a power of two, at least 4,096) at `first_word` in
+    /// `words`, for a log that continues at `start`.
     ///
     /// Panics if the memory is too small.
     pub fn new(words: Words, first_word: usize, ring_bytes: u64, start: Lsn) -> Ring {
@@ -110,14 +110,16 @@ impl Ring {
         self.memory.bytes()
     }
 
-    /// The end of what was appended: whoever has seen this LSN can copy the bytes before it.
+    /// The end of the appended log. A thread that has read this LSN can copy the bytes before it.
     pub fn appended(&self) -> Lsn {
         Lsn::new(self.appended.load(Ordering::Acquire))
     }
 
-    /// Copies the log's words from `from` on into `out`, which must end at or before [`Ring::appended`].
+    /// Copies the log's words starting at `from` into `out`. The range must end at or before
+    /// [`Ring::appended`].
     ///
-    /// [`Overwritten`] if any of it may have been overwritten meanwhile (S5), or is from before this ring began.
+    /// Fails with [`Overwritten`] if any of it may have been overwritten (S5), or precedes this ring buffer's
+    /// start.
     pub fn copy_out(&self, from: Lsn, out: &mut [u64]) -> Result<(), Overwritten> {
         if from < self.start || (out.len() * WORD_BYTES) as u64 > self.bytes() {
             return Err(Overwritten);

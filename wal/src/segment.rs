@@ -1,8 +1,8 @@
-//! Segment files: fixed-size pieces of the log's LSN space.
+//! Segment files: fixed-size ranges of the log's LSN space.
 //!
-//! The file `<first LSN, 20 digits>.wal` holds a header block of 4,096 bytes and then the bytes of LSNs
-//! `[first, first + segment bytes)`; `first` is a multiple of the segment size. Records straddle segments. Every epoch
-//! starts at a segment's beginning. Little-endian:
+//! The file `<first LSN, 20 digits>.wal` holds a 4,096-byte header and then the bytes of LSNs
+//! `[first, first + segment bytes)`, where `first` is a multiple of the segment size. Records may span
+//! segments. Every epoch starts on a segment boundary. The header is little-endian:
 //!
 //! | byte | size | field |
 //! | --- | --- | --- |
@@ -18,9 +18,9 @@
 //! | 128 | 3,960 | zeros |
 //! | 4,088 | 8 | XXH3-64 of the bytes before it |
 //!
-//! A file gets its name only when it is whole: header, space for all its bytes and, in an epoch's first segment, the
-//! epoch-start record are durable by then. So a segment file that is too short or has a bad header is damage, never
-//! the trace of a crash.
+//! A file gets its name only once its header, its reserved space and, in an epoch's first segment, the
+//! epoch-start record are durable. A short segment or an invalid header is therefore corruption, never the
+//! result of a crash.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

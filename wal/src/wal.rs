@@ -1,4 +1,4 @@
-//! The log as the RW holds it: opened, its positions, and reading back what is flushed.
+//! The RW's open log: starting an epoch, the log's positions, and reading flushed bytes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,32 +22,34 @@ use crate::recovered::LogIdentity;
 use crate::ring::{Ring, Words};
 use crate::segment::{Layout, SegmentHeader, valid_segment_bytes};
 
-/// How an RW reigns.
+/// The options for starting an epoch.
 #[derive(Clone, Debug)]
 pub struct ReignOptions {
-    /// How long ROs may read strongly without hearing from this RW; kept in the log, for the epoch that follows (E3).
+    /// The epoch lease: how long ROs may serve strong reads without contact with this RW. It is stored in the
+    /// log for the next epoch's wait (E3).
     pub lease: Duration,
-    /// Since when no RO's lease is renewed under the epoch before: the RW before is gone, or has stood down.
+    /// Since when no lease of the previous epoch has been renewed, because its RW stopped or stepped down.
     pub quiet_since: Instant,
-    /// The RW before, where it was another node, handed out no LSN past this.
+    /// If the previous RW was another node, it assigned no later LSN.
     pub handed_out: Lsn,
-    /// The epoch that begins; a later one, if the log has come so far.
+    /// The epoch to start. If the log has already reached it, the log's next epoch starts instead.
     pub epoch: Epoch,
-    /// How far what was recovered is published at first; none: all of it. ROs must have the rest before anybody may see it.
+    /// The initial commit LSN; `None` commits the whole recovered log. The rest becomes visible only once ROs
+    /// have it.
     pub published: Option<Lsn>,
 }
 
 impl ReignOptions {
-    /// For an RW that begins a cluster, or goes on after itself.
+    /// The options for an RW that bootstraps a cluster or restarts.
     pub fn new(lease: Duration, quiet_since: Instant) -> ReignOptions {
         ReignOptions { lease, quiet_since, handed_out: Lsn::ZERO, epoch: Epoch::NONE, published: None }
     }
 }
 
-/// An open log: its positions, its ring, and its bytes on disk.
+/// An open log: its positions, its ring buffer and its segment files.
 ///
-/// - `published <= flushed <= appended`, all only grow, and all always lie on a record's end (W7).
-/// - `appended <= space_end`: nothing is appended for which no disk space is reserved (W5).
+/// - `published <= flushed <= appended`. All only grow, and each is a record's end (W7).
+/// - `appended <= space_end`: every appended byte has reserved disk space (W5).
 /// - `appended - flushed <= ring bytes`: no unflushed byte is overwritten (W6).
 pub struct Wal {
     pub(crate) layout: Layout,
@@ -122,7 +124,7 @@ impl Bell {
 }
 
 impl Wal {
-    /// Begins a log that stands alone, in a directory that has none: no leases are given under it.
+    /// Creates a standalone log, which grants no leases, in a directory that has none.
     pub fn alone(
         dir: &Path,
         segment_bytes: u64,
@@ -135,17 +137,19 @@ impl Wal {
         Wal::reign(dir, identity, LastRecord::default(), &options, ring_words, 0, ring_bytes)
     }
 
-    /// Begins a new epoch in the log of `dir` that ends at `end`, or a log, where `end` is zero.
+    /// Starts a new epoch in the log in `dir` that ends at `end`, or creates the log if `end` is zero.
     ///
-    /// The state is that of `end`, and everything before it is durable here. The new epoch begins past anything that the one before can
-    /// have handed out (E2), and its start is durable and in the ring when this returns.
+    /// The state must be at `end`, and the log durable up to it. The new epoch starts past every LSN that the
+    /// previous one can have assigned (E2). On return, its epoch-start record is durable and in the ring
+    /// buffer.
     ///
-    /// That start is written no earlier than an RO's right to read strongly under the epoch before has run out: until then nothing of what was
-    /// recovered may be shown to anybody, as that RO may not have it (E3). So this takes 1.25 leases of the epoch before from
-    /// [`ReignOptions::quiet_since`] on, a quarter being for clocks that run apart.
+    /// That record is written only after the previous epoch's leases have expired. Until then no recovered
+    /// data may be exposed, because an RO that still serves strong reads may lack it (E3). The call therefore
+    /// blocks until 1.25 of those leases after [`ReignOptions::quiet_since`]; the extra quarter covers clock
+    /// drift.
     ///
-    /// The ring takes `ring_bytes` (a power of two, at least 4,096) of `ring_words` from `first_word` on; panics if
-    /// the memory is too small.
+    /// The ring buffer occupies `ring_bytes` (a power of two, at least 4,096) of `ring_words`, starting at
+    /// `first_word`. Panics if the memory is too small.
     pub fn reign(
         dir: Arc<DataDir>,
         identity: LogIdentity,
@@ -263,7 +267,7 @@ impl Wal {
         Ok((wal, appender))
     }
 
-    /// The cluster's id, drawn when its log was begun.
+    /// The cluster id, generated at bootstrap.
     pub fn cluster_id(&self) -> Uuid {
         self.cluster_id
     }
@@ -273,17 +277,17 @@ impl Wal {
         &self.cluster
     }
 
-    /// All epochs, the one that this process began last.
+    /// All epochs, ending with this log's current one.
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// The epoch that this process began.
+    /// The current epoch.
     pub fn epoch(&self) -> Epoch {
         self.start.epoch
     }
 
-    /// The newest bytes in memory.
+    /// The ring buffer.
     pub fn ring(&self) -> &Ring {
         &self.ring
     }
@@ -293,7 +297,7 @@ impl Wal {
         self.ring.appended()
     }
 
-    /// Has what was [appended quietly](crate::Appender::append_quietly) flushed, by the flusher.
+    /// Wakes the flusher for records that were [appended quietly](crate::Appender::append_quietly).
     pub fn wake_flusher(&self) {
         if self.appended() > self.flushed() {
             self.bell.ring();
@@ -316,13 +320,13 @@ impl Wal {
         self.flushed.store(to.get(), Ordering::Release);
     }
 
-    /// The end of what ROs may apply: flushed, and visible to readers by the condition that its writers chose (W3). Records carry it,
-    /// so that a restart finds it again.
+    /// The commit LSN, up to which ROs may apply: the log before it is flushed and its commit conditions are
+    /// met (W3). Records carry it, so that recovery can find it.
     pub fn published(&self) -> Lsn {
         Lsn::new(self.published.load(Ordering::Acquire))
     }
 
-    /// Says how far readers may see; a record's end, never past what is flushed, and never back.
+    /// Sets the commit LSN. It must be a record's end, at most the flushed LSN, and never decrease.
     pub fn set_published(&self, to: Lsn) {
         debug_assert!(
             self.published() <= to && to <= self.flushed(),
@@ -333,17 +337,18 @@ impl Wal {
         self.published.store(to.get(), Ordering::Release);
     }
 
-    /// Where this process's own log begins: the end of its epoch-start record. Everything recovered lies before it.
+    /// The end of this epoch's start record. The whole recovered log lies before it.
     pub fn recovered(&self) -> Lsn {
         self.first.lsn
     }
 
-    /// The record with which its epoch starts.
+    /// This epoch's start record.
     pub fn first_record(&self) -> LastRecord {
         self.first
     }
 
-    /// When the newest record was appended, ms since 1970 by the RW's clock; never less than that of a record before it.
+    /// When the newest record was appended, in Unix milliseconds by the RW's clock; never less than an
+    /// earlier record's time.
     pub fn time_ms(&self) -> u64 {
         self.time_ms.load(Ordering::Relaxed)
     }
@@ -354,12 +359,12 @@ impl Wal {
         self.time_ms()
     }
 
-    /// Where it is kept.
+    /// The data directory.
     pub fn dir(&self) -> &Arc<DataDir> {
         &self.dir
     }
 
-    /// What log it is.
+    /// The log's identity.
     pub fn identity(&self) -> LogIdentity {
         LogIdentity {
             cluster: self.cluster.clone(),
@@ -370,12 +375,12 @@ impl Wal {
         }
     }
 
-    /// The oldest byte on disk: an RO that is further back is rebuilt from a checkpoint (S4).
+    /// The oldest LSN on disk. An RO that is behind it is rebuilt from a checkpoint (S4).
     pub fn oldest(&self) -> Lsn {
         Lsn::new(self.oldest.load(Ordering::Acquire))
     }
 
-    /// Gives the disk space of whole segments before `lsn` back, which must be covered by a checkpoint.
+    /// Deletes the segments that end at or before `lsn`. A checkpoint must cover them.
     pub fn recycle(&self, lsn: Lsn) -> Result<(), FileError> {
         let lsn = self.layout.first(lsn.min(self.flushed()));
         self.oldest.fetch_max(lsn.get(), Ordering::AcqRel);
@@ -394,12 +399,12 @@ impl Wal {
         Lsn::new(self.space_end().get() - kept)
     }
 
-    /// Bytes that can be appended before more disk space must be reserved, which happens ahead of need.
+    /// The bytes that can be appended within the reserved disk space. More is reserved in advance.
     pub fn space_left(&self) -> u64 {
         self.usable_end().since(self.appended())
     }
 
-    /// Whether the disk was found full, and has not given the space that is wanted since (W5).
+    /// Whether the disk was found full, and the required space has not been reserved since (W5).
     pub fn disk_full(&self) -> bool {
         self.disk_full.load(Ordering::Relaxed)
     }
@@ -443,9 +448,11 @@ impl Wal {
         }
     }
 
-    /// Reads the log's words from `from` on from segment files, for an RO that is a ring behind (S4).
+    /// Reads the log's words starting at `from` from segment files, for an RO that is a ring buffer behind
+    /// (S4).
     ///
-    /// [`ReadError::OutOfRange`] unless all of them are flushed and of one epoch; [`ReadError::Io`] if the disk fails.
+    /// Fails with [`ReadError::OutOfRange`] unless all are flushed and in one epoch, and with
+    /// [`ReadError::Io`] if the disk fails.
     pub fn read(&self, from: Lsn, out: &mut [u64]) -> Result<(), ReadError> {
         let to = Lsn::new(from.get().saturating_add(size_of_val(out) as u64));
         let limit = self.history.end_of_epoch_at(from).unwrap_or_else(|| self.flushed());
@@ -469,10 +476,10 @@ impl Wal {
         self.read(from, out)
     }
 
-    /// The record that begins at `start`, from the ring or from disk, checked for being consistent in itself: what a handshake
-    /// compares with what an RO holds (E1).
+    /// Reads the record that begins at `start` from the ring buffer or disk, and verifies it in isolation.
+    /// The handshake compares it with the RO's record (E1).
     ///
-    /// [`ReadError::NotARecord`] if none begins there, else as [`Wal::read`].
+    /// Fails with [`ReadError::NotARecord`] if no record begins there, and otherwise as [`Wal::read`].
     pub fn record_at(&self, start: Lsn) -> Result<RecordInfo, ReadError> {
         let not_a_record = |what| ReadError::NotARecord { at: start, what };
         let mut words = [0; HEADER_WORDS];
@@ -485,7 +492,8 @@ impl Wal {
         Ok(header.info())
     }
 
-    /// Whether a record follows that one here: then the log up to there is a prefix of this one, also where that record's bytes are gone.
+    /// Whether this log has a record that follows `last`. The log up to `last` is then a prefix of this one,
+    /// even if the bytes of `last` have been deleted.
     pub fn continues(&self, last: &LastRecord) -> bool {
         let mut words = [0; HEADER_WORDS];
         self.read_appended(last.lsn, &mut words).is_ok()

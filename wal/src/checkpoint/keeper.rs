@@ -1,4 +1,4 @@
-//! Writing checkpoints when they are due, and giving back the log that they make needless.
+//! Writes checkpoints when they are due, and deletes the log that they make obsolete.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,17 +22,17 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Checkpoints that are kept: should the newest be damaged, the one before it and the log since will do.
 const KEPT: usize = 2;
 
-/// What the checkpointer is told of the node.
+/// The checkpointer's callbacks into the node.
 pub struct Sources {
-    /// Where the state stands now, and in which log; none while it is of no one place.
+    /// The state's current position and its log; `None` while the state is inconsistent.
     pub about: Box<dyn Fn() -> Option<About> + Send>,
-    /// No change that was applied by now ends after this.
+    /// An upper bound on the LSNs applied so far.
     pub whole: Box<dyn Fn() -> Lsn + Send>,
-    /// Takes the log before that place away, as far as nobody else needs it.
+    /// Deletes the log before this LSN, unless it is still needed.
     pub recycle: Box<dyn Fn(Lsn) -> Result<(), FileError> + Send>,
 }
 
-/// Its thread. Dropped, it stops, also in the middle of a checkpoint.
+/// The checkpoint thread. Dropping this stops it, even during a checkpoint.
 pub struct Checkpointer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -46,8 +46,8 @@ struct Shared {
 }
 
 impl Checkpointer {
-    /// Starts it. A checkpoint is due when the log has grown by `log_bytes`, or by the size of the last checkpoint if that is more: so what is
-    /// written for checkpoints is never more than what is written for the log.
+    /// Starts the thread. A checkpoint is due when the log has grown by `log_bytes` or by the last
+    /// checkpoint's size, whichever is larger. This keeps the checkpoint traffic within that of the log.
     pub fn spawn(
         dir: Arc<DataDir>,
         log: Arc<ShardLog>,
@@ -69,7 +69,7 @@ impl Checkpointer {
         Ok(Checkpointer { shared, thread: Some(thread) })
     }
 
-    /// Where the newest checkpoint begins; zero if there is none.
+    /// The newest checkpoint's start LSN; zero if there is none.
     pub fn newest(&self) -> Lsn {
         Lsn::new(self.shared.newest.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! The parts of the file and their bytes.
+//! The encoding of a checkpoint file's parts.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

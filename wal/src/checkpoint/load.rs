@@ -1,4 +1,4 @@
-//! Reading a checkpoint back: every byte verified, then the shards put into the state.
+//! Verifies a checkpoint and loads its shards.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -25,11 +25,11 @@ const AHEAD_BYTES: u64 = 8 << 20;
 const PART_BYTES_MAX: usize = SHARD_NAME_BYTES_MAX;
 const _: () = assert!(RUN_HEADER_BYTES <= PART_BYTES_MAX);
 
-/// Puts a checkpoint's shards into `log`, each unless a newer one is there. To be called by the thread that applies.
-/// Memory is taken for what it puts there, and a few MiB.
+/// Loads a checkpoint's shards into `log`, except those of which it has a newer version. Call it from the
+/// applying thread. Needs a few MiB of memory beyond the loaded data.
 ///
-/// Every byte is verified before it is believed, so an error may come when some shards were put already: the state is
-/// to be thrown away then. The state is of no one LSN until the log was replayed to [`Info::whole`].
+/// Each block is verified as it is read, so an error can occur after some shards were loaded; the caller must
+/// then discard the state. The state is inconsistent until the log is replayed to [`Info::whole`].
 pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
     let opened = Opened::open(path)?;
     let mut blocks = Blocks::new(path, &opened);
@@ -59,7 +59,7 @@ pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
     Ok((opened.about, opened.info))
 }
 
-/// Verifies every byte of a checkpoint, and puts nothing anywhere. Gives what it says of itself.
+/// Verifies all checksums of a checkpoint without loading it, and returns its metadata.
 pub fn verify(path: &Path) -> Result<(About, Info), OpenError> {
     let opened = Opened::open(path)?;
     let mut blocks = Blocks::new(path, &opened);

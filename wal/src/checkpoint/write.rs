@@ -1,4 +1,4 @@
-//! Writing a checkpoint beside the running load.
+//! Writes a checkpoint while the node serves requests.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -41,15 +41,15 @@ const PAUSE: u32 = 5;
 /// The longest pause, so that a slow disk does not keep it from noticing that it is to stop.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Writes a checkpoint of `log` into `dir`, beside the thread that applies to it. Takes a few MiB of memory whatever
-/// the state's size, and leaves most of the disk's time to others.
+/// Writes a checkpoint of `log` into `dir` while changes are being applied. Uses a few MiB of memory whatever
+/// the state's size, and pauses to leave most of the disk's time to others. Returns `None` if `stop` was set.
 ///
-/// `about.from` is the last record that was applied, read before this is called. `whole` is asked for the LSN of the last
-/// change that was applied, when every shard was taken. The log need not be durable up to there yet, and the checkpoint is
-/// of no use to a log that ends before. None if `stop` was set meanwhile.
+/// `about.from` is the last applied record, read before this call. `whole` is called after the last shard is
+/// copied, and returns the last applied LSN. The log need not be durable up to that LSN yet, but the
+/// checkpoint is useless with a log that ends earlier.
 ///
-/// The file is durable, name and all, when this returns; it takes the place of one with the same `from`. After an error
-/// (a full disk, say), or when stopped, there is no new file.
+/// On success the file and its name are durable, and it replaces any checkpoint with the same `from`. After
+/// an error, such as a full disk, or a stop, there is no new file.
 pub fn write(
     dir: &Path,
     about: &About,
@@ -60,7 +60,7 @@ pub fn write(
     write_with_pauses(dir, about, log, whole, stop, PAUSE)
 }
 
-/// As [`write()`], of a state that nobody changes meanwhile, and with all of the disk's time.
+/// Like [`write()`], without pauses, for a state that does not change meanwhile.
 pub fn write_alone(dir: &Path, about: &About, log: &ShardLog) -> Result<Info, FileError> {
     let written = write_with_pauses(dir, about, log, || about.from.lsn, &AtomicBool::new(false), 0)?;
     Ok(written.expect("the stop flag is never set"))
