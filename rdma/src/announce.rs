@@ -1,6 +1,6 @@
-//! How each side tells the other which regions it exports, the same on every transport.
+//! The message in which each side announces its exported regions, the same on every transport.
 //!
-//! A message of [`WORDS`] words, whatever the number of regions:
+//! It always has [`WORDS`] words:
 //!
 //! | word | |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | 2 + 2i | region i: its number in the low half, its access (1 write, 2 read) in the high half |
 //! | 3 + 2i | region i: its size in words |
 //!
-//! What is left over is 0.
+//! Unused words are 0.
 
 use crate::bell::BELL_WORDS;
 use crate::error::Violation;

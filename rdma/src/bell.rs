@@ -1,9 +1,9 @@
-//! The bell: the first words of a region, by which its sleeping owner is woken, from another process too.
+//! The doorbell: the first words of a region, which wake its sleeping owner, even from another process.
 //!
-//! Ringing counts, then looks for sleepers; a sleeper announces itself, then lets the kernel compare the count with
-//! what it saw. Both have a sequentially consistent fence between the two, so one of them always sees the other: either the ringer
-//! sees the sleeper and wakes it, or the sleeper's count is out of date and it does not sleep. Nobody is
-//! asked to wake nobody: without a sleeper a ring is an addition and a load.
+//! A notifier increments the count, then checks for sleepers. A sleeper registers, then has the kernel
+//! compare the count with the value that it saw. Both put a sequentially consistent fence between their two
+//! steps, so either the notifier sees the sleeper and wakes it, or the sleeper's count is stale and it does
+//! not sleep. Without a sleeper, a notification is one addition and one load.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use headwater_sync::atomic::{AtomicU64, Ordering, fence};
 
 use crate::memory;
 
-/// Words at the start of every region that are its bell (one cache line).
+/// The size of the doorbell at the start of every region, in words (one cache line).
 pub const BELL_WORDS: usize = 8;
 
 /// Word that counts the rings; the futex is its low half.

@@ -1,4 +1,4 @@
-//! The end of a link, the same for every transport.
+//! Closing a link, the same for every transport.
 
 use std::sync::OnceLock;
 use std::thread::JoinHandle;

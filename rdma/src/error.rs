@@ -6,57 +6,59 @@ use thiserror::Error;
 
 use crate::export::{Access, EXPORTS_MAX, RegionId};
 
-/// Why something asked of a link was not done.
+/// Why a link operation failed.
 #[derive(Debug, Clone, Error)]
 pub enum LinkError {
-    /// The link is dead, or never came to be. Make a new one; where the peer stands only a handshake tells.
+    /// The link is closed, or was never established. Open a new one; only a handshake can tell the peer's
+    /// position.
     #[error("the link is closed: {why}")]
     Closed {
-        /// What ended it.
+        /// Why it closed.
         why: Why,
     },
-    /// The peer exports no such region on this link. A mistake of the caller's; nothing happened.
+    /// The peer exports no such region on this link. This is a caller error, and the operation had no effect.
     #[error("the peer exports no region {region} on this link")]
     NoSuchRegion {
-        /// The region asked for.
+        /// The requested region.
         region: RegionId,
     },
-    /// The peer exports the region for another use. A mistake of the caller's; nothing happened.
+    /// The peer exports the region with another access mode. This is a caller error, and the operation had no
+    /// effect.
     #[error("region {region} is not exported for {asked:?} access")]
     NotAllowed {
-        /// The region asked for.
+        /// The requested region.
         region: RegionId,
-        /// The access that it would take.
+        /// The access that the operation needs.
         asked: Access,
     },
-    /// The access is not within the region. A mistake of the caller's; nothing happened.
+    /// The access is outside the region. This is a caller error, and the operation had no effect.
     #[error(
         "an access of {count} words at word {at_word} is outside words {first}..{end} of region {region}"
     )]
     OutOfBounds {
-        /// The region asked for.
+        /// The requested region.
         region: RegionId,
-        /// First word asked for.
+        /// The first requested word.
         at_word: usize,
-        /// How many words.
+        /// The number of requested words.
         count: usize,
-        /// First word that may be reached so.
+        /// The first accessible word.
         first: usize,
-        /// The word after the last that may.
+        /// The exclusive end of the accessible words.
         end: usize,
     },
-    /// So many reads are in flight that no more are taken; nothing happened. Wait for one of them.
+    /// Too many reads are in flight, and this one was not sent. Wait for one to complete.
     #[error("too many reads in flight (limit {0})")]
     TooManyReads(usize),
-    /// The link could not be set up: the operating system refused. Another transport may work.
+    /// A system call failed during link setup. Another transport may work.
     #[error("cannot {doing}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// The operating system's answer.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The link could not be set up: the NIC may not lock the memory that it is to reach. Raise the limit, or use another
+    /// Link setup failed because the memory to register could not be locked. Raise the limit, or use another
     /// transport.
     #[error(
         "cannot register {bytes} bytes with the RDMA device: {source}. Registration locks memory, and \
@@ -69,10 +71,10 @@ pub enum LinkError {
         bytes: usize,
         /// RLIMIT_MEMLOCK of this process in bytes, if there is any.
         limit: Option<u64>,
-        /// The kernel's answer.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The link could not be set up: what the peer offered was not taken. Another transport may work.
+    /// Link setup failed because the peer's regions were rejected. Another transport may work.
     #[error("the peer's regions were rejected: {0}")]
     Refused(#[from] Violation),
 }
@@ -84,7 +86,7 @@ impl LinkError {
     }
 }
 
-/// What ended a link.
+/// Why a link closed.
 #[derive(Debug, Clone, Error)]
 pub enum Why {
     /// It was closed, or dropped, on this side.
@@ -93,30 +95,30 @@ pub enum Why {
     /// The peer closed it or died.
     #[error("the peer disconnected")]
     PeerGone,
-    /// The peer said nothing for this long.
+    /// Nothing was received from the peer for this long.
     #[error("nothing received from the peer for {0:?}")]
     Silent(Duration),
-    /// The peer took nothing of what was sent for this long.
+    /// The peer accepted no data for this long.
     #[error("the peer accepted no data for {0:?}")]
     Stuck(Duration),
-    /// The peer's NIC acknowledges nothing: the host or the network between is down, or the peer has closed its end.
+    /// The peer's NIC sends no acknowledgements: its host or the network is down, or it has closed its end.
     #[error("the peer's NIC does not respond")]
     NoAnswer,
     /// The peer's NIC refused an access that the peer had exported.
     #[error("the peer revoked access to its memory")]
     AccessRefused,
-    /// This host's RDMA device is gone.
+    /// This host's RDMA device was removed.
     #[error("the RDMA device was removed")]
     DeviceRemoved,
-    /// The queue pair is out of service, for a reason that only its provider knows or that the peer's requests gave.
+    /// The queue pair failed, for a provider-specific reason or because of the peer's requests.
     #[error("the queue pair failed: {meaning} (status {status})")]
     QueuePair {
         /// The `ibv_wc_status`.
         status: u32,
-        /// The library's words for it.
+        /// The library's description of the status.
         meaning: String,
     },
-    /// The peer does not keep to the protocol.
+    /// The peer violated the protocol.
     #[error("protocol violation by the peer: {0}")]
     Violation(#[from] Violation),
     /// The connection failed.
@@ -142,10 +144,10 @@ impl Why {
     }
 }
 
-/// What a peer did that the protocol does not know: another program, another version, or a fault in one of us.
+/// A protocol violation by the peer. It indicates another program, another version, or a bug on either side.
 #[derive(Debug, Clone, Error)]
 pub enum Violation {
-    /// Its first words are not those of this protocol's version.
+    /// The first word is not this protocol version's magic number.
     #[error("wrong magic number {found:#018x}: another protocol or version")]
     Magic {
         /// The first word.
@@ -154,18 +156,18 @@ pub enum Violation {
     /// It announced more regions than a link can have.
     #[error("{0} regions announced; the limit is {EXPORTS_MAX}")]
     TooManyExports(u64),
-    /// It announced a region that cannot be: an impossible size or access, or a number twice.
+    /// It announced a region with an invalid size or access mode, or a duplicate id.
     #[error("invalid announcement of region {region}")]
     Extent {
         /// The region's number.
         region: RegionId,
     },
-    /// It handed over another number of descriptors than of regions.
+    /// The number of file descriptors differs from the number of regions.
     #[error("received {found} file descriptors for {announced} regions")]
     Descriptors {
         /// Regions announced.
         announced: usize,
-        /// Descriptors that came.
+        /// Descriptors received.
         found: usize,
     },
     /// A region's file does not have the announced size.
@@ -178,22 +180,22 @@ pub enum Violation {
         /// Bytes found.
         found: u64,
     },
-    /// A region's file is not sealed against changing its size: to map it would put our own life in the peer's hands.
+    /// A region's file is not sealed against resizing, so the peer could crash this process by shrinking it.
     #[error("region {region} is not sealed against resizing")]
     NotSealed {
         /// The region's number.
         region: RegionId,
     },
-    /// A frame with an operation that there is none of.
+    /// A frame has an unknown operation.
     #[error("unknown frame operation {0}")]
     Operation(u8),
-    /// A frame larger than any may be.
+    /// A frame's payload is too large for its operation.
     #[error("invalid frame size: {0} words")]
     FrameSize(usize),
-    /// A frame that asks for what was not exported.
+    /// A frame accesses memory that was not exported for that access.
     #[error("invalid access: {0}")]
     Access(Box<LinkError>),
-    /// An answer, or anything else, that nobody asked for.
+    /// The peer sent an unsolicited response or other data.
     #[error("unsolicited data")]
     Unasked,
 }

@@ -7,15 +7,16 @@ use crate::region::Region;
 /// A region's number on a link.
 pub type RegionId = u32;
 
-/// Regions that one side exports on one link at most.
+/// The maximum number of regions that one side exports on a link.
 pub const EXPORTS_MAX: usize = 8;
 
 /// What a peer may do to a region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Access {
-    /// Write its words (the bell's excepted) and ring its bell.
+    /// Write its words, except the doorbell's, and ring its doorbell.
     Write,
-    /// Read its words. Over shm a region once exported so can never again be exported for writing, to anybody.
+    /// Read its words. Over shm, a region exported this way can never again be exported for writing, to any
+    /// peer.
     Read,
 }
 

@@ -1,29 +1,30 @@
-//! Moving 64-bit words into and out of another process's memory, one-sided: the peer's own code takes no part.
+//! One-sided reads and writes of 64-bit words in another process's memory, without involving the peer's own
+//! code.
 //!
-//! An owner makes a [`Region`], says what a peer may do to it ([`Export`]), and links with the peer over one of the
-//! [transports](Transport). Each side then holds a [`Link`]: access to the *other* side's regions. What the words
-//! mean is no concern of this crate.
+//! An owner creates a [`Region`], sets the peer's access to it ([`Export`]), and connects over one of the
+//! [transports](Transport). Each side then holds a [`Link`], which accesses the *other* side's regions. This
+//! crate does not interpret the words.
 //!
 //! # Order
 //!
-//! - Words are 64 bits, little-endian, aligned, and read and written whole. Nothing longer than a word is: the words
-//!   of one [`Link::write`] become visible in any order.
-//! - The writes of one link become visible in the order posted: an owner that loads a word with
-//!   [`Acquire`](std::sync::atomic::Ordering::Acquire) and finds what one write put there also finds everything
-//!   that the writes before it put anywhere. So data first, then, by a write of its own, the word that says it is there.
-//! - A [`Link::ring`] comes after the writes before it: an owner that it wakes finds them.
-//! - A [`Link::read`] returns what the word held at some moment between the call and the answer.
-//! - Different links, and threads that post on one link without agreeing on an order, have none between them.
+//! - Words are 64 bits, little-endian, aligned and atomic. Nothing larger is atomic: the words of one
+//!   [`Link::write`] become visible in any order.
+//! - The writes of one link become visible in the order posted. An owner that loads a word with
+//!   [`Acquire`](std::sync::atomic::Ordering::Acquire) and sees one write also sees all earlier writes. So
+//!   write the data first, and then, in a separate write, the word that announces it.
+//! - A [`Link::ring`] follows all earlier writes: the owner that it wakes sees them.
+//! - A [`Link::read`] returns the word's value at some instant between the call and the result.
+//! - There is no order between links, or between threads that post on one link without synchronizing.
 //!
-//! A write is posted, not awaited. `Ok` says that it is on its way; whether it arrived, the owner must say, by a write
-//! of its own. Once a link has closed nobody knows which of the last writes arrived.
+//! Writes are asynchronous. `Ok` means that the write was posted; only the owner can confirm its arrival,
+//! with a write of its own. Once a link has closed, it is unknown which of the last writes arrived.
 //!
-//! # What nobody is protected from
+//! # What is not protected
 //!
-//! A peer that may write a region may write anything into it at any time (except its bell, over tcp): a reader of
-//! such memory believes only what proves itself (S2), and it loads each word once. Over shm nobody can take memory
-//! back from a process that has mapped it: a deposed writer that resumes still writes. An owner that turns to
-//! another peer therefore abandons its region and makes a new one for each handshake (E3).
+//! A peer with write access can write anything into a region at any time (except its doorbell, over tcp). A
+//! reader must therefore load each word once, and trust only data that it has verified (S2). Over shm, a
+//! mapping cannot be revoked, so a superseded writer that resumes can still write. An owner therefore
+//! abandons its region when it changes peers, and creates a new one for each handshake (E3).
 
 #![cfg_attr(headwater_loom, allow(dead_code, reason = "the network transports are not built for loom"))]
 
@@ -65,7 +66,7 @@ pub use region::{Region, RegionError};
 /// A step of [`Link::post`].
 #[derive(Clone, Copy, Debug)]
 pub enum Post<'a> {
-    /// [`Link::write`]; of no words, nothing.
+    /// [`Link::write`]. An empty write does nothing.
     Write {
         /// The peer's region.
         region: RegionId,
@@ -81,33 +82,35 @@ pub enum Post<'a> {
     },
 }
 
-/// One-sided access to one peer's regions. The crate's front page says what is promised about order.
+/// One-sided access to one peer's regions. The crate overview gives the ordering guarantees.
 ///
-/// - A link dies once and for all: after [`closed`](Link::closed) has been true it stays so.
-/// - When it dies, for whatever reason, the local regions that were exported on it are rung once, after `closed` has
-///   become true: an owner asleep on one of them wakes and sees it.
+/// - Closing is permanent: once [`closed`](Link::closed) is true, it stays true.
+/// - When a link closes for any reason, the doorbell of each local region exported on it rings once, after
+///   `closed` has become true. An owner that sleeps on such a region wakes and sees the link closed.
 /// - Dropping the last handle closes the link and joins its threads.
 pub trait Link: Send + Sync {
-    /// Which transport carries it.
+    /// The link's transport.
     fn transport(&self) -> Transport;
 
-    /// Posts a write of `words` into the peer's region, the first at word `at_word`.
+    /// Posts a write of `words` into the peer's region, starting at `at_word`.
     ///
-    /// May block while the peer takes nothing, until [`close`](Link::close) or the link's own deadline. The bell
-    /// at the start of the region ([`BELL_WORDS`]) cannot be written.
+    /// May block while the peer accepts no data, until [`close`](Link::close) or the link's timeout. The
+    /// doorbell at the start of the region ([`BELL_WORDS`]) cannot be written.
     ///
-    /// Errors: [`LinkError::NoSuchRegion`], [`LinkError::NotAllowed`] and [`LinkError::OutOfBounds`] place nothing and leave the link as it was;
-    /// after [`LinkError::Closed`] nobody knows whether the last writes arrived.
+    /// Errors: [`LinkError::NoSuchRegion`], [`LinkError::NotAllowed`] and [`LinkError::OutOfBounds`] write
+    /// nothing and leave the link usable. After [`LinkError::Closed`], it is unknown whether the last writes
+    /// arrived.
     fn write(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<(), LinkError>;
 
-    /// Rings the bell of the peer's region, after the writes posted before. A region that may only be read cannot be rung.
+    /// Rings the doorbell of the peer's region, after all earlier writes. The region must be writable.
     ///
     /// Errors as [`write`](Link::write).
     fn ring(&self, region: RegionId) -> Result<(), LinkError>;
 
-    /// Posts all of these in this order, as one where that is cheaper.
+    /// Posts these operations in order, as one batch if that is cheaper.
     ///
-    /// Errors as [`write`](Link::write), of the first that cannot be posted; those before it may have been.
+    /// Errors as [`write`](Link::write), for the first operation that fails. Earlier ones may have been
+    /// posted.
     fn post(&self, posts: &[Post<'_>]) -> Result<(), LinkError> {
         posts.iter().try_for_each(|post| match *post {
             Post::Write { region, at_word, words } => self.write(region, at_word, words),
@@ -115,14 +118,15 @@ pub trait Link: Send + Sync {
         })
     }
 
-    /// Posts a write and then rings, if both can be done at once without waiting for anything; else does nothing and gives false. For
-    /// where nobody may be kept waiting: then somebody else has to [`write`](Link::write) and [`ring`](Link::ring). Over tcp always false.
+    /// Posts a write and rings the doorbell, if both are possible without blocking. Otherwise does nothing
+    /// and returns false; a thread that may block must then [`write`](Link::write) and [`ring`](Link::ring).
+    /// Always false over tcp.
     ///
     /// Errors as [`write`](Link::write).
     fn write_now(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<bool, LinkError>;
 
-    /// Reads one word of the peer's region. The read is on its way when this returns, whether or not the future is polled;
-    /// the future may be dropped.
+    /// Reads one word of the peer's region. The read is in flight when this returns, whether or not the
+    /// future is polled. The future may be dropped.
     fn read(&self, region: RegionId, word: usize) -> Read;
 
     /// Reads several words without waiting between them; over tcp, in one request. Each word is sampled
@@ -131,22 +135,22 @@ pub trait Link: Send + Sync {
         ReadMany::separate(words.iter().map(|word| self.read(region, *word)).collect())
     }
 
-    /// Whether the link is dead.
+    /// Whether the link is closed.
     fn closed(&self) -> bool;
 
-    /// Closes the link: unblocks a write that waits for the peer, fails the reads in flight, and lets the peer know.
-    /// Everything asked of it afterwards is [`LinkError::Closed`]. May be called any number of times.
+    /// Closes the link: unblocks a waiting write, fails the reads in flight, and notifies the peer. Later
+    /// operations fail with [`LinkError::Closed`]. Idempotent.
     fn close(&self);
 }
 
-/// What carries a link.
+/// A link's transport.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Transport {
     /// Both processes are on one host and have mapped each other's regions.
     Shm,
-    /// Reads and writes are frames on TCP connections, carried out by a thread of the owner's.
+    /// Reads and writes are frames on TCP connections, executed by a thread in the owner's process.
     Tcp,
-    /// The NICs carry out reads and writes: InfiniBand, RoCE, soft-RoCE.
+    /// The NICs execute reads and writes: InfiniBand, RoCE or soft-RoCE.
     Verbs,
 }
 
@@ -160,7 +164,7 @@ impl fmt::Display for Transport {
     }
 }
 
-/// A read on its way: a future of the word's value.
+/// A read in flight: a future of the word's value.
 ///
 /// Errors: those of [`Link::write`], and [`LinkError::TooManyReads`].
 #[must_use = "the value is the future's"]
@@ -174,7 +178,7 @@ enum Progress {
 }
 
 impl Read {
-    /// A read that has its answer already.
+    /// A read that has already completed.
     pub fn ready(answer: Result<u64, LinkError>) -> Read {
         Read(Progress::Ready(std::future::ready(answer)))
     }

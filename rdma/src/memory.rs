@@ -1,9 +1,9 @@
-//! Memory that other processes read and write while we do.
+//! Memory that other processes read and write concurrently.
 //!
-//! - It is reached as atomics only, never as `&[u8]` or `&mut`: for the compiler another process's access is another
-//!   thread's, and between atomics there are no data races.
-//! - Its size cannot change while it is mapped: who maps it has checked the seals of the file behind it, so that no
-//!   access can fault for want of a page behind it (SIGBUS).
+//! - It is accessed only as atomics, never as `&[u8]` or `&mut`. To the compiler, another process is like
+//!   another thread, and atomics have no data races.
+//! - Its size cannot change while it is mapped: the file's seals are checked first, so no access raises
+//!   SIGBUS.
 #![allow(unsafe_code)]
 
 use std::io;

@@ -1,5 +1,5 @@
-//! What stands for `memory.rs` in a build with `--cfg headwater_loom`: loom's words are no plain memory, so none can be mapped, and no kernel
-//! waits on them.
+//! Replaces `memory.rs` under `--cfg headwater_loom`. loom's atomics are not plain memory, so they can
+//! neither be mapped nor serve as futexes.
 
 use std::io;
 use std::os::fd::BorrowedFd;

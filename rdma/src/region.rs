@@ -20,52 +20,52 @@ const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// What every region is sealed against: its size never changes, so that who maps it can rely on it.
 pub(crate) const SIZE_SEALS: SealFlags = SealFlags::SHRINK.union(SealFlags::GROW);
 
-/// A run of words that this process owns and lets peers write or read.
+/// An array of words that this process owns and lets peers read or write.
 ///
-/// - Page-aligned and backed by a memfd of its size, sealed so that neither changes: it can be handed to a
-///   process of this host, and registered with a NIC.
-/// - In huge pages of 2 MiB where it is that large and the system has so many free: a NIC then looks up fewer addresses. The memfd
-///   is then of whole pages.
-/// - Its pages are there from the start: no later store fails for want of memory.
-/// - All words are 0 at first. The first [`BELL_WORDS`] are the bell and the transport's own.
+/// - It is page-aligned and backed by a memfd that is sealed against resizing, so it can be shared with a
+///   local process and registered with a NIC.
+/// - It uses 2 MiB huge pages if it is at least that large and enough are free, which saves the NIC address
+///   lookups. The memfd is then rounded up to whole pages.
+/// - Its pages are allocated up front, so no later store fails for lack of memory.
+/// - All words are initially 0. The first [`BELL_WORDS`] are the doorbell, and belong to the transport.
 pub struct Region {
     file: OwnedFd,
     mapping: Mapping,
 }
 
-/// Why a region could not be made.
+/// Why a region could not be created.
 #[derive(Debug, Error)]
 pub enum RegionError {
-    /// No region can be this small or this large; ask for another size.
+    /// The size is out of range.
     #[error("a region must have {BELL_WORDS} to {REGION_WORDS_MAX} words, not {words}")]
     Size {
-        /// The words asked for.
+        /// The requested number of words.
         words: usize,
     },
-    /// The machine has not the memory; ask for less, or free some.
+    /// The host lacks the memory. Request less, or free some.
     #[error("not enough memory for a region of {words} words: {bytes} bytes required, {available} available")]
     Memory {
-        /// The words asked for.
+        /// The requested number of words.
         words: usize,
-        /// The bytes that they take.
+        /// Their size in bytes.
         bytes: u64,
-        /// The bytes that the kernel says are available.
+        /// The available bytes, according to the kernel.
         available: u64,
     },
-    /// The kernel refused; mostly for want of descriptors (`EMFILE`).
+    /// A system call failed, usually for lack of file descriptors (`EMFILE`).
     #[error("cannot {doing} a region of {words} words: {source}")]
     Os {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// The words asked for.
+        /// The requested number of words.
         words: usize,
-        /// The kernel's answer.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
 impl Region {
-    /// Makes a region of `words` words, the bell's included. `name` is for people: it shows in `/proc/<pid>/maps`.
+    /// Creates a region of `words` words, including the doorbell. `name` appears in `/proc/<pid>/maps`.
     ///
     /// Errors: [`RegionError`].
     pub fn create(name: &str, words: usize) -> Result<Arc<Region>, RegionError> {
@@ -105,25 +105,27 @@ impl Region {
         Ok(Arc::new(Region { file, mapping }))
     }
 
-    /// The words, the bell's included. Peers may write them at any time: load each once, and believe only what proves itself.
+    /// The words, including the doorbell. Peers may write them at any time, so load each once and trust only
+    /// verified data.
     pub fn words(&self) -> &[AtomicU64] {
         self.mapping.words()
     }
 
-    /// Count of rings so far; take it **before** looking for news, then [`sleep`](Region::sleep) with it.
+    /// The doorbell's count. Read it **before** checking for new data, then pass it to
+    /// [`sleep`](Region::sleep).
     pub fn rings(&self) -> u32 {
         bell::rings(self.words())
     }
 
-    /// Sleeps until somebody has rung after `seen` was counted, at most `timeout`. May return early: look for news and
-    /// call again.
+    /// Sleeps until the doorbell's count differs from `seen`, for at most `timeout`. May return spuriously:
+    /// check for new data and call again.
     ///
-    /// The timeout is also what bounds the harm of a peer that scribbles over the bell.
+    /// The timeout also bounds the delay that a peer can cause by corrupting the doorbell.
     pub fn sleep(&self, seen: u32, timeout: Duration) {
         bell::sleep(self.words(), seen, timeout);
     }
 
-    /// Wakes whoever sleeps on this region, here or in another process. Costs no system call when nobody does.
+    /// Wakes all threads that sleep on this region, in any process. Makes no system call if there are none.
     pub fn ring(&self) {
         bell::ring(self.words());
     }

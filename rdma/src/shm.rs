@@ -1,9 +1,10 @@
-//! Nodes on one host map each other's regions: a write is a store, a read is a load, and nobody is woken unless asked.
+//! The shared-memory transport. Nodes on one host map each other's regions, so a write is a store and a read
+//! is a load. Only the doorbell wakes the peer.
 //!
-//! The regions' memfds are handed over on a UNIX stream, which then stays open for nothing but to tell when the peer is gone. A peer that
-//! is merely stopped is not noticed here: that is for whoever watches what it writes.
+//! The regions' memfds are passed over a UNIX stream, which then stays open only to detect that the peer is
+//! gone. A stopped peer is not detected here; the caller must monitor what it writes.
 //!
-//! Mapped memory cannot be taken back: see the crate's front page.
+//! A mapping cannot be revoked; see the crate overview.
 
 mod handover;
 
@@ -20,14 +21,16 @@ use crate::place::place;
 use crate::{Link, Read, Transport, bell};
 use handover::Handed;
 
-/// Links with a peer of this host: hands over `exports` and takes the peer's on a connected UNIX stream, past any handshake and with nothing
-/// unread, then keeps the stream to tell when the peer is gone.
+/// Opens a link to a peer on this host. Exchanges `exports` for the peer's over a connected UNIX stream,
+/// which must be past any handshake and have no unread data. Keeps the stream to detect that the peer is
+/// gone.
 ///
-/// Both sides call this, and both succeed or, but for a peer that dies at the last moment, neither does. It takes `timeout` at most.
+/// Both sides call this. Both succeed or both fail, unless the peer dies at the last moment. Takes at most
+/// `timeout`.
 ///
-/// Errors: [`LinkError::Io`], [`LinkError::Refused`] (what the peer offers is not safe to map), [`LinkError::Closed`]
-/// (the peer went away or did not take ours). Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or one
-/// number twice.
+/// Errors: [`LinkError::Io`], [`LinkError::Refused`] (the peer's regions are not safe to map),
+/// [`LinkError::Closed`] (the peer disconnected or rejected ours). Panics if `exports` has more than
+/// [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a duplicate id.
 pub fn link(stream: UnixStream, exports: Vec<Export>, timeout: Duration) -> Result<Arc<dyn Link>, LinkError> {
     stream.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let peer = handover::exchange(&stream, &exports, Instant::now() + timeout)?;
@@ -47,7 +50,7 @@ pub fn link(stream: UnixStream, exports: Vec<Export>, timeout: Duration) -> Resu
     Ok(Arc::new(link))
 }
 
-/// How this host, since it was booted, is told from all others: two nodes that read the same here can link by shm.
+/// This host's boot id. Two nodes with the same boot id can use shm.
 ///
 /// Errors: those of reading `/proc/sys/kernel/random/boot_id`.
 pub fn boot_id() -> io::Result<String> {

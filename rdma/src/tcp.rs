@@ -1,16 +1,16 @@
-//! The fallback: reads and writes are frames on TCP, carried out by a thread of the owner's (its *agent*).
+//! The fallback transport: reads and writes are frames on TCP, executed by a thread in the owner's process
+//! (its *agent*).
 //!
-//! A pair of nodes has two connections. Each carries the frames of one side and the answers to them, so that one
-//! side's bulk writes never delay the other's reads:
+//! A pair of nodes has two connections. Each carries one side's frames and their responses, so one side's
+//! bulk writes never delay the other's reads:
 //!
 //! ```text
 //!     this side                                            the peer
-//!     initiator  -- out:   frames -->  <-- answers --      agent
-//!     agent      -- agent: answers -->  <-- frames --      initiator
+//!     initiator  -- out:   frames -->  <-- responses --    agent
+//!     agent      -- agent: responses -->  <-- frames --    initiator
 //! ```
 //!
-//! A region's owner that calls [`close`](crate::Link::close) takes its memory back: its agent carries out no frame that it
-//! has not begun.
+//! [`close`](crate::Link::close) revokes the peer's access: the owner's agent starts no further frame.
 
 mod agent;
 mod answers;
@@ -37,16 +37,18 @@ const COPIED_WORDS_MAX: usize = 1024;
 /// Words being read on one link at most.
 const READS_MAX: usize = 4096;
 
-/// Links with a peer over two connections: `out` for what this side asks of the peer's regions, `agent` for what the peer
-/// asks of ours. What `out` is here is `agent` there. Both are past any handshake, with nothing unread.
+/// Opens a link over two connections: `out` for this side's operations on the peer's regions, and `agent` for
+/// the peer's on ours. One side's `out` is the other's `agent`. Both must be past any handshake and have no
+/// unread data.
 ///
-/// Both sides call this; each tells the other its exports first, and waits for the other's, `silence_max` at most.
+/// Both sides call this. Each announces its exports, then waits up to `silence_max` for the other's.
 ///
-/// From then on a peer that says nothing for `silence_max`, or takes nothing of what is sent for as long, is taken
-/// for dead. So each side must write something at least every quarter of it.
+/// Afterwards a peer that sends nothing, or accepts nothing, for `silence_max` is considered dead. Each side
+/// must therefore write at least every quarter of that time.
 ///
-/// Errors: those of the sockets, and [`InvalidData`](io::ErrorKind::InvalidData) with a [`Violation`](crate::Violation) inside if the peer
-/// is no such peer. Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or one number twice.
+/// Errors: socket errors, and [`InvalidData`](io::ErrorKind::InvalidData) wrapping a
+/// [`Violation`](crate::Violation) if the peer's announcement is invalid. Panics if `exports` has more than
+/// [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a duplicate id.
 pub fn link(
     out: impl Into<Wire>,
     agent: impl Into<Wire>,

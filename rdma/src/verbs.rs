@@ -1,30 +1,37 @@
-//! Nodes with RDMA devices (InfiniBand, RoCE, soft-RoCE): the NICs carry out reads and writes, and the owner's CPU takes no part.
+//! The RDMA transport (InfiniBand, RoCE, soft-RoCE): the NICs execute reads and writes without the owner's
+//! CPU.
 //!
-//! A pair of nodes has one reliable connected (RC) queue pair, made by rdma_cm, in a protection domain of its own; and a TCP connection, over
-//! which they tell each other where their regions are, and which then stays open for nothing but to tell when the peer's process is
-//! gone. Each link has one thread. It sleeps until a ring comes, something that somebody waits for completes, or the link ends.
+//! A pair of nodes has one reliable connected (RC) queue pair, created by rdma_cm in its own protection
+//! domain. They exchange their regions' addresses over a TCP connection, which then stays open only to detect
+//! that the peer's process is gone. Each link has one thread, which sleeps until a doorbell arrives, an
+//! awaited request completes, or the link closes.
 //!
 //! # Order
 //!
-//! - RC delivers the requests of one queue pair in the order posted, each once, and the responder carries them out in that order: the
-//!   bytes of a WRITE are placed before those of the next, as long as no region asks for relaxed ordering, which none
-//!   does. Strictly the InfiniBand specification promises it to what comes after a completion only; that an 8-byte WRITE is not seen before
-//!   the data of the WRITE before it is how the NICs in use place them, and what everybody builds on. Records prove themselves (S2), so
-//!   that where it should not hold they are not believed, but waited for.
-//! - Within one WRITE there is no order, and nothing longer than an aligned word of 8 bytes is placed or read whole.
-//! - A ring is a WRITE WITH IMMEDIATE: the receive that it completes is the completion that the specification speaks of, so what an owner finds when a
-//!   ring wakes it is promised without reservation.
-//! - The owner's loads are [`Acquire`](std::sync::atomic::Ordering::Acquire): what was placed before the word that it finds is not
-//!   read ahead of it. A NIC's accesses are coherent with the CPU's caches on the machines in question, and it takes an aligned word from
-//!   memory at one moment; so a READ sees a sequentially consistent store that was done before the read was asked for.
+//! - RC delivers a queue pair's requests exactly once and in the order posted, and the responder executes
+//!   them in that order. The bytes of one WRITE are placed before those of the next, because no region
+//!   enables relaxed ordering. Strictly, the InfiniBand specification guarantees this only after a
+//!   completion. NICs in use nevertheless never expose an 8-byte WRITE before the data of the preceding
+//!   WRITE, and RDMA software commonly relies on that. Should it not hold, the records fail verification (S2)
+//!   and the reader waits for them.
+//! - There is no order within one WRITE, and only aligned 8-byte words are atomic.
+//! - A doorbell is a WRITE WITH IMMEDIATE. Its receive completion is the one that the specification requires,
+//!   so an owner that it wakes is guaranteed to see all earlier writes.
+//! - The owner loads with [`Acquire`](std::sync::atomic::Ordering::Acquire), so earlier data is not read
+//!   ahead of the word that announces it. On the supported machines, a NIC is coherent with the CPU caches
+//!   and reads an aligned word atomically. A READ therefore sees any sequentially consistent store that
+//!   preceded its posting.
 //!
-//! # The end
+//! # Closing
 //!
-//! An owner that closes the link puts the queue pair out of service, and waits until it carries out nothing any more, before
-//! [`close`](crate::Link::close) returns: after that no byte of the peer's lands, however late it resumes (E3). Dropping the link destroys it. A peer whose host or network is down is noticed by what is posted to
-//! it and not acknowledged, within half a second (on some NICs two): so each side must write something every quarter of the silence
-//! that it bears. A peer that is merely stopped is not noticed: its memory stays readable and writable. Its owner, or whoever watches what it
-//! writes, must see to that.
+//! [`close`](crate::Link::close) moves the queue pair to the error state, and returns only when it executes
+//! nothing more. After that no write from the peer lands, however late the peer resumes (E3). Dropping the
+//! link destroys the queue pair.
+//!
+//! A failed host or network is detected when a posted request is not acknowledged, within half a second (two
+//! seconds on some NICs). Each side must therefore write at least every quarter of the silence that it
+//! tolerates. A stopped peer is not detected, because its memory stays readable and writable; the caller must
+//! monitor what it writes.
 
 mod about;
 mod cm;
@@ -65,20 +72,22 @@ const LOOK: Duration = Duration::from_micros(50);
 
 /// Which side of a connection this is.
 pub enum Side {
-    /// The one that asks for it, and the token that it shows.
+    /// The initiator, with the token that it presents.
     Connecting(Route, [u8; TOKEN_BYTES]),
-    /// The one that is asked.
+    /// The listener's side.
     Accepting(Request),
 }
 
-/// Links with a peer: connects the queue pairs, and tells each other over `stream`, a TCP connection past any handshake and with nothing
-/// unread, where the `exports` are. It then keeps the stream to tell when the peer is gone.
+/// Opens a link: connects the queue pairs, and exchanges the addresses of the `exports` over `stream`, a TCP
+/// connection that must be past any handshake and have no unread data. Keeps the stream to detect that the
+/// peer is gone.
 ///
-/// Both sides call this, with a [`Route`] and the [`Request`] that came of it, and both succeed or, but for a peer that dies at the last
-/// moment, neither does. It takes `timeout` at most.
+/// Both sides call this, one with a [`Route`] and the other with the resulting [`Request`]. Both succeed or
+/// both fail, unless the peer dies at the last moment. Takes at most `timeout`.
 ///
-/// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer went away).
-/// Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or one number twice.
+/// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
+/// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a
+/// duplicate id.
 pub fn link(
     side: Side,
     stream: impl Into<Wire>,

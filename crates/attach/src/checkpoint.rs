@@ -1,4 +1,4 @@
-//! Fetching a checkpoint, for an RO that is further back than the RW's log.
+//! Fetches a checkpoint for an RO that is behind the start of the RW's log.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -17,9 +17,9 @@ const PARTIAL: &str = "partial";
 /// Bytes that are made durable at a time: so much is fetched again at most.
 const PIECE_BYTES: u64 = 16 << 20;
 
-/// A checkpoint that is being fetched into a folder, from where an earlier try was interrupted. Nothing of it is verified.
+/// A resumable checkpoint download. Its contents are not verified.
 ///
-/// - A folder has one at most.
+/// - A directory holds at most one.
 pub struct Partial<'a> {
     path: PathBuf,
     file: File,
@@ -28,7 +28,8 @@ pub struct Partial<'a> {
 }
 
 impl<'a> Partial<'a> {
-    /// Goes on with the checkpoint from `from`, or begins it, in place of another that was begun. Writing to it fails once `stop` says so.
+    /// Resumes or starts the download of the checkpoint at `from`, and discards any other. Writes fail once
+    /// `stop` returns true.
     pub fn open(folder: &Path, from: Lsn, stop: &'a (dyn Fn() -> bool + Sync)) -> io::Result<Partial<'a>> {
         if begun(folder)?.is_some_and(|(begun, _)| begun != from) {
             discard(folder)?;
@@ -39,12 +40,12 @@ impl<'a> Partial<'a> {
         Ok(Partial { path, file, have, stop })
     }
 
-    /// Bytes that are there.
+    /// The number of bytes downloaded.
     pub fn have(&self) -> u64 {
         self.have
     }
 
-    /// Makes it durable, and gives the file, which is whole.
+    /// Flushes the completed file and returns its path.
     pub fn finish(self) -> io::Result<PathBuf> {
         self.file.sync_data()?;
         Ok(self.path)
@@ -70,13 +71,13 @@ impl Write for Partial<'_> {
     }
 }
 
-/// What the RW says of itself and its log.
+/// Returns the RW's description of itself and its log, without attaching.
 pub fn look(peer: &Peer) -> Result<Welcome, AttachError> {
     Ok(by_tcp(peer)?.welcome)
 }
 
-/// Fetches the RW's newest checkpoint into `folder`, from where an earlier call was interrupted if it is still the same. Gives the whole
-/// file, of which nothing is verified yet. Fails soon after `stop` says so.
+/// Downloads the RW's newest checkpoint into `folder`, resuming an interrupted download of the same
+/// checkpoint. Returns the complete but unverified file. Fails soon after `stop` returns true.
 pub fn fetch_checkpoint(
     peer: &Peer,
     folder: &Path,
@@ -105,7 +106,7 @@ pub fn fetch_checkpoint(
     }
 }
 
-/// Forgets what was begun.
+/// Deletes any partial download in `folder`.
 pub fn discard(folder: &Path) -> io::Result<()> {
     partials(folder)?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))
 }

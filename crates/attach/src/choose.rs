@@ -1,4 +1,4 @@
-//! Which transport: the best that both sides have, or the one that was asked for.
+//! Transport selection: the best that both sides support, or the configured one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,42 +22,42 @@ const ROUTE_MAX: Duration = Duration::from_secs(2);
 /// And to all of the RW's addresses.
 const ROUTES_MAX: Duration = Duration::from_secs(6);
 
-/// By which transport an RO attaches.
+/// The transport that an RO is configured to use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Choice {
-    /// The best that both sides have: shm, then verbs, then tcp.
+    /// The best that both sides support: shm, then verbs, then tcp.
     Auto,
-    /// Shared memory or nothing.
+    /// Shared memory only.
     Shm,
-    /// RDMA or nothing.
+    /// RDMA only.
     Verbs,
-    /// Tcp, whatever there is.
+    /// TCP, even if a better transport is available.
     Tcp,
 }
 
-/// A link that is up.
+/// An established link to the RW.
 pub struct Attached {
     /// The link.
     pub link: Arc<dyn Link>,
-    /// The RO's own region: made for this link, so that an earlier writer's memory is nobody's (E3).
+    /// The RO's log region. It is new for this link, so a previous RW cannot write to it (E3).
     pub log_region: Arc<Region>,
-    /// What the RW says of itself.
+    /// The RW's description of itself.
     pub welcome: Welcome,
-    /// Whether the RO keeps what it received and did not apply; if not, the log goes on after what it applied.
+    /// Whether the RO keeps its received but unapplied records. If not, shipping resumes at its applied LSN.
     pub keeps: bool,
-    /// Why it is not on a better transport; empty if there is none.
+    /// Why no better transport is used; empty if there is none.
     pub why: String,
-    /// What would be better, best first, and may come to be.
+    /// Better transports that may become available, best first.
     pub better: Vec<Better>,
 }
 
-/// A transport that was not to be had and may come to be.
+/// A better transport that was unavailable, but may become available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Better(Transport);
 
 impl Better {
-    /// Tries it out, which takes a few seconds at most.
+    /// Probes the transport. Takes at most a few seconds.
     pub fn is_there(self, peer: &Peer) -> bool {
         // Without a device of its own a node asks nobody.
         if self.0 == Transport::Verbs && verbs::devices().is_err() {
@@ -68,7 +68,7 @@ impl Better {
     }
 }
 
-/// Attaches once.
+/// Makes one attempt to attach to the RW.
 pub fn attach(peer: &Peer, stand: Stand, choice: Choice) -> Result<Attached, AttachError> {
     let first = by_tcp(peer)?;
     let (mut why, mut better) = (Vec::new(), Vec::new());
@@ -211,7 +211,7 @@ fn attach_by(transport: Transport, stand: Stand, why: &str) -> ToRw {
     ToRw::Attach(Attach { stand, transport, why: why.into() })
 }
 
-/// How the RW's timestamp table is laid out.
+/// The layout of the RW's timestamp table.
 pub fn layout(welcome: &Welcome) -> Layout {
     Layout {
         shard_slots: welcome.shard_slots,

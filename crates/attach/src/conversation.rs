@@ -1,4 +1,4 @@
-//! The conversation, from this side (`headwater_protocol::replication`).
+//! The RO's side of the replication handshake (`headwater_protocol::replication`).
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

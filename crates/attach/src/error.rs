@@ -7,95 +7,96 @@ use headwater_rdma::{LinkError, RegionError};
 use headwater_security::GreetingError;
 use thiserror::Error;
 
-/// Why there is no link with the RW.
+/// Why an RO could not attach.
 #[derive(Debug, Error)]
 pub enum AttachError {
-    /// The connection failed. Try again.
+    /// The connection failed. Retry.
     #[error("{address}: {source}")]
     Io {
-        /// Where.
+        /// The address or path.
         address: String,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Something else listens there: correct the address.
+    /// Another program listens at this address. Correct the address.
     #[error("{address} is not a Headwater node; check the address")]
     NotHeadwater {
-        /// Where.
+        /// The peer's address.
         address: String,
     },
-    /// The two sides have no version in common: a release talks with the one before it and the one after it.
+    /// The two sides have no protocol version in common. A release is compatible with the previous and the
+    /// next one.
     #[error(
         "no common protocol version: {address} supports {theirs}, this program {VERSIONS}; upgrade the \
          older one"
     )]
     Version {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// What it speaks.
+        /// The versions that it supports.
         theirs: Versions,
     },
-    /// One of the two does not know the other: correct secrets or certificates.
+    /// Authentication failed on either side. Correct the secrets or certificates.
     #[error("{address}: {why}")]
     NotAdmitted {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// What is missing.
+        /// The cause.
         why: String,
     },
-    /// The RW does not want us.
+    /// The peer rejected this node.
     #[error("{address} rejected this node: {message}")]
     Refused {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// Why, for programs.
+        /// The machine-readable reason.
         refusal: Refusal,
-        /// Why, for people.
+        /// The human-readable reason.
         message: String,
-        /// Where the RW is, if another node is known to be it; else empty.
+        /// The RW's address, if another node is known to be the RW; otherwise empty.
         rw: String,
     },
-    /// It reigns an epoch that is over, as this node knows; somebody will tell it.
+    /// The peer is a stale RW: this node knows of a later epoch.
     #[error("stale RW at {address}: its epoch is {epoch}, but this node requires {at_least} or later")]
     Deposed {
-        /// Where.
+        /// The peer's address.
         address: String,
         /// Its epoch.
         epoch: Epoch,
-        /// The earliest that will do.
+        /// The earliest epoch that this node follows.
         at_least: Epoch,
     },
-    /// It does not keep to the conversation.
+    /// The peer sent a message that is not valid at this step of the handshake.
     #[error("{address} sent an unexpected response in the replication handshake")]
     Unexpected {
-        /// Where.
+        /// The peer's address.
         address: String,
     },
-    /// It offers what no RW can.
+    /// The peer's handshake contains invalid values.
     #[error("{address} sent an invalid replication handshake: {what}")]
     Nonsense {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// What.
+        /// What is invalid.
         what: String,
     },
-    /// The link could not be made. Try again, or another transport.
+    /// The link could not be established. Retry, or use another transport.
     #[error("cannot open a link to {address}: {source}")]
     Link {
-        /// With whom.
+        /// The peer's address.
         address: String,
-        /// Why.
+        /// The cause.
         source: LinkError,
     },
-    /// There is no memory for the ring.
+    /// The ring buffer's region could not be created.
     #[error("cannot create the ring buffer: {0}")]
     Region(#[from] RegionError),
-    /// Only a transport will do that cannot be had.
+    /// The requested transport is unavailable.
     #[error("the requested transport {transport} is unavailable: {why}")]
     NotToBeHad {
-        /// Which.
+        /// The transport.
         transport: &'static str,
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
@@ -119,7 +120,7 @@ impl AttachError {
         }
     }
 
-    /// Where the RW is instead, if whoever was asked knows.
+    /// The RW's address, if the peer is not the RW but knows it.
     pub fn rw(&self) -> Option<&str> {
         match self {
             AttachError::Refused { rw, .. } if !rw.is_empty() => Some(rw),
@@ -127,7 +128,7 @@ impl AttachError {
         }
     }
 
-    /// Whether it will stay so until a person does something.
+    /// Whether the error persists until an operator intervenes.
     pub fn is_final(&self) -> bool {
         match self {
             AttachError::Refused { refusal, .. } => !refusal.is_transient(),
@@ -139,7 +140,7 @@ impl AttachError {
         }
     }
 
-    /// Whether the RW's log begins after where this node stands (S4).
+    /// Whether this node is behind the start of the RW's log (S4).
     pub fn is_too_far_back(&self) -> bool {
         matches!(self, AttachError::Refused { refusal: Refusal::TooFarBack, .. })
     }
@@ -149,7 +150,7 @@ impl AttachError {
         matches!(self, AttachError::Refused { refusal: Refusal::Itself, .. })
     }
 
-    /// Whether the state here and the RW's log are of different histories (E1).
+    /// Whether this node's log has diverged from the RW's (E1).
     pub fn is_divergence(&self) -> bool {
         matches!(self, AttachError::Refused { refusal: Refusal::Diverged, .. })
     }

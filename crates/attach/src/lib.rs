@@ -1,7 +1,8 @@
-//! Reaching an RW as an RO does: the conversation, the choice of the transport, and the link that comes of it.
+//! Connects a read replica (RO) to the primary (RW): the replication handshake, transport selection and link
+//! setup.
 //!
-//! [`attach`] is what an RO does. [`probe`] makes a link that is only tried out: by it an RO finds out that a better transport has come to be,
-//! and a person what works between two hosts.
+//! [`attach`] opens a link for replication. [`probe`] opens a test link, with which an RO detects that a
+//! better transport has become available, and an operator checks what works between two hosts.
 
 mod conversation;
 mod error;
@@ -21,18 +22,18 @@ use headwater_protocol::replication::Hello;
 use headwater_rdma::verbs;
 use headwater_security::Identity;
 
-/// Who wants to reach which RW, and how.
+/// The RW to connect to, and this node's identity and options.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// The RW's address, host and port.
     pub rw: String,
-    /// Who asks.
+    /// This node's first handshake message.
     pub hello: Hello,
-    /// An RW of an earlier epoch has been deposed, and is not followed.
+    /// The earliest epoch to follow. An RW of an earlier epoch is stale.
     pub at_least: Epoch,
-    /// The RDMA devices to use: `auto`, `off`, or one by its name or one of its addresses.
+    /// The RDMA device to use: `auto`, `off`, a device's name, or one of its addresses.
     pub rdma: String,
-    /// Who asks, as the RW is to be convinced, and whom he takes for it.
+    /// This node's credentials, and how it verifies the RW.
     pub identity: Identity,
 }
 

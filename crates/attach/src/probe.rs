@@ -9,8 +9,8 @@ use crate::choose::{route, shm_socket};
 use crate::conversation::{by_tcp, by_unix, join};
 use crate::error::AttachError;
 
-/// Makes a link with the RW by `transport` and nothing else, on which only the region
-/// [`PROBE`](headwater_protocol::regions::region::PROBE) can be read. The RW keeps it for a few seconds.
+/// Opens a test link to the RW over exactly `transport`. It exposes only the read-only region
+/// [`PROBE`](headwater_protocol::regions::region::PROBE), and the RW closes it after a few seconds.
 pub fn probe(peer: &Peer, transport: Transport) -> Result<Arc<dyn Link>, AttachError> {
     let mut first = by_tcp(peer)?;
     let ask = ToRw::Probe { transport };

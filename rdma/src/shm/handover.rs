@@ -1,4 +1,5 @@
-//! How memfds change hands: the announcement, with one descriptor for each region (SCM_RIGHTS), then a byte that says they were taken.
+//! The exchange of memfds: the announcement with one descriptor per region (SCM_RIGHTS), then an
+//! acknowledgement byte.
 
 use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
 use std::mem::MaybeUninit;

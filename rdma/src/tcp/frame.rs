@@ -1,6 +1,7 @@
-//! What is sent on a connection after the announcement: frames one way, answers the other, all of 64-bit little-endian words.
+//! The traffic after the announcement: frames one way and responses the other, all in 64-bit little-endian
+//! words.
 //!
-//! A frame is a head of two words, then its payload; an answer is the word that was read, and nothing else.
+//! A frame is a two-word header and a payload. A response is only the word that was read.
 //!
 //! | word | bits | |
 //! | --- | --- | --- |

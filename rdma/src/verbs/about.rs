@@ -1,4 +1,4 @@
-//! What RDMA devices there are, for people who ask, and to turn a device's name into an address.
+//! Descriptions of RDMA devices, for diagnostics and for resolving a device's name to an address.
 
 use std::fmt;
 use std::io;
@@ -9,51 +9,51 @@ use thiserror::Error;
 /// An RDMA device of this host.
 #[derive(Clone, Debug)]
 pub struct Device {
-    /// Its name, as the kernel gave it: `mlx5_0`, `rxe0`.
+    /// Its kernel name, such as `mlx5_0` or `rxe0`.
     pub name: String,
-    /// Its ports, from number 1 on.
+    /// Its ports, starting with port 1.
     pub ports: Vec<Port>,
 }
 
 /// A port of a device.
 #[derive(Clone, Debug)]
 pub struct Port {
-    /// From 1 on.
+    /// The port number, starting at 1.
     pub number: u8,
-    /// Whether it can be used. What it is otherwise: down, initialising, armed.
+    /// Whether it is usable, as opposed to down, initializing or armed.
     pub active: bool,
-    /// InfiniBand, else Ethernet (RoCE).
+    /// True for InfiniBand, false for Ethernet (RoCE).
     pub infiniband: bool,
-    /// Bytes of the largest packet.
+    /// The maximum packet size in bytes.
     pub mtu: u32,
-    /// The addresses that it has on its own network, by their place in its table.
+    /// Its addresses (GIDs), in table order.
     pub gids: Vec<Gid>,
 }
 
 /// An address of a port.
 #[derive(Clone, Copy, Debug)]
 pub struct Gid {
-    /// Its place in the port's table.
+    /// Its index in the port's GID table.
     pub index: u32,
     /// Its 16 bytes.
     pub bytes: [u8; 16],
-    /// What packets it is used in.
+    /// Its packet format.
     pub kind: GidKind,
 }
 
-/// What packets a [`Gid`] is used in.
+/// The packet format of a [`Gid`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GidKind {
-    /// InfiniBand's own.
+    /// Native InfiniBand.
     InfiniBand,
-    /// Ethernet frames, which no router passes on.
+    /// Ethernet frames, which are not routable.
     RoceV1,
-    /// UDP packets. These are what rdma_cm uses.
+    /// UDP packets, which rdma_cm uses.
     RoceV2,
 }
 
 impl Gid {
-    /// The IP address that it stands for, if it is of RoCE v2.
+    /// The corresponding IP address, for a RoCE v2 GID.
     pub fn ip(&self) -> Option<IpAddr> {
         (self.kind == GidKind::RoceV2).then(|| Ipv6Addr::from(self.bytes).to_canonical())
     }
@@ -69,16 +69,16 @@ impl fmt::Display for Gid {
     }
 }
 
-/// Why there is no RDMA to be had on this host.
+/// Why RDMA is unavailable on this host.
 #[derive(Debug, Error)]
 pub enum Unavailable {
     /// The program was built without RDMA.
     #[error("this program was built without the feature `verbs`")]
     NotBuilt,
-    /// A C library is not there; install rdma-core.
+    /// A C library is missing; install rdma-core.
     #[error("{0} is not installed: install rdma-core, or libibverbs1, ibverbs-providers and librdmacm1")]
     Library(&'static str),
-    /// The kernel knows no RDMA: load `ib_uverbs`, or use one that has it.
+    /// The kernel has no RDMA support: load `ib_uverbs`, or use a kernel that has it.
     #[error("the kernel has no RDMA support: load the module ib_uverbs")]
     Kernel,
     /// The kernel has RDMA, but not its connection manager: load `rdma_ucm`.
@@ -87,26 +87,26 @@ pub enum Unavailable {
     /// There is no device.
     #[error("there is no RDMA device")]
     NoDevice,
-    /// There are devices, but none can be used now.
+    /// There are devices, but none has an active port.
     #[error("no RDMA device has an active port: {}", .0.iter().map(|d| d.name.as_str()).collect::<Vec<_>>().join(", "))]
     NoActivePort(Vec<Device>),
-    /// There is no device of the name asked for.
+    /// No device has the requested name.
     #[error("there is no RDMA device {0}")]
     NoSuchDevice(String),
-    /// The device has no address that rdma_cm could use: give its network interface one.
+    /// The device has no address that rdma_cm can use: assign one to its network interface.
     #[error(
         "the RDMA device {0} has no usable IP address among its GIDs: specify an address instead of the \
          device name"
     )]
     NoAddress(String),
-    /// The system refused to tell of a device.
+    /// A device could not be listed, opened or queried.
     #[error("cannot {doing} the RDMA device {device}: {source}")]
     Device {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
         /// The device.
         device: String,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! The transport verbs of a program that was built without it: there is none, and every question is answered so.
+//! A stub of the verbs transport, for builds without the feature `verbs`. It reports RDMA as unavailable.
 
 mod about;
 
@@ -15,27 +15,27 @@ use crate::Link;
 use crate::error::LinkError;
 use crate::export::Export;
 
-/// Bytes of a token.
+/// The size of a token.
 pub const TOKEN_BYTES: usize = 16;
 
-/// None can be made.
+/// Cannot be constructed in this build.
 pub struct Route(Infallible);
 
-/// None ever comes.
+/// Cannot be constructed in this build.
 pub struct Request {
-    /// What the peer would show.
+    /// The token that identifies the peer.
     pub token: [u8; TOKEN_BYTES],
     _none: Infallible,
 }
 
-/// None can be made.
+/// Cannot be constructed in this build.
 pub struct Listener(Infallible);
 
-/// Which side of a connection it would be.
+/// Which side of a connection this is.
 pub enum Side {
-    /// The one that asks.
+    /// The initiator.
     Connecting(Route, [u8; TOKEN_BYTES]),
-    /// The one that is asked.
+    /// The listener's side.
     Accepting(Request),
 }
 
@@ -54,7 +54,7 @@ pub fn route(_: SocketAddr, _: Option<IpAddr>, _: Duration) -> Result<Route, Lin
     Err(not_built())
 }
 
-/// Cannot be called: there is no side.
+/// Cannot be called in this build.
 pub fn link(side: Side, _: impl Into<Wire>, _: Vec<Export>, _: Duration) -> Result<Arc<dyn Link>, LinkError> {
     match side {
         Side::Connecting(Route(none), _) => match none {},
@@ -68,17 +68,17 @@ impl Listener {
         Err(not_built())
     }
 
-    /// Cannot be called: there is none.
+    /// Cannot be called in this build.
     pub fn address(&self) -> Result<SocketAddr, LinkError> {
         match self.0 {}
     }
 
-    /// Cannot be called: there is none.
+    /// Cannot be called in this build.
     pub fn accept(&self) -> Result<Option<Request>, LinkError> {
         match self.0 {}
     }
 
-    /// Cannot be called: there is none.
+    /// Cannot be called in this build.
     pub fn stop(&self) {
         match self.0 {}
     }

@@ -1,6 +1,6 @@
-//! The connection manager's objects, owned: an id with the channel that its events come on.
+//! Owned wrappers for the connection manager's objects: an id and its event channel.
 //!
-//! Every event is acknowledged as soon as what it says is copied, because to destroy or move an id waits for that.
+//! Every event is acknowledged as soon as it is copied, because destroying or migrating an id waits for that.
 #![allow(unsafe_code)]
 
 use std::io;

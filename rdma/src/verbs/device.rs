@@ -1,4 +1,4 @@
-//! Finding the RDMA devices that there are.
+//! RDMA device discovery.
 #![allow(unsafe_code)]
 
 use std::ffi::CStr;
@@ -13,9 +13,9 @@ use rustix::io::Errno;
 use super::about::{Device, Gid, GidKind, Port, Unavailable};
 use super::cm::{Id, check, owned};
 
-/// The devices of this host, of which one at least has an active port.
+/// This host's devices, at least one of which has an active port.
 ///
-/// Errors: [`Unavailable`]; the first thing that is missing.
+/// Errors: [`Unavailable`], for the first missing prerequisite.
 pub fn devices() -> Result<Vec<Device>, Unavailable> {
     let list = List::get()?;
     if let Err(error) = Id::new() {
@@ -35,7 +35,8 @@ pub fn devices() -> Result<Vec<Device>, Unavailable> {
     }
 }
 
-/// An address by which rdma_cm finds the device `name`, of an active port: IPv4 before IPv6, none that is valid on one link only.
+/// An address of an active port of the device `name`, for rdma_cm. Prefers IPv4, and skips link-local IPv6
+/// addresses.
 ///
 /// Errors: [`Unavailable`].
 pub fn address_of(name: &str) -> Result<IpAddr, Unavailable> {

@@ -1,4 +1,4 @@
-//! What a link needs of the NIC, made before there is a connection.
+//! The NIC resources of a link, allocated before it connects.
 
 use std::io;
 use std::sync::Arc;

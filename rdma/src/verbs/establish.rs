@@ -1,4 +1,5 @@
-//! How two NICs come to be connected: one side listens, the other asks, and shows a token that it got over the control connection.
+//! RDMA connection setup: one side listens, and the other connects with a token that it received over the
+//! control connection.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +14,7 @@ use super::cm::{Event, Id, Incoming, PRIVATE_BYTES, ReadDepth};
 use crate::announce::MAGIC;
 use crate::error::{LinkError, Why};
 
-/// Bytes of a token.
+/// The size of a token.
 pub const TOKEN_BYTES: usize = 16;
 
 /// Requests for a connection that are neither taken nor turned down, at most; more are turned down.
@@ -37,7 +38,7 @@ fn token(private: &[u8; PRIVATE_BYTES]) -> Option<[u8; TOKEN_BYTES]> {
     (*private == private_data(token)).then_some(token)
 }
 
-/// Where peers' requests for connections come in.
+/// A listener for RDMA connection requests.
 pub struct Listener {
     id: Id,
     stopped: OwnedFd,
@@ -46,10 +47,11 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens at `address`: one of a device's, or a wildcard for all devices of the host. Port 0 has the system choose one. The
-    /// ports are rdma_cm's own, not TCP's.
+    /// Listens at `address`: a device's address, or a wildcard for all devices. With port 0 the system
+    /// chooses one. The ports belong to rdma_cm, not TCP.
     ///
-    /// Errors: [`LinkError::Io`]; [`Unavailable`](super::Unavailable) says better what is missing if there are no devices.
+    /// Errors: [`LinkError::Io`]. If there are no devices, [`Unavailable`](super::Unavailable) gives a more
+    /// precise cause.
     pub fn bind(address: SocketAddr) -> Result<Listener, LinkError> {
         let id = Id::new().map_err(LinkError::io("open the RDMA connection manager"))?;
         id.bind(address).map_err(LinkError::io("bind the RDMA address"))?;
@@ -59,17 +61,17 @@ impl Listener {
         Ok(Listener { id, stopped, undecided: Arc::default() })
     }
 
-    /// Where it listens.
+    /// The bound address.
     ///
     /// Errors: [`LinkError::Io`].
     pub fn address(&self) -> Result<SocketAddr, LinkError> {
         self.id.address().map_err(LinkError::io("read the RDMA listener's address"))
     }
 
-    /// Waits for the next request of a peer that speaks this protocol; none once [`stop`](Listener::stop) was called. Others are
-    /// turned down, and so are all beyond 16 that are undecided.
+    /// Waits for the next connection request, or returns `None` once [`stop`](Listener::stop) has been
+    /// called. Rejects requests of other protocols, and any beyond 16 pending ones.
     ///
-    /// Errors: [`LinkError::Io`] if nothing more will come.
+    /// Errors: [`LinkError::Io`], or [`LinkError::Closed`] if the device was removed. Both are permanent.
     pub fn accept(&self) -> Result<Option<Request>, LinkError> {
         loop {
             let mut fds = [readable(&self.id), readable(&self.stopped)];
@@ -102,7 +104,8 @@ impl Listener {
         }
     }
 
-    /// Ends [`accept`](Listener::accept), now and for ever; from any thread.
+    /// Makes the current and all later calls of [`accept`](Listener::accept) return. Callable from any
+    /// thread.
     pub fn stop(&self) {
         // Fails only when the count is full, and then it is not 0 either.
         let _ = rustix::io::write(&self.stopped, bytemuck::bytes_of(&1u64));
@@ -125,9 +128,9 @@ impl Drop for Undecided {
     }
 }
 
-/// A peer that wants to be connected. [`link`](super::link) takes it; dropping it turns it down.
+/// A connection request. [`link`](super::link) accepts it, and dropping it rejects it.
 pub struct Request {
-    /// What the peer shows to say which of the peers it is.
+    /// The token that identifies the peer.
     pub token: [u8; TOKEN_BYTES],
     pub(super) depth: ReadDepth,
     // Turned down by the kernel when it goes without having been taken.
@@ -136,13 +139,12 @@ pub struct Request {
     undecided: Undecided,
 }
 
-/// A way to a peer, not yet a connection. [`link`](super::link) makes it one.
+/// A resolved route to a peer. [`link`](super::link) turns it into a connection.
 pub struct Route(pub(super) Id);
 
-/// Finds the device that leads to a listener at `to`, from the address `from` if there is one.
-/// Takes `timeout` at most.
+/// Resolves the route to a listener at `to`, from the local address `from` if given. Takes at most `timeout`.
 ///
-/// Errors: [`LinkError::Io`]: no device leads there, or the address does not answer.
+/// Errors: [`LinkError::Io`] if no device reaches the address, or it does not respond.
 pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<Route, LinkError> {
     let deadline = Instant::now() + timeout;
     loop {

@@ -1,5 +1,5 @@
-//! What the two sides of a link tell each other over the control connection: the announcement, then for each region in it
-//! where it is and the key that opens it, two words each.
+//! The exchange on the control connection: the announcement, then each region's address and remote key, two
+//! words per region.
 
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;

@@ -1,15 +1,17 @@
-//! What one side posts, and what has become of it. All of it under one lock, so that the order of posting is one order.
+//! One side's posted requests and their completions. One lock covers all of it, so posting has a total order.
 //!
-//! - Requests are numbered as they are posted and end in that order (RC). One in [`SIGNAL_EVERY`], each read, one for each quarter
-//!   of the staging memory, and one while no other is under way is signaled: its completion says that all before it have ended too. So
-//!   whatever fills the queue or the memory contains one that will be heard of, and neither is ever overrun.
-//! - A NIC gives up on a peer that does not answer after so many tries. soft-RoCE does not count them while more is posted: so who posts also looks how
-//!   old the oldest signaled request is ([`OVERDUE`]).
-//! - Rings need a receive at the peer's. Each side posts [`RECEIVES`]; a ring takes one *credit* of [`RINGS_MAX`], and
-//!   the peer gives credits back by the same kind of message once it has taken half of them and posted as many again. A
-//!   ring without a credit is *owed*, once a region, and posted when credits come, which wakes this side's thread. So a peer that is
-//!   stopped takes no rings and delays nothing else, a missing receive never stalls the queue pair, and no wake-up is lost. The messages that
-//!   give credits back need none: each stands for half of [`RINGS_MAX`] at least, so two are under way at most, and these have receives of their own.
+//! - Requests are numbered as they are posted, and complete in that order (RC). These are signaled: one in
+//!   [`SIGNAL_EVERY`], every read, one per quarter of the staging memory, and one whenever no signaled
+//!   request is in flight. A completion implies that all earlier requests have completed. A full queue or
+//!   staging memory thus always contains a signaled request, and neither is overrun.
+//! - A NIC gives up on an unresponsive peer after a number of retries. soft-RoCE does not count them while
+//!   more is posted, so posting also checks the age of the oldest signaled request ([`OVERDUE`]).
+//! - A doorbell consumes a receive at the peer. Each side posts [`RECEIVES`], and a doorbell takes one of
+//!   [`RINGS_MAX`] *credits*. The peer returns credits with the same kind of message, once it has consumed
+//!   and reposted half of them. Without a credit, a doorbell is *owed*, once per region, and is posted when
+//!   returning credits wake this side's thread. So a stopped peer delays nothing else, a missing receive
+//!   never stalls the queue pair, and no wake-up is lost. Credit messages need no credit: each returns at
+//!   least half of [`RINGS_MAX`], so at most two are in flight, and they have their own receives.
 
 use std::collections::VecDeque;
 use std::io;

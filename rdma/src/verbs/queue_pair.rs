@@ -1,7 +1,7 @@
-//! The verbs' objects, owned: each keeps alive what it was made from, so that they go in the right order whoever drops them.
+//! Owned wrappers for verbs objects. Each keeps its parents alive, so they are destroyed in the right order.
 //!
-//! What a NIC reads or writes on its own is only ever memory that is registered at the time ([`Registration`]): a request for
-//! anything else fails, so posting one is safe whatever it says.
+//! A NIC accesses only currently registered memory ([`Registration`]). Any other request fails, so posting is
+//! safe whatever the request contains.
 #![allow(unsafe_code)]
 
 use std::io;
