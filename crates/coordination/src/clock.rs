@@ -3,20 +3,20 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// A moment on this host's clock since boot (`CLOCK_BOOTTIME`), which goes on while the host sleeps: what was held must not
-/// outlive a suspended machine.
+/// An instant on `CLOCK_BOOTTIME`. That clock advances during suspend, so a lease also expires on a suspended
+/// host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Boottime(Duration);
 
 impl Boottime {
-    /// This moment.
+    /// The current instant.
     pub fn now() -> Boottime {
         let now = clock_gettime(ClockId::Boottime);
         let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
         Boottime(Duration::from_secs(seconds) + Duration::from_nanos(u64::try_from(now.tv_nsec).unwrap_or(0)))
     }
 
-    /// Time from now to then; none if it is past.
+    /// The time until this instant; zero if it has passed.
     pub fn remaining(self) -> Duration {
         self.0.saturating_sub(Boottime::now().0)
     }

@@ -1,27 +1,31 @@
-//! Which node is the RW, agreed on through etcd, so that a promotion needs nobody.
+//! Leader election in etcd, for automatic failover. It knows nothing of the log.
 //!
-//! It knows nothing of the log. A node asks for the right to reign ([`Coordinator::acquire`]), checks it before each
-//! acknowledgement ([`Reign::holds`]), says that it is there ([`Coordinator::announce`]) and follows who reigns
-//! ([`Coordinator::watch`]). Under `/headwater/<cluster>/`:
+//! A node acquires the etcd leader lease ([`Coordinator::acquire`]), checks it before each acknowledgement
+//! ([`Reign::holds`]), announces itself ([`Coordinator::announce`]) and watches the leader key
+//! ([`Coordinator::watch`]). The keys are under `/headwater/<cluster>/`:
 //!
-//! | key | lives | JSON |
+//! | key | lifetime | JSON value |
 //! | --- | --- | --- |
-//! | `rw` | as long as its holder's lease | [`Holder`]: who reigns |
-//! | `reign` | for ever | [`Holder`]: who reigned last, and the highest epoch that any of them had |
-//! | `nodes/<node id>` | as long as the node's lease | [`Member`]: a node that is there |
+//! | `rw` | its holder's lease | [`Holder`]: the current primary (RW) |
+//! | `reign` | permanent | [`Holder`]: the last holder, with the highest epoch of any holder |
+//! | `nodes/<node id>` | the node's lease | [`Member`]: a live node |
 //!
-//! At most one node holds `rw` at any moment:
+//! At most one node holds `rw` at any time:
 //!
-//! - etcd gives `rw` to one only, and to another only when the lease is over: a TTL after etcd last heard of its holder.
-//! - The holder counts the same TTL from before it *sent* what etcd answered, less a margin for clocks that run apart, on a
-//!   clock that goes on while the host sleeps. So it stops first, also when it hears nothing at all.
-//! - An etcd that has lost everything gives `rw` away at once. `reign` is gone with it, and by that it is known
-//!   ([`Previous::None`]): who acquires `rw` then waits a whole TTL before it acts. Whoever reigned meanwhile either puts
-//!   `rw` back in time or finds it taken and stops.
+//! - etcd grants `rw` to one node, and to the next only when the lease expires: one TTL after the holder's
+//!   last renewal.
+//! - The holder counts the same TTL from before it *sent* the renewal, less a margin for clock drift, on a
+//!   clock that advances during suspend. It therefore stops first, even if it receives no response.
+//! - An etcd that has lost its data grants `rw` at once. The missing `reign` key reveals this
+//!   ([`Previous::None`]), and the new holder waits a full TTL before it acts. Meanwhile the previous holder
+//!   either restores `rw` in time, or finds it taken and stops.
 //!
-//! What this rests on: the same TTL on every node; nobody who deletes `rw` by hand or restores etcd from a backup while a
-//! node reigns (stop the RW first); an etcd that does not end leases early: with several members, 3.4 and 3.5 before 3.5.13
-//! could, when a leader was replaced without noticing it.
+//! This assumes that:
+//!
+//! - Every node uses the same TTL.
+//! - No operator deletes `rw` or restores etcd from a backup while a node holds the lease. Stop the RW first.
+//! - etcd does not expire leases early. Multi-member clusters of 3.4, and of 3.5 before 3.5.13, could do so
+//!   when a leader was replaced without noticing it.
 
 mod access;
 mod clock;
@@ -56,7 +60,7 @@ const TTL_MIN: Duration = Duration::from_secs(1);
 /// The longest TTL: what remains of longer leases, etcd may write down now and then, and count from there after a restart.
 const TTL_MAX: Duration = Duration::from_secs(300);
 
-/// One cluster's place in etcd. Clones are the same.
+/// A handle to one cluster's keys in etcd. Clones share their connections.
 #[derive(Clone)]
 pub struct Coordinator {
     etcd: Arc<Etcd>,
@@ -65,11 +69,14 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// The place of `cluster` in the etcd that is served at `endpoints` (`host:port` or `http://host:port`, of any of its
-    /// members), with leases of `ttl` (1 s to 5 min, the same on every node; etcd may have a minimum of its own, mostly 2 s,
-    /// and then a holder that is gone is missed so much later).
+    /// Creates a handle for `cluster`. `endpoints` are any of etcd's members, as `host:port` or
+    /// `http://host:port`.
     ///
-    /// It does not wait for etcd: a node starts also while etcd is away. [`Error::Invalid`] where an argument cannot be used.
+    /// `ttl` is the lease duration: 1 s to 5 min, and the same on every node. If etcd's own minimum (usually
+    /// 2 s) is longer, a lost holder is detected correspondingly later.
+    ///
+    /// Does not wait for etcd, so a node can start during an etcd outage. Returns [`Error::Invalid`] for an
+    /// invalid argument.
     pub async fn connect(endpoints: &[String], cluster: &str, ttl: Duration) -> Result<Coordinator, Error> {
         Coordinator::connect_with(endpoints, cluster, ttl, Security::default()).await
     }

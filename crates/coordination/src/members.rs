@@ -8,7 +8,7 @@ use crate::etcd::{Etcd, Task, keep_alive};
 use crate::record::{from_kv, to_json};
 use crate::{Coordinator, Error, Member};
 
-/// That a node is there. Dropped, it is forgotten when the TTL is over.
+/// A node's registration in etcd. Once dropped, it expires within a TTL.
 pub struct Announcement {
     member: watch::Sender<Member>,
     _task: Task,
@@ -29,7 +29,7 @@ impl Coordinator {
         Announcement { member, _task: Task(tokio::spawn(announce(self.etcd.clone(), key, wanted))) }
     }
 
-    /// The nodes that are there, or were less than a TTL ago, in the order of their ids.
+    /// The nodes that are live, or were less than a TTL ago, ordered by id.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let nodes = self.keys.nodes.as_str();
         let ask = |client: Client| async move {

@@ -6,27 +6,27 @@ use uuid::Uuid;
 
 use crate::Error;
 
-/// A node that reigns, reigned, or would: the value of `rw` and `reign`.
+/// A current, previous or prospective holder of the leader lease: the value of `rw` and `reign`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Holder {
     /// The node's id.
     pub node: Uuid,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
-    /// Where it serves.
+    /// Its address.
     pub address: String,
-    /// The epoch of its reign, as far as it knows.
+    /// Its epoch as the RW, as far as it knows.
     pub epoch: Epoch,
 }
 
-/// A node that is there: the value of `nodes/<node id>`.
+/// A live node: the value of `nodes/<node id>`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
     /// The node's id.
     pub node: Uuid,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
-    /// Where it serves.
+    /// Its address.
     pub address: String,
     /// The epoch that it follows.
     pub epoch: Epoch,
@@ -34,13 +34,13 @@ pub struct Member {
     pub received: Lsn,
 }
 
-/// Who reigned before, as etcd knows it.
+/// What etcd has recorded about earlier holders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Previous {
-    /// Nobody. To a node that has heard of an epoch, etcd has then lost everything, also a reign that may go on: before it acts,
-    /// that node waits a whole TTL and sees that it still holds.
+    /// No holder. If the node knows of an epoch, etcd has lost its data, possibly with a lease that is still
+    /// in use. The node must then wait a full TTL, and check that it still holds the lease, before it acts.
     None,
-    /// Somebody, and no epoch before was above this one.
+    /// The highest epoch of any earlier holder.
     Epoch(Epoch),
 }
 

@@ -11,10 +11,11 @@ use crate::record::{from_kv, to_json};
 use crate::{Boottime, Coordinator, Error, Holder, NotAcquired, Previous};
 use headwater_protocol::Epoch;
 
-/// The right to reign, as long as it holds. Dropped, it is left to run out: nobody else gets it before the TTL is over.
+/// The etcd leader lease. If dropped, it is left to expire: no other node acquires it before the TTL has
+/// passed.
 ///
-/// It is over once and for all when etcd could not be reached for a TTL (less an eighth), when somebody else has it, or when
-/// it was given up; then [`Reign::holds`] is false for ever and [`Reign::lost`] returns.
+/// It ends permanently when etcd has been unreachable for seven eighths of the TTL, when another node holds
+/// the key, or when it is released. From then on [`Reign::holds`] is false and [`Reign::lost`] returns.
 pub struct Reign {
     previous: Previous,
     predecessor: Option<Holder>,
@@ -26,10 +27,10 @@ pub struct Reign {
 }
 
 impl Coordinator {
-    /// Acquires `rw` for `candidate`, if nobody has it, and writes down in `reign` that it did. Keeps it from then on, in a
-    /// task of the runtime that this is called in.
+    /// Acquires `rw` for `candidate` if it is vacant, and records that in `reign`. A task on the current
+    /// runtime then renews the lease.
     ///
-    /// See [`Reign::previous`] for what must be done before it acts.
+    /// See [`Reign::previous`] for what the holder must do before it acts.
     pub async fn acquire(&self, candidate: Holder) -> Result<Reign, NotAcquired> {
         loop {
             let (rw, last) = self.reigns().await?;
@@ -58,7 +59,7 @@ impl Coordinator {
         }
     }
 
-    /// Who reigned last, whether or not it still does; none if nobody ever did.
+    /// The last holder, whether or not it still holds the lease; `None` if there never was one.
     pub async fn last(&self) -> Result<Option<Holder>, Error> {
         let (_, last) = self.reigns().await?;
         last.as_ref().map(from_kv).transpose()
@@ -146,7 +147,8 @@ fn only_kv(answer: TxnOpResponse) -> Option<KeyValue> {
 }
 
 impl Reign {
-    /// Who reigned before. After [`Previous::None`] a node that has heard of an epoch waits [`Coordinator::ttl`] before it acts.
+    /// What etcd had recorded about earlier holders. After [`Previous::None`], a node that knows of an epoch
+    /// must wait [`Coordinator::ttl`] before it acts.
     pub fn previous(&self) -> Previous {
         self.previous
     }
@@ -156,33 +158,38 @@ impl Reign {
         self.predecessor.as_ref()
     }
 
-    /// Whether it holds at this moment: to be asked before each acknowledgement. A load and a look at the clock; from any thread.
+    /// Whether the lease is valid now. Call it before each acknowledgement, from any thread; it costs an
+    /// atomic load and a clock read.
     ///
-    /// Nobody else has it, unless this thread is held up for an eighth of the TTL after the answer.
+    /// If true, no other node holds the lease, unless this thread then stalls for an eighth of the TTL.
     pub fn holds(&self) -> bool {
         self.validity.holds()
     }
 
-    /// How long it holds if nothing more is heard of etcd. It moves on every twentieth of a TTL.
+    /// When the lease expires unless it is renewed. Renewals happen every twentieth of the TTL.
     pub fn valid_until(&self) -> Boottime {
         self.validity.until()
     }
 
-    /// Returns when it is over: as soon as it does not hold any more, on a host that was not asleep.
+    /// Returns when the lease has ended. This is immediate, unless the host was suspended.
     pub async fn lost(&self) {
         // Nothing is ever sent: it changes by being closed.
         let _ = self.over.clone().changed().await;
     }
 
-    /// Writes the epoch that has begun into `rw` and `reign`. At [`Error::Unavailable`] it may have been written.
+    /// Records the epoch that has started in `rw` and `reign`. After [`Error::Unavailable`] the outcome is
+    /// unknown.
     pub async fn set_epoch(&self, epoch: Epoch) -> Result<(), Error> {
         let (answer, answered) = oneshot::channel();
         self.orders.send(Order::SetEpoch(epoch, answer)).await.map_err(|_| Error::Over)?;
         answered.await.map_err(|_| Error::Over)?
     }
 
-    /// Gives it up, so that somebody else can have it at once: nothing may be acknowledged any more. It is over, whatever is
-    /// returned; at an error `rw` may stay until the TTL is over. Nothing is done where it was over before.
+    /// Releases the lease, so that another node can acquire it at once. The caller must acknowledge nothing
+    /// more.
+    ///
+    /// The lease ends whatever the result; after an error, `rw` may remain until the TTL has passed. Does
+    /// nothing if the lease has already ended.
     pub async fn resign(&self) -> Result<(), Error> {
         let (answer, answered) = oneshot::channel();
         if self.orders.send(Order::Resign(answer)).await.is_err() {

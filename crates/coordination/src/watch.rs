@@ -10,11 +10,11 @@ use crate::record::from_kv;
 use crate::{Coordinator, Error, Holder};
 
 impl Coordinator {
-    /// Who reigns, now and whenever that changes. It never ends.
+    /// An endless stream of the lease's holder: the current one, then each change.
     ///
-    /// - `None` is what etcd's members agree on: that etcd cannot be reached is not a change.
-    /// - Two in a row always differ. What lasts only a moment may be left out; what lasts is never.
-    /// - A watch that has gone deaf is found out within a third of a TTL.
+    /// - `None` means that etcd's members agree that the key is vacant. An unreachable etcd yields no item.
+    /// - Consecutive items differ. A short-lived value may be skipped, but a lasting one never is.
+    /// - A change that a stalled watch misses is detected within a third of the TTL.
     pub fn watch(&self) -> BoxStream<'static, Option<Holder>> {
         let (sender, seen) = watch::channel(None);
         let task = Task(tokio::spawn(follow(self.etcd.clone(), self.keys.rw.clone(), sender)));

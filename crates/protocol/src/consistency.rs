@@ -13,14 +13,14 @@ use crate::Lsn;
 /// Written `strong`, `at-least:LSN`, `bounded:TIME` or `eventual`. Parsing ignores letter case and also accepts `bounded 50ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
-    /// Linearizable: everything acknowledged before the read was sent is in it (R1–R6).
+    /// Linearizable: reflects every write acknowledged before the read was sent (R1–R6).
     #[default]
     Strong,
-    /// Everything up to a position from an earlier reply is in it (read your writes, monotonic reads).
+    /// Reflects the log up to an LSN from an earlier response (read your writes, monotonic reads).
     AtLeast(Lsn),
-    /// At most this much older than a strong read would be.
+    /// At most this much staler than a strong read.
     Bounded(Duration),
-    /// Whatever the node has.
+    /// The node's current state, however stale.
     Eventual,
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for Consistency {
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum Served {
-    /// By the RW, from what is visible there.
+    /// By the RW, from its visible state.
     Rw = 0,
     /// By an RO from its current state (`eventual`, or `at-least` a position it had reached).
     Local = 1,

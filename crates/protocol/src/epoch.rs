@@ -6,20 +6,20 @@ use uuid::Uuid;
 
 use crate::Lsn;
 
-/// The reign of one RW; every record, handshake and timestamp carries it.
+/// One run of one RW. Every record, handshake and timestamp carries its epoch.
 ///
-/// A promotion begins the next *term*, of [`Epoch::TERM`] epochs. Within its term an RW that starts again begins the epoch after its last,
-/// and asks nobody: it may be cut off from all who know that it has been succeeded. However often it does that, what it begins comes before
-/// its successor's.
+/// A promotion starts the next *term*, of [`Epoch::TERM`] epochs. A restarted RW starts the next epoch of its
+/// own term without coordination, because it may be cut off from every node that knows it has been
+/// superseded. However often it restarts, its epochs precede its successor's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(u64);
 
 impl Epoch {
-    /// No epoch yet: what a node holds that has never heard of one.
+    /// No epoch: the value on a node that knows of none yet.
     pub const NONE: Epoch = Epoch(0);
 
-    /// The epoch of that number.
+    /// The epoch with this number.
     pub const fn new(number: u64) -> Epoch {
         Epoch(number)
     }
@@ -29,22 +29,22 @@ impl Epoch {
         self.0
     }
 
-    /// Epochs of a term.
+    /// The number of epochs in a term.
     pub const TERM: u64 = 1_000_000;
 
-    /// The epoch that follows.
+    /// The next epoch.
     #[must_use]
     pub const fn next(self) -> Epoch {
         Epoch(self.0 + 1)
     }
 
-    /// The first epoch of the next term: what a promotion begins.
+    /// The first epoch of the next term, which a promotion starts.
     #[must_use]
     pub const fn next_term(self) -> Epoch {
         Epoch((self.0 / Epoch::TERM + 1) * Epoch::TERM)
     }
 
-    /// Whether it is one that only a promotion begins.
+    /// Whether this is the first epoch of a term, which only a promotion starts.
     pub const fn begins_term(self) -> bool {
         self.0 > 0 && self.0.is_multiple_of(Epoch::TERM)
     }
@@ -56,26 +56,28 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// Where an epoch begins and what it continues.
+/// Where an epoch starts, and which log it continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EpochStart {
-    /// The epoch that begins.
+    /// The new epoch.
     pub epoch: Epoch,
-    /// LSN at which its first record (the epoch-start record) begins: past anything the epoch before can have handed out (E2).
+    /// The start of its epoch-start record: past every LSN that the previous epoch can have assigned (E2).
     pub start: Lsn,
-    /// LSN at which the log of the epochs before it ends.
+    /// The end of the previous epoch's log.
     pub previous_end: Lsn,
     /// The chained checksum at `previous_end`.
     pub previous_chain: u64,
-    /// How long an RO may read strongly under this epoch after the clock that the RW last gave back to it, ms; the next epoch begins when this
-    /// has run out everywhere (E3, R6).
+    /// The epoch lease in ms: how long an RO may serve strong reads after the clock reading that the RW last
+    /// echoed. The next epoch starts once all these leases have expired (E3, R6).
     pub lease_ms: u64,
-    /// The node that reigns: two that begin the same epoch at the same place have different histories from its first record on.
+    /// The RW's node id. If two nodes start the same epoch at the same LSN, it makes their histories differ
+    /// from the first record on.
     pub node: Uuid,
 }
 
 impl EpochStart {
-    /// How long after the end of its RW somebody may still read strongly under it: a lease, and a quarter for clocks that run apart (E3).
+    /// How long ROs may still serve strong reads in this epoch after its RW has stopped: one lease, plus a
+    /// quarter for clock drift (E3).
     pub fn outlives_rw(&self) -> Duration {
         let lease = Duration::from_millis(self.lease_ms);
         lease + lease / 4
@@ -84,13 +86,14 @@ impl EpochStart {
 
 /// All epochs of a log, oldest first. With the chained checksum it identifies a history (E1, E2).
 ///
-/// - Epochs, starts and previous ends grow strictly from one to the next (the first epoch starts at its previous end, 0).
-/// - `start >= previous_end` for each, and it is a segment's beginning.
+/// - Epochs, starts and previous ends increase strictly. The first epoch starts at its previous end, 0.
+/// - Each `start` is on a segment boundary, and `start >= previous_end`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct History(pub Vec<EpochStart>);
 
 impl History {
-    /// Whether a log in segments of so many bytes can have it. Of one that comes from elsewhere nothing else may be asked before.
+    /// Whether the history is valid for a log with this segment size. Check an untrusted history with this
+    /// before calling any other method.
     pub fn is_sound(&self, segment_bytes: u64) -> bool {
         let is_possible = |e: &EpochStart| {
             let placed = e.start.is_possible() && e.start.get().is_multiple_of(segment_bytes);
@@ -110,37 +113,39 @@ impl History {
         self.0.last()
     }
 
-    /// Its number; [`Epoch::NONE`] if there is none.
+    /// The newest epoch's number; [`Epoch::NONE`] if there is none.
     pub fn epoch(&self) -> Epoch {
         self.current().map_or(Epoch::NONE, |current| current.epoch)
     }
 
-    /// Where the record after position `end` begins: `end` itself, or the start of the next epoch where the log
-    /// jumps there.
+    /// The start of the record after position `end`: `end` itself, or the next epoch's start if the log jumps
+    /// there.
     pub fn next_start(&self, end: Lsn) -> Lsn {
         self.0.iter().find(|e| e.previous_end == end && e.start > end).map_or(end, |e| e.start)
     }
 
-    /// Whether an epoch begins after that record: then the log up to there is a prefix of this one, also where its bytes are gone.
+    /// Whether an epoch starts right after `last`. The log up to `last` is then a prefix of this one, even if
+    /// those bytes have been deleted.
     pub fn continues(&self, last: &LastRecord) -> bool {
         self.0
             .iter()
             .any(|e| e.start > Lsn::ZERO && (e.previous_end, e.previous_chain) == (last.lsn, last.chain))
     }
 
-    /// Whether a record of this log can end there, by its epochs alone.
+    /// Whether a record of this log can end at `end`, judging by the epochs alone.
     pub fn has(&self, end: Lsn) -> bool {
         self.0.iter().any(|e| e.start < end && self.end_of_epoch_at(e.start).is_none_or(|last| end <= last))
     }
 
-    /// Where the log goes on at or after `at`: there, or at the next epoch's start; none if there is no epoch.
+    /// The first log position at or after `at`, and its epoch: `at` itself or the next epoch's start. `None`
+    /// if there is no epoch.
     pub fn place(&self, at: Lsn) -> Option<(Lsn, &EpochStart)> {
         let epoch = self.0.iter().find(|e| self.end_of_epoch_at(e.start).is_none_or(|end| at < end))?;
         Some((at.max(epoch.start), epoch))
     }
 
-    /// Whether that record is none of this log, by its epochs alone: for where its bytes are gone. It has no such epoch, or that one ended
-    /// before the record, or with another.
+    /// Whether the epochs alone prove that `last` is not in this log: its epoch is unknown, or ended before
+    /// it or with another record. Useful when the log's bytes have been deleted.
     pub fn excludes(&self, last: &LastRecord) -> bool {
         let Some(epoch) = self.0.iter().position(|e| e.epoch == last.epoch) else {
             return last.lsn > Lsn::ZERO;
@@ -161,12 +166,12 @@ impl History {
         self.0.iter().find(|e| e.start > start).map(|e| e.previous_end)
     }
 
-    /// Bytes of log between two places: what lies between the epochs is none.
+    /// The number of log bytes between two positions, excluding the gaps between epochs.
     pub fn bytes_between(&self, from: Lsn, to: Lsn) -> u64 {
         self.parts_before(to).map(|(start, end)| end.since(start.max(from))).sum()
     }
 
-    /// The place that has so many bytes of log before `to`; the log's beginning if it has no more.
+    /// The position `bytes` log bytes before `to`, or the log's start if the log is shorter.
     pub fn back(&self, to: Lsn, mut bytes: u64) -> Lsn {
         for (start, end) in self.parts_before(to) {
             let there = end.since(start);
@@ -184,19 +189,19 @@ impl History {
     }
 }
 
-/// The last record up to some place of a log: with it two nodes find out whether the one's history is a prefix of the other's (E1). All zero
-/// before the first record.
+/// The last record up to some log position. Two nodes use it to check that one's history is a prefix of the
+/// other's (E1). All zero before the first record.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct LastRecord {
     /// Its end.
     pub lsn: Lsn,
-    /// Where it begins.
+    /// Its start.
     pub start: Lsn,
     /// The chained checksum after it.
     pub chain: u64,
     /// The epoch that wrote it.
     pub epoch: Epoch,
-    /// When it was appended, ms since 1970; never less than that of a record before it.
+    /// When it was appended, in Unix milliseconds; never less than an earlier record's time.
     #[serde(default)]
     pub time_ms: u64,
 }

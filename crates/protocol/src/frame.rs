@@ -1,13 +1,13 @@
-//! Framing: a connection's opening, and the frames that follow.
+//! Framing: a connection's preamble, and the frames that follow.
 //!
 //! ```text
-//! opening, both ways    8 bytes  which protocol: CLIENT or REPLICATION
-//!                       u16      the newest version that the side speaks
-//!                       u16      the oldest that it speaks; 0 says the same as the newest
-//!                       u8       flags: what the side wants of the other
+//! preamble, both ways   8 bytes  which protocol: CLIENT or REPLICATION
+//!                       u16      the newest supported version
+//!                       u16      the oldest supported version; 0 means the newest
+//!                       u8       flags: LOGIN, TLS_ONLY
 //!                       3 bytes  zero
-//! login                 if both said LOGIN: SCRAM-SHA-256 (RFC 7677), each message a u16 of its bytes and these
-//!                       the client's first has the user's name and a zero before it
+//! login                 if both set LOGIN: SCRAM-SHA-256 (RFC 7677), each message prefixed by a u16 length
+//!                       the client's first message starts with the user name and a zero byte
 //! frame                 u32      bytes that follow this word
 //!                       u8       kind
 //!                       u64      request id
@@ -23,23 +23,23 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::Malformed;
 use crate::limits::FRAME_BYTES_MAX;
 
-/// Bytes of the opening.
+/// The size of the preamble.
 pub const OPENING_BYTES: usize = 16;
-/// The opening's first bytes on a client's connection.
+/// The preamble's first bytes on a client connection.
 pub const CLIENT: [u8; 8] = *b"HDWTRCLI";
-/// The opening's first bytes on an RO's connection to an RW.
+/// The preamble's first bytes on a replication connection.
 pub const REPLICATION: [u8; 8] = *b"HDWTRREP";
-/// The versions of both protocols that this program speaks.
+/// The versions of both protocols that this program supports.
 pub const VERSIONS: Versions = Versions { oldest: 1, newest: 1 };
 
-/// In an opening: from a client that it logs in, from a node that everybody has to.
+/// Preamble flag: a client will authenticate, or a node requires authentication.
 pub const LOGIN: u8 = 1;
-/// In a node's opening: that it speaks with others on its host only, unless by TLS.
+/// Preamble flag: the node requires TLS, except from its own host.
 pub const TLS_ONLY: u8 = 2;
-/// Bytes of a login's message at most.
+/// The maximum size of an authentication message.
 pub const LOGIN_BYTES_MAX: usize = 1024;
 
-/// The versions that a program speaks.
+/// A range of supported protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
     /// The oldest.
@@ -49,8 +49,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The version in which two sides talk: the newest that both speak. So a release that speaks its own version and that of the one before
-    /// can take its place node by node.
+    /// The newest version that both sides support. A release that also supports the previous version can
+    /// therefore be rolled out node by node.
     pub fn common(self, other: Versions) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -70,7 +70,7 @@ impl fmt::Display for Versions {
 /// Bytes of kind and id, which the length word counts.
 pub(crate) const FRAME_FIXED_BYTES: usize = 1 + 8;
 
-/// The opening for a protocol, without flags; these are its byte [`FLAGS_AT`].
+/// The preamble for a protocol, with no flags set in byte [`FLAGS_AT`].
 pub fn opening(protocol: [u8; 8]) -> [u8; OPENING_BYTES] {
     let mut bytes = [0; OPENING_BYTES];
     bytes[..8].copy_from_slice(&protocol);
@@ -79,10 +79,10 @@ pub fn opening(protocol: [u8; 8]) -> [u8; OPENING_BYTES] {
     bytes
 }
 
-/// Where an opening's flags are.
+/// The offset of the flags in the preamble.
 pub const FLAGS_AT: usize = 12;
 
-/// Protocol and versions of an opening.
+/// Decodes the protocol and versions of a preamble.
 pub fn read_opening(bytes: &[u8; OPENING_BYTES]) -> ([u8; 8], Versions) {
     let [p0, p1, p2, p3, p4, p5, p6, p7, n0, n1, o0, o1, ..] = *bytes;
     let newest = u16::from_le_bytes([n0, n1]);
@@ -96,15 +96,16 @@ pub fn read_opening(bytes: &[u8; OPENING_BYTES]) -> ([u8; 8], Versions) {
 /// A frame split off a connection's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The message kind.
     pub kind: u8,
     /// The request's id.
     pub id: u64,
-    /// The rest.
+    /// The message body.
     pub body: Bytes,
 }
 
-/// Splits the first frame off `bytes`; none if it is not whole yet. `frame_bytes_max` bounds what is waited for.
+/// Splits the first frame off `bytes`, or returns `None` if it is incomplete. A frame longer than
+/// `frame_bytes_max` is an error.
 pub fn split(bytes: &mut BytesMut, frame_bytes_max: usize) -> Result<Option<Frame>, Malformed> {
     let Some(length) = bytes.first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
@@ -121,8 +122,8 @@ pub fn split(bytes: &mut BytesMut, frame_bytes_max: usize) -> Result<Option<Fram
     Ok(Some(Frame { kind: frame.get_u8(), id: frame.get_u64_le(), body: frame }))
 }
 
-/// The id of the first frame in `bytes` and its whole length, if it is one that could be but is longer than
-/// `frame_bytes_max`. Whoever does not take it can then say so on that id, and pass over it.
+/// The id and total length of the first frame in `bytes`, if its length is valid for the protocol but exceeds
+/// `frame_bytes_max`. The receiver can then reject that request and skip the frame.
 pub fn oversized(bytes: &[u8], frame_bytes_max: usize) -> Option<(u64, usize)> {
     let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     let id = u64::from_le_bytes(*bytes.get(5..)?.first_chunk()?);
@@ -142,7 +143,7 @@ const UNCOPIED_BYTES_MIN: usize = 1024;
 /// Room that is kept for short things that are to come.
 const KEPT_BYTES: usize = 256 << 10;
 
-/// Bytes on their way out of a connection: short things gathered in one buffer, long data shared, not copied.
+/// A connection's output queue. Small items are copied into one buffer, and large ones are shared.
 #[derive(Default)]
 pub struct Outgoing {
     /// What goes first.

@@ -1,9 +1,10 @@
-//! The words of Headwater and the bytes that stand for them: no I/O, no threads.
+//! Headwater's shared types and their encodings. It has no threads or clock, and no I/O beyond one message on
+//! a given stream.
 //!
 //! Everything that two processes must agree on is defined here once: positions and names ([`Lsn`], [`Epoch`],
-//! [`Seqno`], [`ShardName`]), the frames between a client and a node ([`request`], [`response`], [`frame`]), the
-//! messages by which an RO attaches to an RW ([`replication`]), and where the words lie in the memory that they
-//! share ([`regions`]).
+//! [`Seqno`], [`ShardName`]), the frames between a client and a node ([`request`], [`response`], [`frame`]),
+//! the handshake by which a read replica (RO) attaches to the primary (RW) ([`replication`]), and the layout
+//! of the memory that they share ([`regions`]).
 
 pub mod limits;
 mod lsn;

@@ -1,32 +1,32 @@
-//! Every bound that both sides of a wire rely on, and how they relate.
+//! The limits that both sides of a connection rely on.
 
 use std::ops::RangeInclusive;
 
-/// Bytes of a shard's name.
+/// The maximum length of a shard name.
 pub const SHARD_NAME_BYTES_MAX: usize = 1024;
 
-/// Bytes of an entry unless a node is configured otherwise: 16 MiB.
+/// The default maximum entry size: 16 MiB.
 pub const ENTRY_BYTES_MAX_DEFAULT: usize = 16 << 20;
 
-/// Bytes of an entry that no configuration can exceed: 64 MiB.
+/// The maximum entry size in any configuration: 64 MiB.
 pub const ENTRY_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of a cluster's name; at least 1.
+/// The maximum length of a cluster name; the minimum is 1.
 pub const CLUSTER_NAME_BYTES_MAX: usize = 64;
 
-/// Bytes of the log in a segment file, a power of two.
+/// The valid sizes of a segment's log data. The size must be a power of two.
 pub const SEGMENT_BYTES: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
-/// Bytes of any frame between client and node, the length word not counted.
+/// The maximum size of a frame between client and node, excluding the length word.
 pub const FRAME_BYTES_MAX: usize = 80 << 20;
 
-/// Entries of one scan.
+/// The maximum number of entries in a scan response.
 pub const SCAN_ENTRIES_MAX: u32 = 100_000;
 
-/// Bytes of data in one scan's answer. One entry is always given, however large.
+/// The maximum data size of a scan response. The first entry is returned whatever its size.
 pub const SCAN_BYTES_MAX: u32 = 8 << 20;
 
-/// Names of one listing.
+/// The maximum number of names in a shard listing.
 pub const SHARDS_NAMES_MAX: u32 = 10_000;
 
 // A frame carries one entry of the largest size beside a name and a few words, or a scan's worth of entries whose

@@ -2,9 +2,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A byte position in the write-ahead log, always the exclusive end of something: a record's LSN is that of its end.
+/// A log sequence number: a byte position in the write-ahead log. A record's LSN is its exclusive end.
 ///
-/// LSNs are multiples of 8 (the log is made of 64-bit words) and are never used twice, not even by a later epoch (E2).
+/// LSNs are multiples of 8, because the log consists of 64-bit words. They are never reused, even by a later
+/// epoch (E2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Lsn(u64);
@@ -23,8 +24,8 @@ impl Lsn {
         self.0
     }
 
-    /// Whether a log can come here: to a word's border, far enough from the last number for whatever is counted on from there. A position
-    /// from elsewhere is asked this first.
+    /// Whether this is a valid log position: word-aligned, and small enough that advancing it cannot
+    /// overflow. Check an untrusted LSN with this first.
     pub const fn is_possible(self) -> bool {
         self.0.is_multiple_of(size_of::<u64>() as u64) && self.0 <= u64::MAX / 2
     }

@@ -15,43 +15,45 @@ pub struct Pledge {
     pub by: Uuid,
 }
 
-/// What a node is to do.
+/// A control command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case")]
 pub enum Order {
-    /// To the RW: refuse writes, flush and ship what there is, close the log, and reign no more before that epoch.
+    /// To the RW: step down. Reject writes, flush and ship the log, close it, and serve no earlier epoch than
+    /// this.
     StandDown(Pledge),
-    /// To an RO: follow no RW before that epoch, and stay where you stand.
+    /// To an RO: promise to follow no RW of an earlier epoch, and keep the current replication position.
     Pledge(Pledge),
-    /// To an RO that has pledged itself: begin the epoch.
+    /// To an RO that has promised: become the RW of the promised epoch.
     Reign {
-        /// The pledge.
+        /// The promise.
         pledge: Pledge,
-        /// The RW before handed out no LSN past this, as far as is known (E2).
+        /// The previous RW assigned no later LSN, as far as is known (E2).
         handed_out: Lsn,
-        /// The latest list that any of those had who have pledged themselves.
+        /// The latest member list among the nodes that promised.
         members: Members,
     },
-    /// To an RO: the try is given up, and nobody was told to reign by it; what was pledged before holds again. A pledge to it that
-    /// comes later is refused.
+    /// To an RO: the attempt was aborted before any node was promoted, so the previous promise applies again.
+    /// A later request to promise this attempt is rejected.
     Release(Pledge),
     /// To an RO that follows the list's epoch: persist it. To the RW of an earlier epoch: it is superseded.
     Members(Members),
-    /// To the RW: that node will never come back, and is no member any more.
+    /// To the RW: remove a member that will never return.
     Forget {
         /// Its name, address or id.
         node: String,
     },
-    /// To an RO: this is the RW now.
+    /// To an RO: follow this RW.
     Follow {
         /// Its address.
         rw: String,
     },
 }
 
-/// What a node says to an order that it carries out.
+/// A node's acknowledgement of a control command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Obeyed {
-    /// The last record that it has received and keeps; of an RW that stands down, the one that its log will end with, by its LSN.
+    /// The last record that the node has received and keeps. From an RW that steps down, it gives the LSN at
+    /// which the log will end.
     pub received: LastRecord,
 }

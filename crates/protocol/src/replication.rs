@@ -1,20 +1,24 @@
-//! How an RO attaches to an RW: a conversation in JSON behind a length, once per connection; then the link takes over.
+//! The replication handshake: length-prefixed JSON messages, exchanged once per connection before the link
+//! takes over.
 //!
 //! ```text
 //! RO                                   RW
-//! opening (REPLICATION)        ->
-//!                              <-      opening
+//! preamble (REPLICATION)       ->
+//!                              <-      preamble
 //! Hello                        ->
 //!                              <-      Welcome | Refused
 //! Attach                       ->
 //!                              <-      Attached | Refused
 //! ```
 //!
-//! On tcp the RO then opens a second connection and says [`ToRw::Join`] on it; on shm the two exchange their regions over
-//! the UNIX socket on which they spoke; on verbs the RO connects to the RW's RDMA address with the token, and the two exchange their
-//! regions over the TCP connection on which they spoke.
+//! The next step depends on the transport:
 //!
-//! With [`ToRw::Probe`] in place of Attach the same makes a link that is only tried out.
+//! - tcp: the RO opens a second connection and sends [`ToRw::Join`] on it.
+//! - shm: the two sides exchange their regions over the handshake's UNIX socket.
+//! - verbs: the RO connects to the RW's RDMA address with the token, and the two sides exchange their regions
+//!   over the handshake's TCP connection.
+//!
+//! [`ToRw::Probe`] in place of Attach opens a test link in the same way.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -28,35 +32,36 @@ use uuid::Uuid;
 use crate::limits::{CLUSTER_NAME_BYTES_MAX, SEGMENT_BYTES};
 use crate::{CommitMode, Epoch, EpochStart, History, LastRecord, Lsn};
 
-/// How long the other side may take for each step of the conversation.
+/// The timeout for each step of the handshake.
 pub const STEP_MAX: Duration = Duration::from_secs(5);
-/// On a link, a peer that says nothing for this many leases is dead.
+/// A link's peer is considered dead after this many leases of silence.
 pub const SILENT_LEASES: u32 = 6;
-/// Bytes that a ring can have, a power of two.
+/// The valid ring buffer sizes. The size must be a power of two.
 pub const RING_BYTES: RangeInclusive<u64> = 64 << 10..=16 << 30;
-/// How long a lease can be.
+/// The valid lease durations.
 pub const LEASE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(60);
 /// Bytes of one message at most: the history of some 400,000 epochs.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// What an RO says.
+/// A handshake message from an RO.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "kebab-case")]
 pub enum ToRw {
-    /// Who it is.
+    /// Identifies the RO.
     Hello(Hello),
-    /// Where it stands, and by which transport it goes on.
+    /// Requests a link for replication.
     Attach(Attach),
-    /// It only wants to try out a transport.
+    /// Requests a link that only tests a transport.
     Probe {
-        /// Which.
+        /// The transport.
         transport: Transport,
     },
-    /// It is further back than the log that the RW has: it wants the newest checkpoint. What it has of one already it does not want again.
+    /// Requests the newest checkpoint, because the RO is behind the start of the RW's log. Can resume a
+    /// partial download.
     Checkpoint {
-        /// Which one it has begun to fetch: where that one is from; zero if none.
+        /// The start LSN of the partially downloaded checkpoint; zero if there is none.
         from: Lsn,
-        /// Bytes of it that it has.
+        /// The number of bytes already downloaded.
         have: u64,
     },
     /// The second connection of a tcp link.
@@ -66,83 +71,85 @@ pub enum ToRw {
     },
 }
 
-/// Who an RO is.
+/// An RO's identity.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// This process; a node that meets itself knows it by this.
+    /// Its node id, which lets the RW detect a connection to itself or a duplicate id.
     pub node: Uuid,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
     /// Where its clients reach it.
     pub address: String,
     /// The cluster's name, as configured.
     pub cluster: String,
-    /// The cluster that its state is of, if it has any.
+    /// The cluster id of its state, if it has any.
     pub cluster_id: Option<Uuid>,
     /// Whether it keeps a log, and can be promoted.
     pub keeps_log: bool,
-    /// The epoch that it has pledged itself to: it follows none before it.
+    /// The epoch that it has promised. It follows no earlier one.
     pub pledged: Epoch,
 }
 
-/// A node of the cluster that keeps a log: one that can be followed, or be promoted.
+/// A cluster member: a node that keeps a log, and so can be the RW or be promoted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// The node, as its data directory names it.
+    /// The node id from its data directory.
     pub node: Uuid,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
     /// Where its clients and ROs reach it.
     pub address: String,
-    /// Whether a commit may rest on it: whoever can be promoted without it would know that it is missing (E4).
+    /// Whether it counts toward the commit quorum: any promotion without it would know that it is missing
+    /// (E4).
     pub counts: bool,
 }
 
-/// The nodes of a cluster that keep a log, as an RW has written them down. Of two lists the later one holds.
+/// The member list, as an RW persisted it. A later list supersedes an earlier one.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Members {
     /// The epoch of that RW.
     pub epoch: Epoch,
-    /// How often it had changed the list by then.
+    /// How many times that RW had changed the list.
     pub revision: u64,
-    /// All of them: the RW is one, and so is whoever has the list.
+    /// All members, including the RW and the node that holds the list.
     pub nodes: Vec<Member>,
 }
 
 impl Members {
-    /// Grows from one list to the next.
+    /// The list's version, which increases with every change.
     pub fn version(&self) -> (Epoch, u64) {
         (self.epoch, self.revision)
     }
 
-    /// All but `node`, and but whoever was at its address before it, with a disk that is lost: there it would find itself.
+    /// The members other than `node`. Also omits any member at `address`, such as a predecessor whose disk
+    /// was lost, because that address leads to `node` itself.
     pub fn others<'a>(&'a self, node: Uuid, address: &'a str) -> impl Iterator<Item = &'a Member> {
         self.nodes.iter().filter(move |member| member.node != node && member.address != address)
     }
 }
 
-/// Where an RO stands (E1).
+/// An RO's replication position (E1).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Stand {
     /// The last record that it applied.
     pub applied: LastRecord,
-    /// The last record that it received and keeps: that one, or one of the unapplied records after it.
+    /// The last record that it received and keeps: `applied`, or an unapplied record after it.
     pub received: LastRecord,
 }
 
-/// How an RO attaches.
+/// An RO's request to attach.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attach {
-    /// Where it stands.
+    /// Its replication position.
     #[serde(flatten)]
     pub stand: Stand,
-    /// By which transport it goes on.
+    /// The chosen transport.
     pub transport: Transport,
-    /// Why not a better one; empty if there is none.
+    /// Why no better transport is used; empty if there is none.
     pub why: String,
 }
 
-/// What a link is carried by.
+/// A link's transport.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {
@@ -154,81 +161,84 @@ pub enum Transport {
     Tcp,
 }
 
-/// What an RW says.
+/// A handshake message from an RW.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "kebab-case")]
 pub enum ToRo {
-    /// What there is to attach to.
+    /// Describes the RW and its log.
     Welcome(Box<Welcome>),
-    /// The link can be made.
+    /// The request is accepted, and the link can be opened.
     Attached {
-        /// Names the link on its second connection.
+        /// Identifies the link on its second connection.
         token: Uuid,
-        /// Whether the RO may keep what it received and did not apply: it is in this log, which goes on after it. If not, the RO drops it, and
-        /// the log goes on after what it applied.
+        /// Whether the RO may keep its received but unapplied records, because they are in the RW's log.
+        /// Shipping then resumes after them. Otherwise the RO drops them, and shipping resumes at its applied
+        /// LSN.
         keeps: bool,
     },
-    /// The checkpoint follows, as it is in its file, on the same connection.
+    /// The checkpoint file follows verbatim on the same connection.
     Checkpoint {
-        /// Where it is from.
+        /// The checkpoint's start LSN.
         from: Lsn,
-        /// The byte at which it goes on: what the RO has, if it is the same; else 0.
+        /// The file offset of the first byte sent: the size of the RO's partial download of this checkpoint,
+        /// or 0.
         at: u64,
-        /// Bytes of the whole file.
+        /// The size of the whole file.
         bytes: u64,
     },
-    /// It cannot.
+    /// The request is rejected.
     Refused {
-        /// Why, as the RO should take it.
+        /// The machine-readable reason.
         refusal: Refusal,
-        /// Why, for people.
+        /// The human-readable reason.
         message: String,
-        /// Where the RW is, if another node is known to be it; else empty.
+        /// The RW's address, if another node is known to be the RW; otherwise empty.
         rw: String,
     },
 }
 
-/// What there is to attach to.
+/// An RW's description of itself and its log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Welcome {
-    /// The RW's process.
+    /// The RW's node id.
     pub node: Uuid,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
     /// Where clients reach it.
     pub address: String,
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: Uuid,
-    /// The nodes of the cluster that keep a log, the RO among them if it does.
+    /// The member list, including the RO if it keeps a log.
     pub members: Members,
-    /// What a write waits for that does not say.
+    /// The default commit mode.
     pub commit: CommitMode,
     /// Every epoch up to the RW's own.
     pub history: History,
-    /// Bytes of the log in one segment file, the same on both sides.
+    /// The log bytes per segment, the same on both sides.
     pub segment_bytes: u64,
-    /// Bytes of the ring, the same on both sides.
+    /// The ring buffer size, the same on both sides.
     pub ring_bytes: u64,
-    /// Slots of the timestamp table for shards.
+    /// The number of shard slots in the timestamp table.
     pub shard_slots: u32,
-    /// Slots of the timestamp table for pages.
+    /// The number of page slots in the timestamp table.
     pub page_slots: u32,
-    /// Seqnos of a page.
+    /// The number of seqnos per page.
     pub page_entries: u32,
-    /// The boot of the RW's host: the same as the RO's where both are on one host.
+    /// The boot id of the RW's host. It equals the RO's if both are on one host.
     pub boot_id: String,
     /// The UNIX socket by which the RO reaches the RW on that host.
     pub shm_socket: Option<String>,
-    /// Where the RW takes RDMA connections: addresses of its devices' ports, to be tried in this order. The port is rdma_cm's, not TCP's.
+    /// The RW's RDMA listener addresses, in the order to try. The ports belong to rdma_cm, not TCP.
     pub verbs: Vec<SocketAddr>,
-    /// Why there are none, if so.
+    /// Why `verbs` is empty, if it is.
     pub no_verbs: String,
 }
 
 impl Welcome {
-    /// What in it cannot be, for people; none if it makes sense. The layout of the timestamp table is not looked at.
+    /// Describes the first invalid value, or returns `None` if all are valid. Does not check the layout of
+    /// the timestamp table.
     pub fn nonsense(&self) -> Option<String> {
         if !(1..=CLUSTER_NAME_BYTES_MAX).contains(&self.cluster.len()) {
             Some(format!("invalid cluster name length: {} bytes", self.cluster.len()))
@@ -245,45 +255,46 @@ impl Welcome {
         }
     }
 
-    /// The RW's epoch; none of a peer that makes no sense.
+    /// The RW's epoch; `None` only if the message is invalid.
     pub fn epoch(&self) -> Option<&EpochStart> {
         self.history.current()
     }
 
-    /// How long an RO may read strongly after the clock that the RW last gave back to it (E3, R6).
+    /// The epoch lease: how long an RO may serve strong reads after the clock reading that the RW last echoed
+    /// (E3, R6).
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.epoch().map_or(0, |epoch| epoch.lease_ms))
     }
 }
 
-/// Why an RO may not attach.
+/// Why an RO is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Refusal {
-    /// The node is no RW.
+    /// The node is not the RW.
     NotRw,
     /// The RW or an attached RO has the same node id (F3).
     Itself,
-    /// Another cluster.
+    /// The RO belongs to another cluster.
     OtherCluster,
     /// The RO's history is not a prefix of the RW's (E1).
     Diverged,
-    /// Something in the message cannot be.
+    /// The message is invalid.
     Invalid,
     /// The RW is stopping.
     Stopping,
-    /// The log that the RW has begins after where the RO stands: it is to fetch a checkpoint (S4).
+    /// The RO is behind the start of the RW's log, and must fetch a checkpoint (S4).
     TooFarBack,
 }
 
 impl Refusal {
-    /// Whether asking again can end otherwise without anyone doing anything.
+    /// Whether a retry can succeed without operator action.
     pub fn is_transient(self) -> bool {
         matches!(self, Refusal::Stopping | Refusal::NotRw)
     }
 }
 
-/// Writes one message; none of it if it is longer than what is received.
+/// Writes one message. Writes nothing if it exceeds the receiver's size limit.
 pub fn send<M: Serialize>(stream: &mut impl Write, message: &M) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
     let length = u32::try_from(json.len()).map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! What a client asks of a node.
+//! Client requests.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ use crate::frame::{FRAME_FIXED_BYTES, put_frame_start};
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{CommitMode, Consistency, Lsn, Malformed, Seqno, ShardName};
 
-/// One request with what every request carries.
+/// A request with its id and deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestFrame {
-    /// Chosen by the client, given back in the response; unique among the requests in flight on a connection.
+    /// Chosen by the client and echoed in the response; unique among a connection's requests in flight.
     pub id: u64,
-    /// How long the client waits, ms from the request's arrival at the node; 0 is the node's default.
+    /// The timeout in ms from the request's arrival at the node; 0 selects the node's default.
     pub deadline_ms: u32,
-    /// What is asked.
+    /// The operation.
     pub request: Request,
 }
 
-/// The operations of the contract, and what people need beside them.
+/// The shard operations and the administrative requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// The entry with the largest seqno.
     Head {
         /// The shard.
         shard: ShardName,
-        /// How fresh.
+        /// The consistency level.
         consistency: Consistency,
     },
     /// Entries with seqno ≥ `from`, ascending.
@@ -35,44 +35,44 @@ pub enum Request {
         shard: ShardName,
         /// Lowest seqno wanted.
         from: Seqno,
-        /// Entries at most.
+        /// The maximum number of entries.
         limit: u32,
-        /// Bytes of data at most; one entry is given however large.
+        /// The maximum data size. The first entry is returned whatever its size.
         bytes_max: u32,
-        /// How fresh.
+        /// The consistency level.
         consistency: Consistency,
     },
     /// Names of shards, in order.
     Shards {
-        /// What the names begin with; empty for all.
+        /// The prefix of the names; empty for all.
         prefix: String,
         /// Names after this one; empty for the first page.
         after: String,
-        /// Names at most.
+        /// The maximum number of names.
         limit: u32,
-        /// How fresh.
+        /// The consistency level.
         consistency: Consistency,
     },
     /// Appends `data` iff `expected` is the head, or the shard was never written and `expected` is none.
     CompareAndSet {
         /// The shard.
         shard: ShardName,
-        /// The head that the writer built on.
+        /// The expected head.
         expected: Option<Seqno>,
         /// The new entry's bytes.
         data: Bytes,
-        /// What it waits for; none is the RW's default.
+        /// The commit mode; `None` selects the RW's default.
         commit: Option<CommitMode>,
     },
     /// The administrative first write at a given seqno, for a log that begins past 0. The shard must never have been written.
     Begin {
         /// The shard.
         shard: ShardName,
-        /// Where its log begins.
+        /// The first entry's seqno.
         seqno: Seqno,
         /// The first entry's bytes.
         data: Bytes,
-        /// What it waits for; none is the RW's default.
+        /// The commit mode; `None` selects the RW's default.
         commit: Option<CommitMode>,
     },
     /// Removes entries below `cut`, never the head.
@@ -81,7 +81,7 @@ pub enum Request {
         shard: ShardName,
         /// The new lowest seqno.
         cut: Seqno,
-        /// What it waits for; none is the RW's default.
+        /// The commit mode; `None` selects the RW's default.
         commit: Option<CommitMode>,
     },
     /// Every entry from `from` on, as each becomes visible, until [`Request::Unwatch`] or the connection ends.
@@ -91,12 +91,13 @@ pub enum Request {
         /// The first entry wanted.
         from: Seqno,
     },
-    /// Ends the watch with that request id. It is answered on that id, with [`Response::WatchEnded`](crate::response::Response::WatchEnded).
+    /// Ends a watch. The response, [`Response::WatchEnded`](crate::response::Response::WatchEnded), has the
+    /// watch's request id.
     Unwatch {
         /// The watch's request id.
         watch: u64,
     },
-    /// What the node is and how it does.
+    /// The node's status.
     Status,
     /// JSON of an [`Order`](crate::order::Order).
     Order(Bytes),

@@ -1,4 +1,4 @@
-//! What a node answers.
+//! A node's responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -6,41 +6,41 @@ use crate::frame::Outgoing;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{Entry, Error, Lsn, Malformed, Seqno, Served, ShardName};
 
-/// What a read's answer rests on.
+/// The state that a read reflects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reflects {
-    /// The LSN that the answer reflects: a later read at least this far sees what this one saw.
+    /// The LSN of that state. A later read at this LSN or beyond sees everything that this one saw.
     pub lsn: Lsn,
     /// How it was served.
     pub served: Served,
 }
 
-/// One answer. A watch is answered many times.
+/// One response. A watch receives many.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Response {
-    /// To a head.
+    /// The result of a head request.
     Head {
         /// The head; none if the shard was never written.
         entry: Option<Entry>,
-        /// What it rests on.
+        /// The state that was read.
         reflects: Reflects,
     },
-    /// To a scan.
+    /// The result of a scan.
     Scan {
         /// The entries, ascending, without gaps.
         entries: Vec<Entry>,
-        /// Whether a limit cut them.
+        /// Whether a limit was reached before the last entry.
         more: bool,
-        /// What it rests on.
+        /// The state that was read.
         reflects: Reflects,
     },
-    /// To a listing.
+    /// The result of a shard listing.
     Shards {
         /// The names, in order.
         names: Vec<ShardName>,
-        /// Whether the limit cut them.
+        /// Whether the limit was reached before the last name.
         more: bool,
-        /// What it rests on.
+        /// The state that was read.
         reflects: Reflects,
     },
     /// The write is durable and visible.
@@ -50,32 +50,32 @@ pub enum Response {
         /// The end of its record.
         lsn: Lsn,
     },
-    /// `expected` was not the head: an answer, not an error.
+    /// `expected` was not the head. This is a result, not an error.
     Mismatch {
         /// The head; none if the shard was never written.
         head: Option<Seqno>,
-        /// A read at least this far sees that head.
+        /// A read at this LSN or beyond sees that head.
         lsn: Lsn,
     },
-    /// To a truncate.
+    /// The result of a truncate.
     Truncated {
-        /// Entries removed; 0 where none lay below the cut.
+        /// The number of entries removed; 0 if none were below the cut.
         removed: u64,
         /// The end of its record, or the visible LSN where nothing was removed.
         lsn: Lsn,
     },
-    /// To a watch: the next entries.
+    /// The next entries of a watch.
     Watched {
         /// The entries, following the ones before without a gap.
         entries: Vec<Entry>,
         /// The LSN they reflect.
         lsn: Lsn,
     },
-    /// A watch ended as asked.
+    /// A watch ended at the client's request.
     WatchEnded,
-    /// To a status: JSON of [`NodeStatus`](crate::status::NodeStatus).
+    /// The JSON of a [`NodeStatus`](crate::status::NodeStatus).
     Status(Bytes),
-    /// To an order that is carried out: JSON of [`Obeyed`](crate::order::Obeyed).
+    /// The acknowledgement of a control command: the JSON of an [`Obeyed`](crate::order::Obeyed).
     Obeyed(Bytes),
     /// The request was refused, or its outcome is unknown.
     Error(Error),
@@ -96,7 +96,7 @@ mod kind {
 }
 
 impl Response {
-    /// Appends the frame to `out`; an entry's data goes as it is, without a copy, where it is long enough to be worth it.
+    /// Appends the frame to `out`. Large entries are shared, not copied.
     pub fn encode(&self, id: u64, out: &mut Outgoing) {
         match self {
             Response::Head { entry, reflects } => {

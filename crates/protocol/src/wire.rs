@@ -1,4 +1,4 @@
-//! The few shapes that frames are made of: little-endian integers, and strings and byte runs behind their length.
+//! The primitives of frames: little-endian integers, and length-prefixed strings and bytes.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
