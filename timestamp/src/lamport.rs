@@ -5,32 +5,38 @@ use futures_util::future::Shared;
 use headwater_protocol::Lsn;
 use headwater_sync::Mutex;
 
-/// Nanoseconds of some monotonic clock of this node, the same for all that deal with one [`Lamport`].
+/// Nanoseconds on a monotonic clock of this node. All users of one [`Lamport`] must use the same clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Nanos(pub u64);
 
-/// What a fetch brought.
+/// The result of a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stamp {
-    /// The word's value: everything visible when the fetch was sent has at most this LSN, as far as the word covers it.
+    /// The word's value. No change that the word covers, and that was visible when the fetch was sent, has a
+    /// later LSN.
     pub lsn: Lsn,
     /// When the fetch was sent.
     pub sent_at: Nanos,
 }
 
-/// One word's timestamps on an RO, shared by all reads: a linear Lamport timestamp. `F` is a fetch: a future that sends it when it is first polled.
+/// A linear Lamport timestamp: one word's value on an RO, shared by all reads. `F` is the fetch, a future
+/// that sends its request when first polled.
 ///
-/// - [`Lamport::get`] has at most one fetch under way, and all reads that wait for it carry it on: none of them depends on another's being polled.
-/// - A fetch serves a read if it was *sent* at or after the read's arrival (R1). When it *completed* says nothing:
+/// - [`Lamport::get`] has at most one fetch in flight. Every waiting read drives it, so none depends on
+///   another being polled.
+/// - A fetch serves a read only if it was *sent* at or after the read's arrival (R1). When it *completed* is
+///   irrelevant:
 ///
 ///   ```text
 ///   fetch   sent, 50 | word read: 50 |                              | completes: 50
 ///   RW                               | stamps 60, answers its client |
 ///   read                                                             | arrives, must see 60
 ///   ```
-/// - The cached value and its send time are replaced together, after the value is in (R2). The send time never falls.
 ///
-/// It belongs to one epoch; a new epoch needs new ones (R6). There is one for each slot of the table, so it is small.
+/// - The cached value and its send time are replaced together, after the value has arrived (R2). The send
+///   time never decreases.
+///
+/// It is valid for one epoch only (R6). It is kept small, because there is one per table slot.
 pub struct Lamport<F: Future> {
     state: Mutex<State<F>>,
 }
@@ -56,12 +62,12 @@ impl<F: Future> State<F> {
 }
 
 impl<F: Future> Lamport<F> {
-    /// A word that was never fetched.
+    /// Creates a timestamp that has never been fetched.
     pub fn new() -> Lamport<F> {
         Lamport { state: Mutex::new(State { cached: None, fetch: None }) }
     }
 
-    /// What the last fetch that completed brought.
+    /// The result of the last completed fetch.
     pub fn cached(&self) -> Option<Stamp> {
         self.state.lock().cached
     }
@@ -81,7 +87,7 @@ impl<F: Future> Lamport<F> {
         self.state.lock().cached_since(arrival)
     }
 
-    /// The same as [`Lamport::get`] where a fetch is a load, which takes no time of its own.
+    /// Like [`Lamport::get`], where the fetch is a local load.
     pub fn load<E>(
         &self,
         arrival: Nanos,
@@ -98,12 +104,14 @@ impl<F: Future> Lamport<F> {
         Ok((stamp, false))
     }
 
-    /// A timestamp whose fetch was sent at or after `arrival` (R1), and whether it is another read's: the cached one, or
-    /// that of a fetch made by this call.
+    /// Returns a timestamp whose fetch was sent at or after `arrival` (R1), and whether it came from another
+    /// read's fetch.
     ///
-    /// `now` is the clock that `arrival` was read from. It is called once if this call leads, under the word's lock, just before `fetch`.
+    /// `now` is the clock of `arrival`. If this call sends the fetch, it calls `now` once, under the word's
+    /// lock and just before `fetch`.
     ///
-    /// Errors: those of the fetch, to the call that led. Calls that waited for it go on, one of them leading.
+    /// Errors: those of the fetch, returned only to the call that sent it. Other waiting calls retry, and one
+    /// of them sends the next fetch.
     pub async fn get<E: Clone>(
         &self,
         arrival: Nanos,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Slots that shards or pages can have at most: 16 Mi, which are 128 MiB.
+/// The maximum number of shard slots or page slots: 16 Mi, which take 128 MiB.
 pub const SLOTS_MAX: u32 = 16 << 20;
 
 /// Word index of the epoch whose timestamps the table holds (R6).
@@ -19,30 +19,30 @@ const SHARDS: usize = GLOBAL + 1;
 /// Seed of the hash of a shard's name for its pages, so that shards which share a slot do not also share their pages'.
 const PAGE_SEED: u64 = 1;
 
-/// Where the words of the timestamp table lie, the same on both sides: the RW sends it in the handshake.
+/// The layout of the timestamp table. The RW sends it in the handshake, so both sides agree.
 ///
-/// All numbers are indexes of 64-bit words within the region:
+/// The region consists of these 64-bit words:
 ///
-/// | words | what |
+/// | words | contents |
 /// | --- | --- |
-/// | 0 to [`BELL_WORDS`] | the transport's |
+/// | [`BELL_WORDS`] | the transport's doorbell |
 /// | 1 | epoch |
 /// | 1 | global timestamp |
-/// | `shard_slots` | timestamps of shards, by hash of the name |
-/// | `page_slots` | timestamps of pages, by hash of the name, a shard's pages one after the other |
+/// | `shard_slots` | shard timestamps, by hash of the name |
+/// | `page_slots` | page timestamps, by hash of the name; a shard's pages are consecutive |
 ///
-/// A timestamp is the LSN of the last change that is stamped there, or a later one.
+/// A timestamp is at least the LSN of the last change stamped into its word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
-    /// Slots that shards share; 1 to [`SLOTS_MAX`].
+    /// The number of slots shared by shards; 1 to [`SLOTS_MAX`].
     pub shard_slots: u32,
-    /// Slots that pages share; 1 to [`SLOTS_MAX`].
+    /// The number of slots shared by pages; 1 to [`SLOTS_MAX`].
     pub page_slots: u32,
-    /// Seqnos of a page; at least 1.
+    /// The number of seqnos per page; at least 1.
     pub page_entries: u32,
 }
 
-/// Why a layout is none.
+/// Why a layout is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum InvalidLayout {
     /// `shard_slots` is out of bounds.
@@ -57,7 +57,7 @@ pub enum InvalidLayout {
 }
 
 impl Layout {
-    /// Checks the bounds. A layout from a file or a peer must be checked before anything else is asked of it.
+    /// Checks the bounds. Validate a layout from a file or a peer before calling any other method.
     pub fn validate(&self) -> Result<(), InvalidLayout> {
         let slots = 1..=SLOTS_MAX;
         if !slots.contains(&self.shard_slots) {
@@ -71,33 +71,33 @@ impl Layout {
         }
     }
 
-    /// Words of the whole region.
+    /// The size of the region, in words.
     pub fn words(&self) -> usize {
         self.pages() + self.page_slots as usize
     }
 
-    /// The word that holds the number of the epoch whose timestamps these are (R6).
+    /// The index of the word that holds the table's epoch (R6).
     pub fn epoch(&self) -> usize {
         EPOCH
     }
 
-    /// The word of the global timestamp: the LSN of the last change of all.
+    /// The index of the global timestamp, the LSN of the last change to any shard.
     pub fn global(&self) -> usize {
         GLOBAL
     }
 
-    /// The word of a shard's timestamp, which it may share (R4).
+    /// The index of a shard's timestamp. Other shards may share it (R4).
     pub fn shard(&self, shard: &str) -> usize {
         SHARDS + slot(xxh3_64(shard.as_bytes()), self.shard_slots)
     }
 
-    /// The word of the timestamp of a shard's page, which it may share (R4). Pages that follow one another have words
-    /// that follow one another (after the last comes the first).
+    /// The index of a page's timestamp. Other pages may share it (R4). Consecutive pages have consecutive
+    /// words, wrapping around at the end.
     pub fn page(&self, shard: &str, page: u64) -> usize {
         self.pages() + slot(self.page_base(shard) + page % u64::from(self.page_slots), self.page_slots)
     }
 
-    /// The words of a run of a shard's pages, each word once however many pages there are.
+    /// The indexes for a range of a shard's pages, without duplicates.
     pub fn page_words(&self, shard: &str, pages: RangeInclusive<u64>) -> impl Iterator<Item = usize> {
         let layout = *self;
         let base = self.page_base(shard) + pages.start() % u64::from(self.page_slots);
@@ -110,13 +110,13 @@ impl Layout {
         seqno.get() / u64::from(self.page_entries)
     }
 
-    /// The pages that a scan can touch, by the RO's own `(lo, head)` (R3): if none of them was stamped past what the
-    /// RO has applied, no change that it lacks changes the scan's entries or whether there are more.
+    /// The pages that a scan can touch, given the RO's own `(lo, head)` (R3). If none of them is stamped past
+    /// the RO's applied LSN, no unapplied change affects the scan's entries or whether there are more.
     ///
-    /// They are those of `[max(from, lo), min(max(from, lo) + limit, head + 1)]`. The scan's first entry is in it (a
-    /// truncate that removes any of the answer removes the first), and, where the limit does not cut the answer, so is
-    /// the next append. A scan from past the head is empty until somebody appends `head + 1`, so the low end is at
-    /// most that. Nothing follows [`Seqno::MAX`].
+    /// They are the pages of `[max(from, lo), min(max(from, lo) + limit, head + 1)]`. This range includes the
+    /// scan's first entry, which any truncate that affects the result removes. It also includes the next
+    /// append, unless the limit ends the scan earlier. A scan from beyond the head stays empty until
+    /// `head + 1` is appended, so the range starts no later than that. Nothing follows [`Seqno::MAX`].
     pub fn scan_pages(&self, bounds: (Seqno, Seqno), from: Seqno, limit: u32) -> RangeInclusive<u64> {
         let (lo, head) = bounds;
         debug_assert!(lo <= head, "a shard's bounds are [{lo}, {head}]");

@@ -1,18 +1,21 @@
-//! How fresh is fresh: by what an RO knows that what it has applied is enough for a strong read. No I/O, no clock.
+//! Modification timestamps, by which a read replica (RO) knows that it has applied enough log for a strong
+//! read. No I/O and no clock.
 //!
-//! The RW stamps, for every change that became durable and before anybody can see it, the change's LSN into the words
-//! of its pages, its shard and the log as a whole ([`Table`], W3). An RO serves a strong read that arrived at `a` so:
+//! Once a change is durable, and before it is visible, the primary (RW) stamps its LSN into the words of its
+//! pages, its shard and the whole log ([`Table`], W3). An RO serves a strong read that arrived at time `a` as
+//! follows:
 //!
-//! 1. Take the global word's timestamp, sent for at or after `a` ([`Lamport`], R1). Applied up to it? Answer.
-//! 2. Else take the shard's word in the same way. Applied up to it? Answer.
-//! 3. Else take the words of every page that the read can touch ([`Layout::scan_pages`]). Applied up to all? Answer.
-//! 4. Else wait until the smallest of these sufficient LSNs is applied ([`Position`]), and answer (R3).
-//! 5. Where the shard's bounds moved since, the pages that are newly touched are checked too, before the answer.
+//! 1. Get the global timestamp from a fetch sent at or after `a` ([`Lamport`], R1). If it is applied,
+//!    respond.
+//! 2. Otherwise get the shard's timestamp in the same way. If it is applied, respond.
+//! 3. Otherwise get the timestamps of all pages that the read can touch ([`Layout::scan_pages`]). If all are
+//!    applied, respond.
+//! 4. Otherwise wait until the lowest of the three levels is applied ([`Position`]), and respond (R3).
+//! 5. If the shard's bounds have moved meanwhile, also check the newly touched pages before responding.
 //!
 //! The words of all levels can come from one fetch, or from the RO's own [`Table`] under a read lease.
 //!
-//! Words are shared by hash and only grow, so a collision makes a read wait for a change it need not have waited for,
-//! and never the other way round (R4).
+//! Words are shared by hash and only grow, so a collision can delay a read but cannot make it stale (R4).
 
 mod layout;
 mod table;

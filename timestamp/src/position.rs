@@ -6,11 +6,13 @@ use headwater_protocol::Lsn;
 use headwater_sync::Mutex;
 use headwater_sync::atomic::{AtomicU64, Ordering, fence};
 
-/// A growing LSN that tasks can wait for.
+/// An increasing LSN that tasks can wait for.
 ///
-/// - `wanted` is the smallest LSN in `waiting`, or `u64::MAX` if there is none. It is written under the lock only.
-/// - No wake-up is lost: who waits writes `wanted` and then reads `lsn`, who advances writes `lsn` and then reads
-///   `wanted`, each with a `SeqCst` fence between the two. Whose fence comes second reads what the other wrote.
+/// - `wanted` is the smallest LSN in `waiting`, or `u64::MAX` if there is none. It is written only under the
+///   lock.
+/// - No wake-up is lost. A waiter writes `wanted` and then reads `lsn`; the advancing thread writes `lsn` and
+///   then reads `wanted`. Both have a `SeqCst` fence in between, so the one with the later fence sees the
+///   other's write.
 pub struct Position {
     lsn: AtomicU64,
     wanted: AtomicU64,
@@ -34,13 +36,13 @@ impl Position {
         }
     }
 
-    /// The position. What was done before it was advanced to there has happened (`Acquire`).
+    /// The current LSN. Everything done before the position advanced to it is visible (`Acquire`).
     pub fn get(&self) -> Lsn {
         Lsn::new(self.lsn.load(Ordering::Acquire))
     }
 
-    /// Moves the position to `lsn`, or leaves it where it is further, and wakes those whose LSN is reached. Takes no
-    /// lock if there are none.
+    /// Advances to `lsn`, unless already beyond it, and wakes the waiters whose LSN is reached. Takes no lock
+    /// if there are none.
     pub fn advance(&self, lsn: Lsn) {
         self.lsn.fetch_max(lsn.get(), Ordering::Release);
         fence(Ordering::SeqCst);
@@ -59,12 +61,12 @@ impl Position {
         reached.into_iter().for_each(Waker::wake);
     }
 
-    /// Resolves when the position is at `lsn` or further. Can be dropped at any time.
+    /// Resolves when the position reaches `lsn`. Cancel-safe.
     pub fn reached(&self, lsn: Lsn) -> Reached<'_> {
         Reached { position: self, lsn, number: None }
     }
 
-    /// Wakes everybody who waits, to look at something else than the position, too.
+    /// Wakes all waiters, so that they can check other conditions too.
     pub fn wake_all(&self) {
         let all = {
             let mut waiting = self.waiting.lock();

@@ -6,22 +6,22 @@ use headwater_sync::atomic::{AtomicU64, Ordering};
 
 use crate::layout::Layout;
 
-/// The memory of a timestamp table, which ROs read from afar.
+/// The memory of a timestamp table, which ROs read remotely.
 pub type Words = Arc<dyn AsRef<[AtomicU64]> + Send + Sync>;
 
-/// The timestamp table as the RW writes it.
+/// The RW's side of the timestamp table.
 ///
-/// - A word only grows (R4): stamping keeps the larger LSN, whoever stamps and in whatever order.
-/// - The word of a shard or page is at least the LSN of every change that was stamped for it.
+/// - A word only grows (R4): stamping keeps the larger LSN, from any thread and in any order.
+/// - The word of a shard or page is at least the LSN of every change stamped for it.
 /// - Every word is at least the recovered LSN (R5).
 ///
-/// Stamps are `Relaxed`. What a reader relies on is only that a fetch sent after a change could be seen returns that
-/// change's stamp or a later one; each word is fetched for itself, and no conclusion is drawn from one word about
-/// another. A reader that knows of the change was told by something that the RW did after stamping (it published the
-/// flushed LSN, or answered a client: W3), and whatever tells it releases the stamp, too:
+/// Stamps are `Relaxed`. A reader needs only that a fetch sent after a change became visible returns that
+/// change's stamp or a later one. Each word is fetched separately, and nothing is inferred from one word
+/// about another. A reader can learn of a change only through something that the RW did after stamping,
+/// namely publishing the commit LSN or responding to a client (W3), and that also releases the stamp:
 ///
 /// ```text
-/// RW      stamp shard 70 | publish flushed 70 |
+/// RW      stamp shard 70 | publish commit 70  |
 /// RO 1                                         | apply up to 70, serve it to a client |
 /// RO 2                                                                                 | that client asks, fetch: 70
 /// ```
@@ -31,10 +31,10 @@ pub struct Table {
 }
 
 impl Table {
-    /// Sets up the table for an epoch whose log was recovered up to `recovered`, before any RO reads it: what was
-    /// stamped before is not known any more, so every word says `recovered` (R5).
+    /// Initializes the table for an epoch whose log was recovered up to `recovered`. Call it before any RO
+    /// reads the table. Earlier stamps are lost, so every word starts at `recovered` (R5).
     ///
-    /// Panics if the layout is invalid or `words` are fewer than it needs: the memory is allocated by this layout.
+    /// Panics if the layout is invalid or `words` is too small for it.
     pub fn new(words: Words, layout: Layout, epoch: Epoch, recovered: Lsn) -> Table {
         layout.validate().expect("the caller has validated the layout");
         let table = Table { words, layout };
@@ -47,15 +47,15 @@ impl Table {
         table
     }
 
-    /// Stamps the page and the shard of an append whose record ends at `lsn`: when it is durable, before anybody can
-    /// see it (W3).
+    /// Stamps the page and shard of an append whose record ends at `lsn`. Call it once the record is durable,
+    /// and before it is visible (W3).
     pub fn stamp_append(&self, shard: &str, seqno: Seqno, lsn: Lsn) {
         self.stamp(self.layout.page(shard, self.layout.page_of(seqno)), lsn);
         self.stamp(self.layout.shard(shard), lsn);
     }
 
-    /// Stamps the pages of the removed seqnos and the shard of a truncate whose record ends at `lsn`: when it is
-    /// durable, before anybody can see it (W3). However many seqnos were removed, each word is stamped once.
+    /// Stamps the shard, and the pages of the removed seqnos, for a truncate whose record ends at `lsn`. Call
+    /// it once the record is durable, and before it is visible (W3). Each word is stamped at most once.
     pub fn stamp_truncate(&self, shard: &str, removed: Range<Seqno>, lsn: Lsn) {
         if let Some(last) = removed.end.get().checked_sub(1).filter(|&last| last >= removed.start.get()) {
             let last = Seqno::new(last).expect("a number below a seqno is a valid seqno");
@@ -65,8 +65,8 @@ impl Table {
         self.stamp(self.layout.shard(shard), lsn);
     }
 
-    /// Stamps the log as a whole, once a batch: `lsn` is that of the batch's last change, all of which are stamped
-    /// (W3).
+    /// Stamps the global timestamp with the LSN of a batch's last change. Call it once per batch, after
+    /// stamping all its changes (W3).
     pub fn stamp_global(&self, lsn: Lsn) {
         self.stamp(self.layout.global(), lsn);
     }

@@ -1,16 +1,17 @@
 use bytes::Bytes;
 use headwater_protocol::{Seqno, ShardName};
 
-/// One change of one shard: what the log records, and what RW and ROs apply alike.
+/// One change to one shard, as the log records it and as the RW and ROs apply it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The entry at `seqno` is added: one past the head, or a never-written shard's first (0, or where an imported log begins).
+    /// Adds the entry at `seqno`: one past the head, or a new shard's first (0, or where an imported log
+    /// starts).
     Append {
         /// The shard.
         shard: ShardName,
         /// The new head.
         seqno: Seqno,
-        /// The entry's bytes: an allocation of its own, so that it pins nothing else in memory.
+        /// The entry's bytes, in their own allocation so that they keep no other memory alive.
         data: Bytes,
     },
     /// Entries below `cut` are removed.

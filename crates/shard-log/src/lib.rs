@@ -1,13 +1,13 @@
-//! The shard log's state machine: the same code on RW and RO.
+//! The shard log's state machine, shared by the primary (RW) and the read replicas (ROs).
 //!
-//! A [`ShardLog`] holds what every [`Change`] up to some LSN made of every shard, in memory. One thread applies the
-//! changes in the log's order; any number of threads read. It knows no disk, no network and no clock.
+//! A [`ShardLog`] holds all shards in memory, with every [`Change`] up to some LSN applied. One thread
+//! applies changes in log order, and any number of threads read. It uses no disk, network or clock.
 //!
 //! # Memory
 //!
-//! A shard of one entry of 16 bytes under a name of 25 bytes costs 240 bytes, measured at 1,000,000 shards as resident
-//! memory (`cargo run -p headwater-shard-log --release --example cost`): some 110 in its map, and the rest in three
-//! allocations (name, entry, place in the index of names).
+//! A shard with a 25-byte name and one 16-byte entry takes 240 bytes of resident memory, measured with
+//! 1,000,000 shards (`cargo run -p headwater-shard-log --release --example cost`). About 110 bytes are in its
+//! map, and the rest in three allocations: the name, the entry and the name index.
 
 mod change;
 mod shard;

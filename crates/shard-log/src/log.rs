@@ -19,15 +19,15 @@ const MAPS: usize = 256;
 /// Entries that a truncate frees in some ms at most; with millions it takes as long as a lease.
 const FREED_HERE: u64 = 50_000;
 
-/// Every shard at one position of the log.
+/// All shards at one position of the log.
 ///
-/// - One thread applies changes, in the log's order. Any number of threads read meanwhile.
-/// - `names` holds the names of all shards in `maps` and no others, for whoever holds its lock. Where both locks are
-///   needed, that of `names` is taken first.
-/// - `entries` and `data_bytes` count what is in `maps` (a change under way may not be counted yet).
+/// - One thread applies changes in log order, while any number of threads read.
+/// - Under its lock, `names` holds exactly the names of the shards in `maps`. Where both locks are needed,
+///   that of `names` is taken first.
+/// - `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
-/// The maps' locks are [`parking_lot`]'s because under those a waiting writer goes before readers that come later:
-/// reads of a popular shard must not keep the one thread from applying.
+/// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
+/// hot shard must not starve the applying thread.
 pub struct ShardLog {
     maps: Box<[RwLock<Map>]>,
     names: RwLock<BTreeSet<ShardName>>,
@@ -38,7 +38,7 @@ pub struct ShardLog {
     watches: Arc<Watches>,
 }
 
-/// What a change did.
+/// The effect of a change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
     /// Entries that it removed; 0 for an append.
@@ -46,7 +46,7 @@ pub struct Applied {
 }
 
 impl ShardLog {
-    /// A log in which no shard was ever written.
+    /// Creates a log without shards.
     pub fn new() -> ShardLog {
         ShardLog {
             maps: (0..MAPS).map(|_| RwLock::default()).collect(),
@@ -58,14 +58,14 @@ impl ShardLog {
         }
     }
 
-    /// Applies one change whose record ends at `lsn`. To be called by one thread, in the log's order.
+    /// Applies one change whose record ends at `lsn`. Call it from one thread, in log order.
     ///
-    /// An append's data is kept as it is: a slice of a larger buffer keeps all of that buffer in memory, so it should
-    /// be an allocation of its own.
+    /// An append's data is stored without a copy. It should have its own allocation, because a slice keeps
+    /// its whole buffer in memory.
     ///
-    /// Errors: the change breaks the shard's contiguity (an append that is not one past the head, a truncate that
-    /// would remove the head or names a shard that was never written). Nothing changed; the caller treats the log
-    /// as damaged. A never-written shard accepts any seqno: an imported log begins where it began elsewhere.
+    /// Errors: the change is an append that is not one past the head, or a truncate beyond the head or of a
+    /// missing shard. Nothing is then changed, and the caller treats the log as corrupt. A new shard accepts
+    /// any seqno, so that an imported log keeps its numbering.
     pub fn apply(&self, change: Change, lsn: Lsn) -> Result<Applied, Violation> {
         match change {
             Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn),
@@ -73,8 +73,8 @@ impl ShardLog {
         }
     }
 
-    /// [`ShardLog::apply`] for a log some of whose shards are further on than others, as a checkpoint leaves them: a
-    /// change at or below its shard's own LSN is in it already, and nothing is done (none is returned).
+    /// Like [`ShardLog::apply`], for a state loaded from a checkpoint, whose shards are at different LSNs.
+    /// Skips a change at or below its shard's LSN, and then returns `None`.
     pub fn replay(&self, change: Change, lsn: Lsn) -> Result<Option<Applied>, Violation> {
         let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
         if self.bounds(shard.as_str()).is_some_and(|bounds| bounds.lsn >= lsn) {
@@ -83,11 +83,11 @@ impl ShardLog {
         self.apply(change, lsn).map(Some)
     }
 
-    /// Puts a whole shard, as it stood after its change at `lsn`: entries from `lo` on, data owned as for
-    /// [`ShardLog::apply`]. Does nothing, and says so, where the shard is there with an LSN at least as large. To be
-    /// called by the thread that applies.
+    /// Installs a whole shard as of its change at `lsn`, with entries starting at `lo`. The data is stored as
+    /// by [`ShardLog::apply`]. Returns false and does nothing if the shard exists with that LSN or a later
+    /// one. Call it from the applying thread.
     ///
-    /// Panics if there are no entries, or more than seqnos from `lo` on.
+    /// Panics if there are no entries, or if they exceed the largest seqno.
     pub fn install(&self, name: ShardName, lo: Seqno, lsn: Lsn, entries: VecDeque<Bytes>) -> bool {
         let shard = Shard::of(lo, lsn, entries);
         let (entries, bytes) = shard.size();
@@ -119,12 +119,12 @@ impl ShardLog {
         true
     }
 
-    /// Lets `read` see a shard at one instant, without copying anything: its bounds, and the data of its entries from
-    /// `from` on (from its lowest seqno on, if that is larger) in order. None if the shard was never written.
+    /// Calls `read` with a shard's bounds and its entries' data from `from` (or its lowest seqno, if larger),
+    /// at one instant and without copying. Returns `None` if the shard was never written.
     ///
-    /// `read` runs under a lock that the thread that applies needs: it takes what it wants within microseconds, and
-    /// calls nothing of this log. What it leaves it asks for again, from where it was: entries change only by being
-    /// removed.
+    /// `read` runs under a lock that the applying thread needs, so it must return within microseconds and
+    /// must not call this log. To read more, call again from where it stopped: entries can be removed, but
+    /// never change.
     pub fn visit<R>(
         &self,
         shard: &str,
@@ -144,14 +144,13 @@ impl ShardLog {
         self.read(shard, |shard| (shard.head_entry(), shard.bounds()))
     }
 
-    /// Entries with a seqno of at least `from` in ascending order: at most `limit` of them, and at most `bytes_max`
-    /// bytes of data, except that the first is given however large it is. None if the shard was never written.
+    /// Up to `limit` entries from `from`, ascending, with at most `bytes_max` bytes of data. The first entry
+    /// is returned whatever its size. `None` if the shard was never written.
     pub fn scan(&self, shard: &str, from: Seqno, limit: u32, bytes_max: u32) -> Option<Scan> {
         self.read(shard, |shard| shard.scan(from, limit, bytes_max))
     }
 
-    /// Names in order: at most `limit` of those that start with `prefix` and come after `after`; and whether there
-    /// are more.
+    /// Up to `limit` sorted names that start with `prefix` and follow `after`, and whether there are more.
     pub fn shards(&self, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<ShardName>, bool) {
         let first = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
@@ -165,17 +164,17 @@ impl ShardLog {
         (page, matching.next().is_some())
     }
 
-    /// The last of all names.
+    /// The last shard name in sort order.
     pub fn last_shard(&self) -> Option<ShardName> {
         self.names.read().last().cloned()
     }
 
-    /// The LSN of the newest shard's first change: every name that was given before is from no later.
+    /// The LSN of the newest shard's first change. Every name returned so far was created at or before it.
     pub fn created(&self) -> Lsn {
         Lsn::new(self.created.load(Ordering::Relaxed))
     }
 
-    /// Shards that were ever written.
+    /// The number of shards.
     pub fn len(&self) -> usize {
         self.names.read().len()
     }
@@ -185,26 +184,25 @@ impl ShardLog {
         self.len() == 0
     }
 
-    /// Entries in all shards.
+    /// The number of entries in all shards.
     pub fn entries(&self) -> u64 {
         self.entries.load(Ordering::Relaxed)
     }
 
-    /// Bytes of data in all entries.
+    /// The total size of all entries' data.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes.load(Ordering::Relaxed)
     }
 
-    /// Subscribes to changes of one shard, which need not have been written yet. A reader that subscribes first and
-    /// reads then misses nothing. Where nobody watches anything this costs a change one atomic load; otherwise a
-    /// look-up.
+    /// Subscribes to changes of one shard, which need not exist yet. A reader that subscribes before it reads
+    /// misses nothing. A change costs one atomic load if there are no watches, and a lookup otherwise.
     pub fn watch(&self, shard: &ShardName) -> Watch {
         self.watches.add(shard)
     }
 
-    /// A digest of the whole state: every shard's name, lowest seqno, and entries. Equal for equal states, whatever
-    /// changes led there; to compare nodes that stand at the same LSN. It visits everything, and means something only
-    /// if nothing is applied meanwhile.
+    /// A digest of every shard's name, lowest seqno and entries, for comparing nodes at the same LSN. Equal
+    /// states have equal digests, whichever changes produced them. It reads the whole state, and is valid
+    /// only if nothing is applied meanwhile.
     pub fn digest(&self) -> u64 {
         // A sum, because it is the same in whatever order the maps give their shards.
         let digest_of = |map: &RwLock<Map>| {

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 /// Where a shard begins and ends, at one instant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// The lowest seqno that is still there.
+    /// The lowest seqno that has not been truncated.
     pub lo: Seqno,
     /// The largest seqno.
     pub head: Seqno,
@@ -22,18 +22,19 @@ pub struct Bounds {
 /// The data of a shard's entries, in order.
 pub type Entries<'a> = Chain<vec_deque::Iter<'a, Bytes>, option::IntoIter<&'a Bytes>>;
 
-/// What a scan found, at one instant.
+/// The result of a scan, at one instant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scan {
     /// The entries in ascending order, without gaps. They share their bytes with the log.
     pub entries: Vec<Entry>,
-    /// Whether a cap cut the answer: there are entries after the last one given.
+    /// Whether a limit was reached: more entries follow the last one returned.
     pub more: bool,
     /// The shard's bounds at the instant of the scan.
     pub bounds: Bounds,
 }
 
-/// A change that does not follow from what came before. Nothing was applied; the log it came from is damaged.
+/// A change that does not fit its shard's state. Nothing was applied, and the log that it came from is
+/// corrupt.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Violation {
     /// An append anywhere but one past the head.

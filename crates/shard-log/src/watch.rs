@@ -49,10 +49,10 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Returns when a change was applied to the shard since the last call, or since the subscription for the first
-    /// call. Several changes count as one. Loses nothing when cancelled.
+    /// Returns once the shard has changed since the last call or, on the first call, since the subscription.
+    /// Several changes count as one. Cancel-safe.
     ///
-    /// To follow a shard without gaps: subscribe, then read, then wait, then read again, and so on.
+    /// To follow a shard without gaps, subscribe, then alternate between reading and waiting.
     pub async fn changed(&mut self) {
         if let Some(changes) = &mut self.changes {
             changes.changed().await.expect("the sender stays registered as long as this watch");

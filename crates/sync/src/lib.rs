@@ -1,7 +1,8 @@
-//! Atomics, locks and threads: the usual ones, or [loom]'s in a build with `--cfg headwater_loom`, where a test tries every order in which
-//! a few threads can take their steps, and every value that memory may show them (`scripts/loom`).
+//! Atomics, locks and threads: the usual ones, or [loom]'s under `--cfg headwater_loom`. A loom test explores
+//! the interleavings of a few threads, and the values that the memory model allows (`scripts/loom`).
 //!
-//! The log's ring and flusher, the timestamps, and regions with their bells take theirs from here, so that what is tried is their own code.
+//! The log's ring buffer and flusher, the timestamps, and regions with their doorbells import them from here,
+//! so that the tests exercise the production code.
 //!
 //! [loom]: https://docs.rs/loom
 

@@ -1,5 +1,5 @@
-//! loom's types with the faces of those that they stand for. No time passes in a model: a wait with a deadline is one without, so that a
-//! wake-up that is lost shows as threads that wait for ever.
+//! loom's types behind the interfaces of the types that they replace. No time passes in a model, so deadlines
+//! are ignored and a lost wake-up shows as a deadlock.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub use loom::sync::atomic;
 pub mod thread {
     pub use loom::thread::*;
 
-    /// Lets others run.
+    /// Yields to other threads.
     pub fn sleep(_: std::time::Duration) {
         yield_now();
     }
@@ -21,16 +21,16 @@ pub mod thread {
 #[derive(Default, Debug)]
 pub struct Mutex<T>(loom::sync::Mutex<T>);
 
-/// What holds a [`Mutex`]. Empty only while a [`Condvar`] waits.
+/// The guard of a [`Mutex`]. Empty only while a [`Condvar`] waits.
 pub struct MutexGuard<'a, T>(Option<loom::sync::MutexGuard<'a, T>>);
 
 impl<T> Mutex<T> {
-    /// Not locked.
+    /// Creates an unlocked mutex.
     pub fn new(value: T) -> Mutex<T> {
         Mutex(loom::sync::Mutex::new(value))
     }
 
-    /// Waits for it.
+    /// Blocks until the lock is acquired.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         MutexGuard(Some(self.0.lock().expect("a panic ends the model")))
     }
@@ -55,12 +55,12 @@ impl<T> DerefMut for MutexGuard<'_, T> {
 pub struct Condvar(loom::sync::Condvar);
 
 impl Condvar {
-    /// Nobody waits.
+    /// Creates a condition variable.
     pub fn new() -> Condvar {
         Condvar::default()
     }
 
-    /// Lets go of the lock until it is told.
+    /// Releases the lock until notified.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         guard.0 = guard.0.take().map(|held| self.0.wait(held).expect("a panic ends the model"));
     }
@@ -70,12 +70,12 @@ impl Condvar {
         self.wait(guard);
     }
 
-    /// Wakes one.
+    /// Wakes one waiter.
     pub fn notify_one(&self) {
         self.0.notify_one();
     }
 
-    /// Wakes all.
+    /// Wakes all waiters.
     pub fn notify_all(&self) {
         self.0.notify_all();
     }
@@ -90,12 +90,12 @@ pub struct Parker(Unparker);
 pub struct Unparker(Arc<(Mutex<bool>, Condvar)>);
 
 impl Parker {
-    /// Without a token.
+    /// Creates a parker without a token.
     pub fn new() -> Parker {
         Parker::default()
     }
 
-    /// What wakes it.
+    /// The handle that wakes this parker.
     pub fn unparker(&self) -> &Unparker {
         &self.0
     }
@@ -117,7 +117,7 @@ impl Parker {
 }
 
 impl Unparker {
-    /// Gives the token.
+    /// Makes the token available.
     pub fn unpark(&self) {
         let (token, given) = &*self.0;
         *token.lock() = true;
