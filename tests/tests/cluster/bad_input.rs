@@ -307,7 +307,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     let mut of_an_ro = cluster.ro("of-an-ro", ro, "auto");
     of_an_ro.start().await;
     of_an_ro.attached().await;
-    of_an_ro.logged(&format!("{ro} refuses: this node is an RO; the RW is at {rw}")).await;
+    of_an_ro.logged(&format!("{ro} rejected this node: this node is an RO; the RW is at {rw}")).await;
     drop(of_an_ro);
 
     let itself = format!("127.0.0.1:{}", free_port());
@@ -320,7 +320,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     // Something that greets first, as many do.
     let (address, listening) = stranger(b"SSH-2.0-OpenSSH_9.6\r\n").await;
     let said = gives_up(&cluster, "of-ssh", &address, &[]).await;
-    assert!(said.contains(&format!("{address} is no Headwater node")), "{said}");
+    assert!(said.contains(&format!("{address} is not a Headwater node")), "{said}");
     listening.abort();
     // Something that hangs up: an RW does that too, when it stops or has too many connections. So it is tried again.
     let (address, listening) = stranger(b"").await;
@@ -371,7 +371,7 @@ async fn an_ro_that_is_to_use_a_transport_that_is_not_there_says_so_and_ends() {
     ro.spawn();
     assert!(!ro.exited().await.success());
     let log = ro.log();
-    assert!(log.contains("verbs was asked for and cannot be had"), "{log}");
+    assert!(log.contains("the requested transport verbs is unavailable"), "{log}");
     // Left to choose, it takes what there is, and says why it is not more.
     let mut ro = Node::ro(dir.path(), "free", rw.address(), "auto");
     ro.start().await;

@@ -227,7 +227,7 @@ async fn a_damaged_checkpoint_is_passed_over() {
     cluster.rw.kill();
     corrupt_newest_checkpoint(&cluster.rw);
     cluster.rw.start().await;
-    cluster.rw.logged("a checkpoint is damaged, and is set aside").await;
+    cluster.rw.logged("corrupt checkpoint quarantined").await;
     cluster.all_attached().await;
     assert_equal(&cluster).await;
 }

@@ -109,7 +109,7 @@ async fn a_node_names_a_small_file_that_is_damaged_or_does_without_it() {
                 let said = node.log().split_off(before);
                 // What is only a note is made again; who it is it must know.
                 assert!(left.is_some() || serves == (name != "node"), "{name}: {said}");
-                assert!(serves || said.contains(&format!("{} is damaged", file.display())), "{name}: {said}");
+                assert!(serves || said.contains(&format!("{} is corrupt", file.display())), "{name}: {said}");
                 fs::write(&file, &sound).unwrap();
             }
         }

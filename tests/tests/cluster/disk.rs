@@ -252,7 +252,7 @@ async fn damage_in_the_middle_of_the_log_is_named_and_nothing_is_started_on_it()
     file.write_all_at(&[byte[0] ^ 0x10], middle).unwrap();
 
     let said = fails_to_start(&mut cluster.rw).await;
-    assert!(said.contains("the log is damaged at LSN"), "{said}");
+    assert!(said.contains("the log is corrupt at LSN"), "{said}");
     assert!(said.contains(damaged.to_str().unwrap()) && said.contains("(byte "), "{said}");
     // It did not mend it by cutting: put right, the log is whole.
     file.write_all_at(&byte, middle).unwrap();

@@ -437,7 +437,7 @@ async fn a_pledge_is_released_by_its_own_try_only_and_not_made_again() {
     assert_eq!(pledged().await, mine.epoch);
     order(ro, Order::Release(theirs)).await.unwrap();
     assert_eq!(pledged().await, mine.epoch, "only the same try gives it up");
-    ro.logged("reigns epoch 1, and this node follows none before 2").await;
+    ro.logged("its epoch is 1, but this node requires 2 or later").await;
     cluster.rw.logged("an RO has pledged itself to a later epoch").await;
 
     // Two tries, of which the first is given up first.
