@@ -62,24 +62,24 @@ use crate::write::writer::Writer;
 /// How long a process that stops may take to put the last of its log into the archive.
 const ARCHIVE_MAX: Duration = Duration::from_secs(5);
 
-/// Why a node does not reign.
+/// Why the RW role cannot start.
 #[derive(Debug, Error)]
 pub enum ReignError {
-    /// It cannot be reached.
+    /// The node cannot start serving.
     #[error(transparent)]
     Server(#[from] ServerError),
     /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] headwater_wal::OpenError),
-    /// There is no memory to share.
-    #[error("shared memory: {0}")]
+    /// Shared memory cannot be allocated.
+    #[error("cannot allocate shared memory: {0}")]
     Memory(#[from] headwater_rdma::RegionError),
-    /// The system refuses something.
+    /// A system call failed.
     #[error("{doing}: {source}")]
     Io {
-        /// What was tried.
+        /// What failed.
         doing: &'static str,
-        /// What it says.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
@@ -88,16 +88,18 @@ fn io_error(doing: &'static str) -> impl FnOnce(std::io::Error) -> ReignError {
     move |source| ReignError::Io { doing, source }
 }
 
-/// How a reign ended: in order.
+/// Why the RW role ended without an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// The process is to stop.
+    /// The process is shutting down.
     Stopped,
-    /// The node has pledged itself to a later epoch, and is an RO from now on.
+    /// The node stepped down: for a promotion, or because it was superseded, its history forked or it lost
+    /// its etcd leader lease.
     StoodDown,
 }
 
-/// Begins an epoch where the node stands, and reigns until the process is to stop or the node is told to stand down.
+/// Starts a new epoch from `standing`, and serves as the RW until the process shuts down or the node steps
+/// down.
 pub fn reign(
     host: &Host,
     server: Server,
@@ -203,7 +205,7 @@ fn open_wal(
         Wal::reign(dir.clone(), identity, end, &options, log_region, log::RING, ring_bytes)?;
     info!(
         dir = %dir.path().display(), cluster = %wal.cluster(), id = %wal.cluster_id(), epoch = %wal.epoch(),
-        recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "the log is open"
+        recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "epoch started"
     );
     Ok((wal, appender))
 }
@@ -303,7 +305,7 @@ fn bind_shm_socket(socket: &Path) -> Option<UnixListener> {
     match UnixListener::bind(socket) {
         Ok(listener) => Some(listener),
         Err(error) => {
-            warn!(%error, socket = %socket.display(), "no shared memory for ROs on this host; they use tcp");
+            warn!(%error, socket = %socket.display(), "cannot open the shared memory socket; local ROs use another transport");
             None
         }
     }
@@ -401,12 +403,12 @@ fn drain_and_close_wal(host: &Host, wal: &Wal, commit: &Commit) -> bool {
     let drained = host.runtime.block_on(commit.settled());
     if drained {
         match commit.writer.close() {
-            Ok(end) => info!(%end, "the log is closed"),
-            Err(error) => warn!(%error, "the log ends without a close record"),
+            Ok(end) => info!(%end, "close record written"),
+            Err(error) => warn!(%error, "cannot write the close record"),
         }
     } else {
         let (visible, end) = (wal.published(), wal.appended());
-        warn!(%visible, %end, "the log ends without a close record: its last writes still wait for ROs");
+        warn!(%visible, %end, "close record skipped: uncommitted writes still wait for ROs");
     }
     drained
 }

@@ -1,4 +1,4 @@
-//! The RW's answers.
+//! The RW's request handling: writes, reads, watches, status and control commands.
 
 mod commands;
 
@@ -62,7 +62,9 @@ impl Service for Rw {
                 self.write(commit, deadline, |writer, condition| writer.truncate(shard, cut, condition))
             }
             Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => {
-                let Ok((query, consistency)) = Query::of(request) else { unreachable!("a query") };
+                let Ok((query, consistency)) = Query::of(request) else {
+                    unreachable!("every read is a query")
+                };
                 let answer = self.read(query, consistency, deadline);
                 if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
             }
@@ -70,7 +72,7 @@ impl Service for Rw {
                 Some(refused) => Answer::Now(refused),
                 None => Answer::Many(watch(self.commit.log.clone(), shard, from)),
             },
-            Request::Unwatch { .. } => unreachable!("the session answers it"),
+            Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
             Request::Status => Answer::Now(self.status()),
             Request::Order(json) => self.order(&json, deadline),
         }
@@ -132,7 +134,7 @@ impl Rw {
                 Err(_) => {
                     rw.counters.timed_out.fetch_add(1, Ordering::Relaxed);
                     let applied = rw.commit.visible().get();
-                    let why = format!("it waited for LSN {lsn}, which this RW's log has not reached");
+                    let why = format!("timed out waiting for LSN {lsn}, which this RW has not committed");
                     Response::Error(Error::ReplicaBehind { applied, why })
                 }
             }
@@ -152,7 +154,7 @@ impl Rw {
             return None;
         }
         let needed = ros(self.commit.rules.default.replicas());
-        let why = format!("since this RW started it has not been followed by {needed}");
+        let why = format!("this RW has just started, and needs {needed} to confirm its log");
         self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
         Some(Response::Error(Error::ReplicaBehind { applied: self.commit.visible().get(), why }))
     }
@@ -185,7 +187,9 @@ impl Rw {
         self.wal.dir().health().report(health);
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
-            Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
+            Err(error) => {
+                Response::Error(Error::InvalidArgument(format!("cannot encode the status: {error}")))
+            }
         }
     }
 

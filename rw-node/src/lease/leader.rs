@@ -8,15 +8,15 @@ use headwater_node::Answer;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Error, Lsn};
 
-/// What the coordination service says of this node's reign.
+/// The etcd leader lease, as the RW checks it.
 pub struct Mandate {
-    /// Whether nobody else can reign at this moment: asked before each answer that only the RW may give.
+    /// Checked before each response that only the RW may give.
     pub holds: Holds,
-    /// Returns when it does not hold any more.
+    /// Completes when the lease is lost.
     pub lost: BoxFuture<'static, ()>,
 }
 
-/// Whether nobody else can reign at this moment.
+/// Returns whether the etcd leader lease is valid now, so that no other node can be the RW.
 pub type Holds = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Passes an answer on if nobody can have succeeded this node when it was ready: asked then, and not before. Whoever is held up after that
@@ -46,10 +46,10 @@ fn withheld(response: Response, visible: Lsn) -> Response {
     Response::Error(match response {
         // It is in this log; whether the next RW has it nobody here knows.
         Response::Committed { lsn, .. } | Response::Truncated { lsn, .. } => Error::Unknown(format!(
-            "the write is in the log at LSN {lsn}, and this node may not be the RW any more"
+            "the write is in the log at LSN {lsn}, but this node lost its etcd leader lease"
         )),
         Response::Head { .. } | Response::Scan { .. } | Response::Shards { .. } => {
-            Error::ReplicaBehind { applied: visible, why: "this node may not be the RW any more".into() }
+            Error::ReplicaBehind { applied: visible, why: "it lost its etcd leader lease".into() }
         }
         Response::Error(error @ (Error::Unknown(_) | Error::ReplicaBehind { .. })) => error,
         _ => Error::NotWritable { rw: String::new() },

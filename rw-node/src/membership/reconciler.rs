@@ -54,7 +54,7 @@ async fn distribute_member_list(rw: &Arc<Rw>) {
             Ok(_) => learnt(rw.clone(), member.node, list.revision).await,
             Err(error) => debug!(
                 target: LOG_TARGET, member = member.name, %error,
-                "a member cannot be told who else is there"
+                "cannot send the member list"
             ),
         }))
         .await;
@@ -71,7 +71,7 @@ async fn learnt(rw: Arc<Rw>, node: Uuid, revision: u64) {
     };
     // It may write to the disk.
     if let Err(error) = tokio::task::spawn_blocking(note).await {
-        warn!(target: LOG_TARGET, %error, "who has heard of the members is not noted; it is told again");
+        warn!(target: LOG_TARGET, %error, "cannot record a member list acknowledgement; retrying");
     }
 }
 
@@ -95,7 +95,7 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
             if let Err(error) = rw.remove_member(&member, Instant::now() + ANSWER_MAX).await {
                 debug!(
                     target: LOG_TARGET, member = member.name, %error,
-                    "a member whose place another has taken is kept for now"
+                    "cannot remove a replaced member yet"
                 );
             }
         }

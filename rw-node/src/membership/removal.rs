@@ -30,24 +30,24 @@ impl Rw {
         let list = members.list();
         let found: Vec<_> = list.nodes.iter().filter(is_meant).collect();
         let member = match found[..] {
-            [] => return refused(format!("no member is named {node}, or was at that address")),
+            [] => return refused(format!("no member has the name, address or id {node}")),
             [member] => member,
             _ => {
                 let ids: Vec<_> = found.iter().map(|member| member.node.to_string()).collect();
                 return refused(format!(
-                    "several members are named {node}: say which by its id, of {}",
+                    "several members match {node}; specify one by its id: {}",
                     ids.join(", ")
                 ));
             }
         };
         if member.node == self.attacher.welcome.node {
-            return refused(format!("{} reigns: hand over first", member.name));
+            return refused(format!("{} is the RW; run `headwater switchover` first", member.name));
         }
         self.remove_member(member, deadline).await?;
         while !members.untold().is_empty() {
             if Instant::now() >= deadline || self.stop.is_stopped() {
                 let why = format!(
-                    "{} is forgotten, and not every RO that is attached has heard of it yet",
+                    "{} was removed, but not all attached ROs have the new member list yet",
                     member.name
                 );
                 return Err(Error::Unknown(why));
@@ -65,7 +65,7 @@ impl Rw {
     ) -> Result<(), Error> {
         let refused = |why: String| Err(Error::InvalidArgument(why));
         let (name, id) = (&member.name, member.node);
-        let attached = || refused(format!("{name} is attached: stop it first, if it is not to come back"));
+        let attached = || refused(format!("{name} is attached; stop it before removing it"));
         let commit = &self.commit;
         if !self.attacher.members.expect_gone(id) {
             return attached();
@@ -81,7 +81,7 @@ impl Rw {
                 if Instant::now() >= deadline {
                     let needed = ros(mode.replicas());
                     return refused(format!(
-                        "{name} may have writes that no other RO has: before it is forgotten, {needed} must be attached and have all of the log"
+                        "{name} may have writes that no other RO has: to remove it, {needed} must be attached and have the complete log"
                     ));
                 }
                 tokio::time::sleep(LOOK).await;
@@ -93,12 +93,12 @@ impl Rw {
             Ok(true) => {
                 info!(
                     target: LOG_TARGET, %name, address = member.address, node = %id,
-                    "a member is forgotten"
+                    "member removed"
                 );
                 Ok(())
             }
             Ok(false) => attached(),
-            Err(error) => refused(format!("the members cannot be written down: {error}")),
+            Err(error) => refused(format!("cannot persist the member list: {error}")),
         }
     }
 }

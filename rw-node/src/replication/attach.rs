@@ -105,11 +105,11 @@ pub(crate) enum AttachError {
     Link(#[from] headwater_rdma::LinkError),
     #[error(transparent)]
     Region(#[from] headwater_rdma::RegionError),
-    #[error("the second connection of the link did not come within {STEP_MAX:?}")]
+    #[error("the link's second connection did not arrive within {STEP_MAX:?}")]
     NotJoined,
-    #[error("a connection joins no link")]
+    #[error("the connection matches no pending replication handshake")]
     JoinsNothing,
-    #[error("the transport that was asked for does not go by the connections that came")]
+    #[error("the RO's connections do not match the transport that it requested")]
     OtherTransport,
 }
 
@@ -163,20 +163,21 @@ impl Attacher {
             self.conversing.fetch_sub(1, Ordering::Relaxed);
             warn!(
                 target: LOG_TARGET,
-                "{CONVERSING_MAX} conversations with ROs are under way; one more is turned away"
+                limit = CONVERSING_MAX,
+                "too many replication handshakes; rejecting a connection"
             );
             return;
         }
         let attacher = self.clone();
         let spawned = std::thread::Builder::new().name("attach".into()).spawn(move || {
             if let Err(error) = attacher.converse(stream) {
-                warn!(target: LOG_TARGET, %error, "an RO is not attached");
+                warn!(target: LOG_TARGET, %error, "replication handshake failed");
             }
             attacher.conversing.fetch_sub(1, Ordering::Relaxed);
         });
         if let Err(error) = spawned {
             self.conversing.fetch_sub(1, Ordering::Relaxed);
-            warn!(target: LOG_TARGET, %error, "no thread for an RO that wants to attach");
+            warn!(target: LOG_TARGET, %error, "cannot start a replication handshake thread");
         }
     }
 
@@ -189,7 +190,7 @@ impl Attacher {
                 return self.joining.came(token, Second::Tcp(stream));
             }
             ToRw::Attach(_) | ToRw::Probe { .. } | ToRw::Checkpoint { .. } => {
-                return self.refuse(&mut stream, Refusal::Invalid, "hello comes first".into());
+                return self.refuse(&mut stream, Refusal::Invalid, "expected a hello message".into());
             }
         };
         if let Some((refusal, message)) = self.stranger(&hello).or_else(|| self.duplicate(&hello)) {
@@ -200,8 +201,8 @@ impl Attacher {
             warn!(
                 target: LOG_TARGET,
                 ro = %hello.name, %pledged, %ours,
-                "an RO has pledged itself to a later epoch: another node reigns it or is about to, and this one is to stand down; if \
-                 nobody does, hand over by `headwater switchover`, or promote again"
+                "an RO has promised a later epoch; if no promotion completes, run `headwater switchover` \
+                 or `headwater promote`"
             );
         }
         let mut welcome = self.welcome.clone();
@@ -217,7 +218,7 @@ impl Attacher {
             Ok(ToRw::Attach(attach)) => attach,
             Ok(ToRw::Probe { transport }) => return self.probe(stream, transport),
             Ok(ToRw::Checkpoint { from, have }) => return self.give_checkpoint(&hello, stream, from, have),
-            Ok(_) => return self.refuse(&mut stream, Refusal::Invalid, "attach comes next".into()),
+            Ok(_) => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
             // It only looked: the conversation goes on elsewhere.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::WouldBlock) =>
@@ -238,7 +239,7 @@ impl Attacher {
                 return self.refuse(&mut stream, Refusal::Diverged, message);
             }
             _ => {
-                let message = format!("the log begins at LSN {oldest}: a checkpoint comes first");
+                let message = format!("the RW's log begins at LSN {oldest}; the RO needs a checkpoint");
                 return self.refuse(&mut stream, Refusal::TooFarBack, message);
             }
         }
@@ -248,7 +249,7 @@ impl Attacher {
             Some(message) => {
                 info!(
                     target: LOG_TARGET, ro = %hello.name, %message,
-                    "what the RO received and did not apply is not in this log: it drops that"
+                    "the RO must drop unapplied records that this log lacks"
                 );
                 false
             }
@@ -318,14 +319,14 @@ impl Attacher {
     ) -> Result<(), AttachError> {
         let checkpoints = checkpoint::list(self.wal.dir().path()).map_err(io::Error::other)?;
         let Some((lsn, path)) = checkpoints.first() else {
-            return self.refuse(&mut stream, Refusal::Invalid, "there is no checkpoint yet".into());
+            return self.refuse(&mut stream, Refusal::Invalid, "the RW has no checkpoint yet".into());
         };
         // Before it is opened: once it is, the log from there on stays for a while.
         self.commit.replicas.hold(hello.node, *lsn);
         let mut file = File::open(path)?;
         let bytes = file.metadata()?.len();
         let at = if from == *lsn && have <= bytes { have } else { 0 };
-        info!(target: LOG_TARGET, ro = %hello.name, from = %lsn, at, bytes, "an RO fetches a checkpoint");
+        info!(target: LOG_TARGET, ro = %hello.name, from = %lsn, at, bytes, "sending a checkpoint");
         send(&mut stream, &ToRo::Checkpoint { from: *lsn, at, bytes })?;
         file.seek(SeekFrom::Start(at))?;
         io::copy(&mut file, &mut stream)?;
@@ -409,7 +410,7 @@ impl Attacher {
         }
         if hello.cluster_id.is_some_and(|id| id != ours.cluster_id) {
             let message = format!(
-                "this is another cluster of the same name {}: its id is {}, the RO's state is of {}",
+                "this is another cluster named {}: its id is {}, but the RO's data belongs to {}",
                 Name(&ours.cluster),
                 ours.cluster_id,
                 hello.cluster_id.unwrap_or_default()
@@ -475,13 +476,13 @@ impl Attacher {
 pub(crate) fn listen_on_host(listener: std::os::unix::net::UnixListener, attacher: &Arc<Attacher>) {
     for stream in listener.incoming() {
         if attacher.stop.is_stopped() {
-            info!(target: LOG_TARGET, "no more ROs are taken on this host");
+            info!(target: LOG_TARGET, "shared memory listener stopped");
             return;
         }
         match stream {
             Ok(stream) => attacher.spawn(Stream::Unix(stream)),
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot accept an RO on this host");
+                warn!(target: LOG_TARGET, %error, "cannot accept a shared memory connection");
                 // It is the process's resources that are short, and not for want of asking.
                 std::thread::sleep(ACCEPT_PAUSE);
             }

@@ -59,7 +59,7 @@ impl RdmaListener {
     /// Opens it, or as soon as it can be. `came` is given every request that comes.
     pub(crate) fn open(rdma: Rdma, came: impl Fn(Request) + Send + 'static) -> std::io::Result<RdmaListener> {
         let state = Arc::new(State {
-            endpoint: Mutex::new(Endpoint::Closed("it is switched off there".into())),
+            endpoint: Mutex::new(Endpoint::Closed("its `rdma` setting is off".into())),
             shut: Condvar::new(),
         });
         if rdma == Rdma::Off {
@@ -118,7 +118,7 @@ impl RdmaListener {
         if let Some(keeper) = keeper
             && keeper.join().is_err()
         {
-            warn!(target: LOG_TARGET, "the door for RDMA panicked");
+            warn!(target: LOG_TARGET, "the RDMA listener panicked");
         }
     }
 }
@@ -142,7 +142,7 @@ impl State {
                 if matches!(*endpoint, Endpoint::Shut) {
                     return None;
                 }
-                info!(target: LOG_TARGET, %address, "ROs may come over RDMA");
+                info!(target: LOG_TARGET, %address, "listening for RDMA connections");
                 *endpoint = Endpoint::Open(listener.clone(), address);
                 Some(listener)
             }
@@ -169,7 +169,7 @@ impl State {
             Endpoint::Shut => {}
             Endpoint::Closed(before) if *before == why => {}
             endpoint => {
-                info!(target: LOG_TARGET, %why, "no RDMA; ROs of other hosts use tcp");
+                info!(target: LOG_TARGET, %why, "RDMA unavailable; remote ROs use tcp");
                 *endpoint = Endpoint::Closed(why);
             }
         }

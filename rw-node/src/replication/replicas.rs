@@ -196,7 +196,7 @@ impl Replicas {
         let mut attached = self.attached.lock();
         if self.over.load(Ordering::Relaxed) {
             replica.link.close();
-            return Err(std::io::Error::other("this node has stood down meanwhile"));
+            return Err(std::io::Error::other("this node is no longer the RW"));
         }
         // Two copies can both pass the handshake before either is attached.
         if attached.iter().any(|other| other.is_rival(replica.node, &replica.name, &replica.address)) {
@@ -240,7 +240,7 @@ impl Replicas {
         for replica in attached.iter() {
             tracing::warn!(
                 target: LOG_TARGET, ro = %replica.name,
-                "the RO did not apply the last of the log in time; its link is closed"
+                "RO did not catch up within the shutdown grace period; closing its link"
             );
             replica.link.close();
         }

@@ -54,26 +54,26 @@ impl Shipper {
         let (name, transport) = (&replica.name, replica.link.transport());
         info!(
             target: LOG_TARGET, ro = %name, %transport, from = %start, why = %replica.why,
-            "an RO is attached"
+            "RO attached"
         );
         let Err(ended) = self.ship(start);
         match ended {
             // It is the RO that leaves, once it has heard that nothing follows: closed from here, the link could end before
             // that word has arrived.
             ShipError::Link(_) if self.has_everything() => {
-                info!(target: LOG_TARGET, ro = %name, "the RO has the whole log; the link is closed");
+                info!(target: LOG_TARGET, ro = %name, "RO detached with the complete log");
             }
-            ShipError::Link(error) => warn!(target: LOG_TARGET, ro = %name, %error, "the RO is gone"),
+            ShipError::Link(error) => warn!(target: LOG_TARGET, ro = %name, %error, "RO disconnected"),
             ShipError::Recycled => {
                 warn!(
                     target: LOG_TARGET, ro = %name,
-                    "the log that the RO needs was given back just now: it fetches a checkpoint"
+                    "RO needs deleted segments; it must fetch a checkpoint"
                 );
             }
             ShipError::Log(error) => {
                 tracing::error!(
                     target: LOG_TARGET, ro = %name, %error,
-                    "the log cannot be read for this RO; its link is closed"
+                    "cannot read the log for an RO; closing its link"
                 );
             }
         }

@@ -254,7 +254,7 @@ impl Commit {
             if let Err(violation) = self.log.apply(record.change, record.lsn) {
                 error!(
                     target: LOG_TARGET, %violation, lsn = %record.lsn,
-                    "the state refuses what was decided: this is a fault in Headwater"
+                    "cannot apply a committed record; exiting. This is a bug in Headwater"
                 );
                 std::process::exit(EXIT_FAULT);
             }

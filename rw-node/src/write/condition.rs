@@ -31,12 +31,12 @@ impl CommitCondition {
 /// The condition, after "it becomes visible when".
 impl fmt::Display for CommitCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("all before it is, and ")?;
+        f.write_str("all earlier writes are visible and ")?;
         describe(self.mode, f)?;
         match self.fallback {
             None => Ok(()),
             Some((_, mode)) => {
-                f.write_str(", or, as its deadline is over, by this RW's default: when ")?;
+                f.write_str(", or (the RW's default, after the deadline) ")?;
                 describe(mode, f)
             }
         }
@@ -49,7 +49,7 @@ fn describe(mode: CommitMode, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         CommitMode::Received(n) | CommitMode::Applied(n) => {
             write!(f, "it is flushed and has been received by {}", ros(n))
         }
-        CommitMode::Flushed(n) => write!(f, "it is flushed, here and by {}", ros(n)),
+        CommitMode::Flushed(n) => write!(f, "it is flushed on the RW and on {}", ros(n)),
     }
 }
 

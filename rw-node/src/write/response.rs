@@ -120,7 +120,7 @@ fn not_visible(is_write: bool, lsn: Lsn, condition: &CommitCondition, has_holder
     } else {
         // Nothing of the request's own is in the log, so nothing about it is unknown (W8).
         Error::Overloaded(
-            "the answer rests on a write that was not visible in time; this one was not made".into(),
+            "the result depends on an earlier write that did not commit in time; nothing was written".into(),
         )
     }
 }

@@ -104,7 +104,12 @@ impl Writer {
         let seqno = match expected.map(Seqno::next) {
             None => Seqno::ZERO,
             Some(Some(next)) => next,
-            Some(None) => return Decided::refused(invalid(format!("no seqno follows {}", Seqno::MAX))),
+            Some(None) => {
+                return Decided::refused(invalid(format!(
+                    "the shard is at the largest seqno, {}",
+                    Seqno::MAX
+                )));
+            }
         };
         self.append(shard, seqno, data, condition, |interval| match interval {
             None if expected.is_none() => Ok(()),
@@ -138,7 +143,7 @@ impl Writer {
     ) -> Decided {
         if data.len() > self.entry_bytes_max {
             return Decided::refused(invalid(format!(
-                "an entry has at most {} bytes, this one has {}",
+                "the entry exceeds entry_bytes_max: the limit is {} bytes, but it has {}",
                 self.entry_bytes_max,
                 data.len()
             )));
@@ -251,13 +256,13 @@ impl State {
         let wal = self.appender.wal();
         let end = wal.appended().advance(record.log_bytes());
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
-            return Err(Error::Overloaded("the writes in flight are as many bytes as the ring has".into()));
+            return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));
         }
         writer.awaited.note(&condition, end);
         let start = wal.appended();
         let lsn = self.appender.append_quietly(record).map_err(|error| match error {
             AppendError::Overloaded => {
-                Error::Overloaded("the ring is full of what is not yet flushed".into())
+                Error::Overloaded("the ring buffer is full of unflushed writes".into())
             }
             AppendError::DiskFull => Error::DiskFull,
             AppendError::Closed => Error::Stopping,
