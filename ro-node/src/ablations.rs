@@ -1,5 +1,6 @@
-//! Strong reads without some of their parts, to measure what each part is worth: see `scripts/ablations`. Only the program
-//! `ro-node-ablations` has it; in any other [`BUILT`] is false, and the compiler leaves nothing of what follows.
+//! Disables parts of the strong read path to measure their effect; see `scripts/ablations`. Only
+//! `ro-node-ablations` includes this. In other programs [`BUILT`] is false, and the compiler removes the
+//! code.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};

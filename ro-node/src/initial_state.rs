@@ -8,24 +8,24 @@ use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::{DataDir, LogIdentity, Received};
 
-/// Where an RO begins.
+/// The initial state of an RO.
 pub struct Beginning {
-    /// The state.
+    /// The shards.
     pub log: Arc<ShardLog>,
-    /// The last record in the state.
+    /// The last applied record.
     pub applied: LastRecord,
-    /// What follows it in this node's own log, and is not applied before the RW says that it may be (S3).
+    /// The later records in the local log. They are applied only after the RW has committed them (S3).
     pub tail: VecDeque<Received>,
-    /// Only from there on the state is that of one place; the checkpoint that it began with says so.
+    /// The consistency point of the checkpoint that the state was loaded from.
     pub whole: Lsn,
-    /// The log on its own disk; none if it keeps none.
+    /// The local log; `None` without a data directory.
     pub kept: Option<Kept>,
-    /// Whence it gets checkpoints that the RW need not send, if there is an archive.
+    /// The archive, if any, from which the RO fetches checkpoints instead of the RW.
     pub archive: Option<Archive>,
 }
 
 impl Beginning {
-    /// Of an RO that has nothing.
+    /// The state of an empty RO.
     pub fn anew(kept: Option<Kept>, archive: Option<Archive>) -> Beginning {
         Beginning {
             log: Arc::default(),
@@ -38,11 +38,11 @@ impl Beginning {
     }
 }
 
-/// An RO's own log.
+/// An RO's local log.
 #[derive(Clone)]
 pub struct Kept {
-    /// Where.
+    /// The data directory.
     pub dir: Arc<DataDir>,
-    /// Which; none if it is empty.
+    /// The log's identity; `None` if the log is empty.
     pub identity: Option<LogIdentity>,
 }

@@ -54,41 +54,42 @@ const PERSIST_MAX: Duration = Duration::from_secs(5);
 
 /// How the role ended.
 pub enum Ended {
-    /// The process is to stop.
+    /// The process is shutting down.
     Stopped,
     /// The node was promoted under this promise, and the previous epoch's leases have expired (E3). The previous RW
     /// assigned no LSN past the given one.
     Reign(Standing, Pledge, Lsn),
-    /// What the node holds is no prefix of its RW's history (E1): it must begin anew. The text says where they differ.
+    /// The node's log is not a prefix of the RW's (E1), so it must resynchronize. The text says where they
+    /// differ.
     Diverged(String),
 }
 
-/// Why an RO cannot go on.
+/// Why the RO role failed.
 #[derive(Debug, Error)]
 pub enum RoError {
-    /// It cannot be reached.
+    /// The node cannot start serving.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// It cannot attach, and a person must see to it.
+    /// Attaching failed for a reason that retrying does not fix.
     #[error(transparent)]
     Attach(#[from] AttachError),
-    /// It knows no other node.
+    /// The RO has no log and knows no other node.
     #[error(
         "configuration: rw: missing, and no other node is known; set --peers or --rw, e.g. --rw 127.0.0.1:7600"
     )]
     NobodyToFollow,
-    /// Its data directory cannot be read.
+    /// The data directory cannot be read.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It cannot follow its log.
+    /// The log cannot be applied or stored, or the follower thread panicked.
     #[error("{0}")]
     Log(String),
-    /// The system has no thread for it.
+    /// The follower thread cannot be started.
     #[error("cannot start the follower: {0}")]
     Thread(std::io::Error),
 }
 
-/// Follows an RW and answers reads until the process is to stop.
+/// Replicates from the RW and serves reads until the node shuts down, is promoted or must resynchronize.
 pub fn follow(
     host: &Host,
     server: Server,

@@ -1,4 +1,4 @@
-//! The RO's answers.
+//! The RO's request handling: reads at each consistency level, watches, status and control commands.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,15 +54,17 @@ impl Service for Ro {
             }
             Request::Status => Answer::Now(self.status()),
             Request::Order(json) => self.order(&json, deadline),
-            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => unreachable!("a query"),
-            Request::Unwatch { .. } => unreachable!("the session answers it"),
+            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => {
+                unreachable!("reads are handled above")
+            }
+            Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
         }
     }
 
     fn attach(self: &Arc<Self>, mut stream: Wire) {
         let rw = self.state.about.lock().rw_address.clone();
         let message = format!("this node is an RO; the RW is at {rw}");
-        debug!("another RO wants to attach here; it is sent to the RW");
+        debug!("redirecting an attaching RO to the RW");
         // It fits the socket's buffer; if the peer is gone already there is nobody to tell.
         let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });
     }
@@ -230,7 +232,9 @@ impl Ro {
         report.failover = Some(state.failover_status());
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
-            Err(error) => Response::Error(Error::InvalidArgument(format!("status: {error}"))),
+            Err(error) => {
+                Response::Error(Error::InvalidArgument(format!("cannot encode the status: {error}")))
+            }
         }
     }
 }
@@ -253,6 +257,6 @@ fn not_in_time(state: &State) -> String {
         Some(upstream) if upstream.lease_left_us() == 0 => {
             "its lease has expired because the RW has not renewed it".into()
         }
-        Some(_) => "it waited for more of the log".into(),
+        Some(_) => "timed out waiting for replication".into(),
     }
 }

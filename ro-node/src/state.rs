@@ -1,4 +1,4 @@
-//! What an RO's threads share.
+//! The state shared by the follower thread and client sessions.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

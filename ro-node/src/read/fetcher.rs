@@ -83,8 +83,11 @@ impl State {
         let _span = debug_span!(target: FETCH_LOG_TARGET, "fetch").entered();
         self.counters.fetches.fetch_add(1, Ordering::Relaxed);
         let began = Instant::now();
-        let value =
-            upstream.link.read(region::TIMESTAMPS, word).now_or_never().expect("a load is ready at once");
+        let value = upstream
+            .link
+            .read(region::TIMESTAMPS, word)
+            .now_or_never()
+            .expect("a shared memory read completes immediately");
         self.stages.fetch.record_since(began);
         value
     }

@@ -22,10 +22,10 @@ const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Error)]
 pub(crate) enum ApplyError {
     /// Bytes that the RW says are there do not verify and stay so: they are to be fetched again (S2).
-    #[error("bytes of the ring do not verify: {0}")]
+    #[error("invalid record in the ring buffer: {0}")]
     Unverified(Unverified),
     /// A verified record does not fit the state: one of the two is wrong for good.
-    #[error("the record that ends at LSN {lsn} does not fit the state: {violation}")]
+    #[error("cannot apply the record that ends at LSN {lsn}: {violation}")]
     Violation { lsn: Lsn, violation: Violation },
 }
 

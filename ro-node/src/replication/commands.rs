@@ -25,7 +25,7 @@ impl State {
             Order::StandDown(_) => Err(refused("this node is an RO, and cannot step down")),
             Order::Pledge(pledge) => self.pledge(pledge).await,
             Order::Release(pledge) => self.release(pledge).await,
-            Order::Forget { .. } => Err(refused("this node is an RO: ask the RW")),
+            Order::Forget { .. } => Err(refused("this node is an RO; send the command to the RW")),
             Order::Members(members) => self.learn(members).await,
             Order::Reign { pledge, handed_out, members } => {
                 let state = self.clone();
@@ -39,7 +39,7 @@ impl State {
                 self.accept_promotion(pledge, handed_out)
             }
             Order::Follow { rw } => {
-                info!(target: LOG_TARGET, %rw, "told to follow");
+                info!(target: LOG_TARGET, %rw, "redirected to an RW");
                 self.about.lock().rw_address.clone_from(&rw);
                 self.control.inner.lock().rw = Some(rw);
                 self.wake_follower();
@@ -61,7 +61,7 @@ impl State {
         self.keep(pledge).await?;
         self.control.inner.lock().promises = promises;
         drop(changing);
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, "pledged: no RW before that epoch is followed");
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, "epoch promised; rejecting earlier RWs");
         // Not if it has come to follow the RW of that epoch while the pledge was written down.
         let leaves = {
             let about = self.about.lock();
@@ -91,7 +91,7 @@ impl State {
             inner.promises.release(pledge).map_err(refused)?;
             inner.promises.current()
         };
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, holds = %holds.epoch, "released from a pledge");
+        info!(target: LOG_TARGET, epoch = %pledge.epoch, holds = %holds.epoch, "promise released");
         self.wake_follower();
         // It may be there of one that was not carried out to its end.
         self.keep(holds).await?;

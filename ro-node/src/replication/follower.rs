@@ -48,7 +48,7 @@ pub(crate) enum FollowError {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("the state cannot be rebuilt: {0}")]
+    #[error("cannot rebuild the state: {0}")]
     Rebuild(OpenError),
     #[error("the follower panicked")]
     Panicked,
@@ -396,7 +396,7 @@ impl FollowerTask {
         };
         info!(
             target: LOG_TARGET, %why, applied = %held.applied.lsn, received = %held.stand().received.lsn,
-            "the link with the RW is closed"
+            "link to the RW closed"
         );
         self.state.copying.send_replace(true);
         self.state.turn_to(None, |told| told.why = why);

@@ -35,7 +35,7 @@ pub(crate) enum RebuildError {
     Archive(#[from] ArchiveError),
     #[error("listing the archive timed out")]
     Silent,
-    #[error("the checkpoint is of another cluster")]
+    #[error("the checkpoint belongs to another cluster")]
     OtherCluster,
     #[error("this node is stopping")]
     Stopping,
@@ -127,7 +127,7 @@ impl Rebuilder<'_> {
         ask_archive: bool,
         stop: &Stop,
     ) -> Result<Held, RebuildError> {
-        self.state.about.lock().why = "it fetches a checkpoint".into();
+        self.state.about.lock().why = "fetching a checkpoint".into();
         let rw = look(peer)?;
         self.check_history(held, &rw)?;
         self.in_folder(|folder| {
@@ -163,7 +163,7 @@ impl Rebuilder<'_> {
         match applied.find(|epoch| !rw.history.0.contains(epoch)) {
             Some(EpochStart { epoch, start, .. }) => Err(RebuildError::Diverged(OpenError::Replay {
                 lsn: *start,
-                what: format!("the RW's log has no such epoch {epoch}, and this node's state has"),
+                what: format!("this node has applied an epoch {epoch} that the RW's log lacks"),
             })),
             None => Ok(()),
         }
