@@ -1,4 +1,4 @@
-//! From an accepted connection to requests: encrypted where that is asked for, and bounded in what it may take.
+//! Serves one HTTP connection, with optional TLS, timeouts and a limit on the header size.
 
 use std::io;
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ impl Connections {
     /// Serves one until it ends or the node stops.
     pub(crate) async fn serve(self, stream: TcpStream, peer: SocketAddr) {
         if let Err(error) = self.greet(stream, peer).await {
-            debug!(%peer, %error, "an HTTP connection ended");
+            debug!(%peer, %error, "HTTP connection failed");
         }
     }
 
@@ -58,7 +58,7 @@ impl Connections {
         };
         let routes = match &stream {
             Stream::Plain(socket) if self.tls.is_some() && !is_of_this_host(socket, peer) => {
-                let refused = (StatusCode::FORBIDDEN, [LEAVE], "from another host by https only\n");
+                let refused = (StatusCode::FORBIDDEN, [LEAVE], "HTTPS is required for remote clients\n");
                 Router::new().fallback(async move || refused)
             }
             _ => self.routes,

@@ -1,4 +1,4 @@
-//! The whole cluster, looked at once a second for all who watch the page, and not at all while nobody does.
+//! Polls the cluster's status once a second for all viewers of the status page, and only while there is one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The node's status as Prometheus reads it. Only the count of dropped log lines, which belongs to the process, is not in the status.
+//! Renders the node's status in the Prometheus text format. Only the count of dropped log lines, which
+//! belongs to the process, is not in the status.
 
 mod health;
 mod read_leases;

@@ -1,4 +1,4 @@
-//! The page for people, and the events that keep it up to date.
+//! The status page, and the server-sent events that update it.
 
 use std::convert::Infallible;
 use std::sync::Arc;

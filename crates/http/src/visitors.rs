@@ -1,4 +1,4 @@
-//! Who may look: any user of the node's, by name and secret.
+//! HTTP authentication: accepts any of the node's users by name and secret, and caches successful checks.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

@@ -15,28 +15,28 @@ const WATCHED: [&str; 6] =
     ["overloaded", "disk-full", "too-few-replicas", "replica-behind", "denied", TOO_MANY_CONNECTIONS];
 pub(crate) const TOO_MANY_CONNECTIONS: &str = "too-many-connections";
 
-/// What a node counts, for `status`.
+/// A node's request counters and latencies, reported in its status.
 #[derive(Debug, Default)]
 pub struct Counters {
     served: [AtomicU64; Served::ALL.len()],
     /// Reads that were not served in time.
     pub timed_out: AtomicU64,
-    /// Strong reads answered.
+    /// Strong reads served by an RO.
     pub strong_reads: AtomicU64,
-    /// Timestamps fetched from the RW.
+    /// Round trips to the RW for timestamps.
     pub fetches: AtomicU64,
-    /// Clients' connections that are open.
+    /// Open connections to the native listener.
     pub connections: AtomicU64,
-    /// Clients' reads, from their arrival to their answer.
+    /// Read latency, from arrival to response.
     pub reads: Histogram,
-    /// Clients' writes, the same.
+    /// Write latency, from arrival to response.
     pub writes: Histogram,
     /// The count and the latest occurrence of each error.
     errors: Mutex<BTreeMap<&'static str, (u64, Instant)>>,
 }
 
 impl Counters {
-    /// Counts a read that was served so. Gives how many there were before.
+    /// Counts a read by the path that served it. Returns that path's previous count.
     pub fn served(&self, served: Served) -> u64 {
         self.served[served as usize].fetch_add(1, Relaxed)
     }
@@ -70,7 +70,7 @@ impl Counters {
         self.errors.lock().get(name).map(|(_, at)| *at)
     }
 
-    /// Writes the counts into a status.
+    /// Copies the counters into `status`.
     pub fn report(&self, status: &mut NodeStatus) {
         status.served = Served::ALL
             .iter()
@@ -90,7 +90,8 @@ impl Counters {
     }
 }
 
-/// A clock that starts with the process: what an RO's reads and fetches are ordered by (R1), and a node's uptime.
+/// A monotonic clock that starts with the process. It orders an RO's reads and fetches (R1), and measures
+/// uptime.
 #[derive(Clone, Copy, Debug)]
 pub struct Timer(Instant);
 
@@ -100,7 +101,7 @@ impl Timer {
         Timer(Instant::now())
     }
 
-    /// Nanoseconds since the start, of an instant not before it.
+    /// Nanoseconds from the start to `at`; 0 if `at` is earlier.
     pub fn nanos(&self, at: Instant) -> u64 {
         u64::try_from(at.saturating_duration_since(self.0).as_nanos()).unwrap_or(u64::MAX)
     }

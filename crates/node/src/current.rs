@@ -98,7 +98,7 @@ impl Current {
         }
     }
 
-    /// Whether the node has a role: it has read its log, and answers.
+    /// Whether the node has recovered its log and is serving in a role.
     pub fn is_serving(&self) -> bool {
         self.role.read().is_some()
     }

@@ -5,17 +5,17 @@ use tracing::error;
 
 use crate::logging::stderr::write_last;
 
-/// A node ends with this when it finds a fault in itself.
+/// The exit code after an internal error, such as a panic.
 pub const EXIT_FAULT: i32 = 70;
 
-/// A node ends with this when its disk fails it (W5): what was not acknowledged may or may not be in the log.
+/// The exit code after a disk failure (W5). Unacknowledged writes may or may not be in the log.
 pub const EXIT_DISK_FAILED: i32 = 74;
 
-/// Ends the process when any of its threads panics: a node that goes on without one of them would look alive and be none.
+/// Makes a panic in any thread exit the process. A node that lost a thread would look alive but not work.
 pub fn exit_on_panic() {
     panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
-        error!(thread = thread.name(), "{panic}: this is a fault in Headwater; the node ends");
+        error!(thread = thread.name(), "{panic}: exiting. This is a bug in Headwater");
         write_last(&std::backtrace::Backtrace::force_capture().to_string());
         process::exit(EXIT_FAULT);
     }));

@@ -6,7 +6,7 @@ use headwater_protocol::status::Timing;
 /// Up to 2^0, 2^1, ... 2^23 µs, which is 8 s; and longer.
 const BUCKETS: usize = 25;
 
-/// How often something took how long. Recording costs two additions, and never any memory.
+/// A latency histogram. Recording costs two atomic additions and never allocates.
 #[derive(Debug, Default)]
 pub struct Histogram {
     counts: [AtomicU64; BUCKETS],
@@ -14,7 +14,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// It took so long.
+    /// Records one duration.
     pub fn record(&self, took: Duration) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let bucket = ns.div_ceil(1000).max(1).next_power_of_two().trailing_zeros() as usize;
@@ -22,12 +22,12 @@ impl Histogram {
         self.sum_ns.fetch_add(ns, Relaxed);
     }
 
-    /// It took from then until now.
+    /// Records the time since `began`.
     pub fn record_since(&self, began: Instant) {
         self.record(began.elapsed());
     }
 
-    /// What was recorded so far.
+    /// A snapshot of the bucket counts and the sum.
     pub fn timing(&self) -> Timing {
         Timing {
             counts: self.counts.iter().map(|count| count.load(Relaxed)).collect(),

@@ -1,6 +1,8 @@
-//! What RW and RO have in common: configuration, the listener, clients' sessions, watches, counters, an orderly stop.
+//! What the primary (RW) and read replica (RO) roles share: settings, listeners, client sessions, watches,
+//! counters and graceful shutdown.
 //!
-//! A node is a [`Service`]: it says how a request is answered. Everything between the socket and that is here.
+//! Each role implements [`Service`], which handles requests. This crate has everything between the socket and
+//! that trait.
 
 mod host;
 mod door;

@@ -10,14 +10,14 @@ use crate::Current;
 /// Open files that are left to the log, the regions, the ROs and their links, and to the places that doors keep for themselves.
 const FILES_KEPT: u64 = 256;
 
-/// Room for connections, by whatever door they come: each is an open file.
+/// The connection permits that all listeners share. Each connection uses a file descriptor.
 #[derive(Clone)]
 pub struct Places {
     free: Arc<Semaphore>,
     current: Current,
 }
 
-/// Room for one connection, as long as it is held.
+/// A permit for one connection, released when dropped.
 pub type Place = OwnedSemaphorePermit;
 
 impl Places {
@@ -26,10 +26,7 @@ impl Places {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let possible = usize::try_from(files.saturating_sub(FILES_KEPT)).unwrap_or(usize::MAX).max(1);
         if possible < configured {
-            warn!(
-                configured,
-                possible, files, "fewer connections than configured: the process may open no more files"
-            );
+            warn!(configured, possible, files, "connections_max reduced to fit the open file limit");
         }
         let places = possible.min(configured).min(Semaphore::MAX_PERMITS);
         Places { free: Arc::new(Semaphore::new(places)), current }
@@ -48,16 +45,16 @@ impl Places {
 
     /// Counts somebody for whom there is none.
     pub(crate) fn turn_away(&self, peer: SocketAddr) {
-        warn!(%peer, "too many connections: one is turned away");
+        warn!(%peer, "too many connections; connection rejected");
         self.current.turned_away();
     }
 }
 
-/// Takes as many open files as the process may have: a connection is one.
+/// Raises the soft open file limit to the hard limit, because each connection uses a file descriptor.
 pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, wanted) {
-        warn!(%error, "cannot raise the limit of open files");
+        warn!(%error, "cannot raise the open file limit");
     }
 }

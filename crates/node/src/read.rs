@@ -4,19 +4,19 @@ use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName};
 use headwater_shard_log::{Bounds, ShardLog};
 
-/// What a read asks for, its limits brought within the protocol's.
+/// A read request, with its limits clamped to the protocol's.
 #[derive(Clone, Debug)]
 pub enum Query {
     /// The head of a shard.
     Head(ShardName),
-    /// Entries of a shard: from, entries at most, bytes at most.
+    /// A scan: the shard, the first seqno, and the maximum numbers of entries and bytes.
     Scan(ShardName, Seqno, u32, u32),
-    /// Names: prefix, after, names at most.
+    /// A listing: the prefix, the name to continue after, and the maximum number of names.
     Shards(String, String, u32),
 }
 
 impl Query {
-    /// The read that a request is and how fresh it must be, or the request given back if it is none.
+    /// Splits a read into its query and consistency level. Returns any other request as the error.
     pub fn of(request: Request) -> Result<(Query, Consistency), Request> {
         Ok(match request {
             Request::Head { shard, consistency } => (Query::Head(shard), consistency),
@@ -31,7 +31,7 @@ impl Query {
         })
     }
 
-    /// The shard that is read, if it is one.
+    /// The shard that is read; `None` for a listing.
     pub fn shard(&self) -> Option<&ShardName> {
         match self {
             Query::Head(shard) | Query::Scan(shard, ..) => Some(shard),
@@ -39,8 +39,9 @@ impl Query {
         }
     }
 
-    /// Answers from `log` as it is now, and gives the shard's bounds in the very state that was read. `position` was
-    /// read before: every record up to it is in the log.
+    /// Executes the query on the current `log`. Also returns the shard's bounds in the state that was read.
+    ///
+    /// The caller must load `position` first, so that `log` contains every record up to it.
     pub fn answer(&self, log: &ShardLog, position: Lsn, served: Served) -> (Response, Option<Bounds>) {
         // A shard may be ahead of the position, which moves after it; what was seen is then reflected too.
         let reflects = |bounds: Option<&Bounds>| Reflects {

@@ -39,7 +39,7 @@ const ATTENDANCE_MAX: Duration = Duration::from_secs(5);
 const ATTENDANCE_IDLE: Duration = Duration::from_millis(500);
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: u32 = 4096;
-/// How long accepting rests when the process is out of descriptors.
+/// The pause after `accept` fails, for example because the process is out of file descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a node cannot start serving.
@@ -81,7 +81,7 @@ pub struct Server {
     address: SocketAddr,
 }
 
-/// A node that listens.
+/// The native listener, open for connections.
 pub struct Listener(pub(crate) TcpListener);
 
 impl Server {
@@ -105,7 +105,7 @@ impl Server {
         self.address
     }
 
-    /// Lets clients and ROs connect, from here on. They are served by [`Listener::run`].
+    /// Starts listening for clients and ROs. [`Listener::run`] serves them.
     pub fn listen(self) -> Result<Listener, ServerError> {
         let Server { socket, address } = self;
         let failed = |source| ServerError::Listen { address: address.to_string(), source };
@@ -122,7 +122,7 @@ fn bind_socket(address: SocketAddr) -> io::Result<TcpSocket> {
 }
 
 impl Listener {
-    /// Accepts until `stop`, then waits until every session has answered what was in flight.
+    /// Accepts connections until `stop`, then waits for every session to complete its requests in flight.
     pub async fn run<S: Service>(
         self,
         service: Arc<S>,

@@ -10,10 +10,10 @@ use tracing::{Instrument, Span, debug_span};
 
 use crate::Counters;
 
-/// A request as it reaches a node.
+/// A request with its arrival time and deadline.
 #[derive(Debug)]
 pub struct Call {
-    /// What is asked.
+    /// The request.
     pub request: Request,
     /// Read from the clock after the request's last byte had arrived (R1).
     pub arrival: Instant,
@@ -40,20 +40,20 @@ impl Kind {
     }
 }
 
-/// How a request is answered.
+/// When and how a request gets its response.
 pub enum Answer {
-    /// At once.
+    /// An immediate response.
     Now(Response),
-    /// After everything that is ready now has had its turn: then what has arrived by then shares what it needs.
+    /// Continues after the other ready tasks have run, so that requests that arrive meanwhile can share work.
     AfterTurn(Next),
-    /// When something has happened; by its deadline at the latest.
+    /// A response that arrives by the request's deadline.
     Later(BoxFuture<'static, Response>),
-    /// Many times, until the stream ends.
+    /// A stream of responses, for a watch.
     Many(BoxStream<'static, Response>),
 }
 
 impl Answer {
-    /// The response, for who asks one thing at a time; of many the first.
+    /// Waits for the response; for a stream, the first one.
     pub async fn response(mut self) -> Response {
         loop {
             self = match self {
@@ -96,21 +96,23 @@ pub(crate) fn traced(call: Call, answer: impl FnOnce(Call) -> Answer) -> Answer 
     answer.within(span)
 }
 
-/// What goes on when its turn comes.
+/// The continuation of an [`Answer::AfterTurn`].
 pub type Next = Box<dyn FnOnce() -> Answer + Send>;
 
-/// A node's answers: the RW's, or an RO's.
+/// The request handler of a role: the RW or an RO.
 pub trait Service: Send + Sync + 'static {
-    /// Answers a client's request. Called on a session's task, in the order of the connection's requests; must not block.
+    /// Handles a request. Called on the session's task, in the connection's request order. Must not block.
     fn call(self: &Arc<Self>, call: Call) -> Answer;
 
-    /// Every request that was at hand has been called: now is the time for what is done once for all of them. Must not block, unless `may_block`:
-    /// nothing waits for the caller then but one request at most. So it may keep the caller's task, but not the others of its thread.
+    /// Ends a batch of calls, so that work such as a flush is done once for all of them.
+    ///
+    /// Must not block unless `may_block` is set, which means that at most one request waits for the caller.
+    /// It may then block the caller's task, but not the other tasks of its thread.
     fn settle(&self, _may_block: bool) {}
 
-    /// Takes a connection on which somebody wants to attach as an RO; blocking, opening already exchanged.
+    /// Takes over a replication connection. The stream is blocking, and the connection handshake is complete.
     fn attach(self: &Arc<Self>, stream: Wire);
 
-    /// Where what clients ask is counted.
+    /// The role's request counters.
     fn counters(&self) -> &Arc<Counters>;
 }

@@ -1,4 +1,4 @@
-//! One client's connection: requests in, answers out, many in flight, one task.
+//! A client session: one task that serves many concurrent requests on one connection.
 
 mod in_flight;
 

@@ -1,7 +1,7 @@
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// A request to stop that everybody can hear.
+/// A stop signal, shared by all its clones.
 #[derive(Clone, Debug)]
 pub struct Stop(watch::Sender<bool>);
 
@@ -12,31 +12,31 @@ impl Default for Stop {
 }
 
 impl Stop {
-    /// Asks everybody to stop.
+    /// Triggers the signal.
     pub fn stop(&self) {
         self.0.send_replace(true);
     }
 
-    /// Whether somebody did.
+    /// Whether the signal was triggered.
     pub fn is_stopped(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Returns when somebody does.
+    /// Waits until the signal is triggered.
     pub async fn stopped(&self) {
         // It ends only by the value: the sender is `self`.
         let _ = self.0.subscribe().wait_for(|stopped| *stopped).await;
     }
 }
 
-/// Heeds SIGTERM and SIGINT from now on; what it gives ends at the first of them.
+/// Installs handlers for SIGTERM and SIGINT. The returned future completes at the first of these signals.
 pub fn terminated() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("SIGTERM: stopping in order"),
-            _ = interrupt.recv() => tracing::info!("SIGINT: stopping in order"),
+            _ = terminate.recv() => tracing::info!("SIGTERM received; shutting down"),
+            _ = interrupt.recv() => tracing::info!("SIGINT received; shutting down"),
         }
     })
 }

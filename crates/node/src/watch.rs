@@ -9,8 +9,8 @@ use headwater_shard_log::ShardLog;
 /// Entries in one answer of a watch.
 const ENTRIES_MAX: u32 = 1000;
 
-/// Every entry of `shard` from `from` on, in order and without gaps, as each enters `log`. Ends with an error where the
-/// log no longer holds the next one.
+/// Streams the entries of `shard` from `from` on, in order and without gaps, as they are applied to `log`.
+/// Ends with an error if the next entry was truncated.
 pub fn watch(log: Arc<ShardLog>, shard: ShardName, from: Seqno) -> BoxStream<'static, Response> {
     // Subscribed before the first look, so that nothing falls between look and wait.
     let changes = log.watch(&shard);

@@ -282,7 +282,7 @@ impl Node {
             if recovered.end.lsn < whole {
                 let (end, dir) = (recovered.end.lsn, dir.path().display());
                 return Err(RunError::Short(format!(
-                    "the log in {dir} ends at LSN {end}, and its checkpoint needs it up to {whole}: segments are missing"
+                    "the log in {dir} ends at LSN {end}, but its checkpoint needs it up to {whole}: segments are missing"
                 )));
             }
             return Ok(Role::Rw(keep_tail(dir, Arc::new(log), recovered)?, options));

@@ -27,7 +27,7 @@ pub(crate) async fn recover_switchover(peers: Peers, mut promised: Epoch, role: 
                 && awaits_successor(&own)
                 && let Err(error) = peers.promote_self(Mode::Recovery, Epoch::NONE, Vec::new()).await
             {
-                warn!(%error, "this node stepped down, has no successor yet, and cannot take its role back");
+                warn!(%error, "cannot resume as the RW after an unfinished switchover; retrying");
             }
         }
     };

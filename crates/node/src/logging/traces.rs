@@ -1,4 +1,4 @@
-//! Spans for a collector, by OTLP over gRPC. The variables of OpenTelemetry say where it is, and what else there is to say:
+//! Exports spans by OTLP over gRPC. The standard OpenTelemetry variables configure it:
 //! `OTEL_EXPORTER_OTLP_ENDPOINT`, `OTEL_SERVICE_NAME`, `OTEL_TRACES_SAMPLER` and so on.
 
 use opentelemetry::trace::TracerProvider;
@@ -25,7 +25,7 @@ where
     if std::env::var_os(OTEL_EXPORTER_OTLP_ENDPOINT).is_none() {
         return Ok((None, None));
     }
-    let failed = |error: &dyn std::fmt::Display| format!("traces: {error}");
+    let failed = |error: &dyn std::fmt::Display| format!("cannot start the trace exporter: {error}");
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("traces")
@@ -46,7 +46,7 @@ where
 impl Drop for Exporter {
     fn drop(&mut self) {
         if let Err(error) = self.provider.shutdown() {
-            tracing::warn!(%error, "the last traces are lost");
+            tracing::warn!(%error, "cannot export the remaining traces");
         }
     }
 }

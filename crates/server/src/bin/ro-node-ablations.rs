@@ -1,4 +1,5 @@
-//! `ro-node` whose strong reads leave out what the environment's `LEFT_OUT` names: to measure what it is worth, and for nothing else.
+//! `ro-node` without the parts of the strong read path that the environment variable `LEFT_OUT` names. For
+//! benchmarks only.
 
 fn main() -> std::process::ExitCode {
     headwater_server::main(headwater_server::Program::Ro)

@@ -1,4 +1,4 @@
-//! A node that joins a cluster where its data directory is empty.
+//! A node that joins an existing cluster if its data directory is empty.
 
 fn main() -> std::process::ExitCode {
     headwater_server::main(headwater_server::Program::Ro)

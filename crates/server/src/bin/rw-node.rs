@@ -1,4 +1,4 @@
-//! A node that begins a cluster where its data directory is empty.
+//! A node that bootstraps a cluster if its data directory is empty and no peer has one.
 
 fn main() -> std::process::ExitCode {
     headwater_server::main(headwater_server::Program::Rw)
