@@ -1,4 +1,5 @@
-//! The conversation with one client: statements in, results out, in the order in which they came.
+//! The message loop of one connection: runs the simple and extended query protocols, and responds in request
+//! order.
 
 use std::io;
 use std::sync::Arc;
@@ -171,8 +172,10 @@ impl Connection {
             return Ok(());
         }
         let bytes_max = self.wire.message_bytes_max;
-        let error =
-            SqlError::new(sqlstate::LIMIT_EXCEEDED, format!("a message has at most {bytes_max} bytes here"));
+        let error = SqlError::new(
+            sqlstate::LIMIT_EXCEEDED,
+            format!("message exceeds the limit of {bytes_max} bytes"),
+        );
         let error = self.session.failed(error);
         self.wire.put(PgWireBackendMessage::ErrorResponse(error.response(false)));
         if kind == b'Q' {
@@ -378,7 +381,7 @@ impl Connection {
         out.put_u8(b'D');
         let start = out.len();
         out.put_i32(0);
-        out.put_u16(u16::try_from(row.len()).expect("a statement has no more columns"));
+        out.put_u16(u16::try_from(row.len()).expect("the token limit bounds the number of columns"));
         for (value, format) in row.iter().zip(formats) {
             match value {
                 Some(value) => value.write(*format, self.session.settings.bytea_output, out),

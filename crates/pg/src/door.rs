@@ -31,8 +31,10 @@ struct Endpoint {
     acceptor: Option<TlsAcceptor>,
 }
 
-/// Serves PostgreSQL's clients until the process is to stop, whatever role the node plays; then ends their sessions after what they are at.
-/// `entry_bytes_max`: the largest entry that is taken.
+/// Serves PostgreSQL clients, across role changes, until the process shuts down. Each session then ends after
+/// its current message.
+///
+/// `entry_bytes_max` is the largest entry size, from which the message size limit is derived.
 pub fn serve(
     listener: TcpListener,
     host: &Host,
@@ -61,7 +63,7 @@ pub fn serve(
         let endpoint = endpoint.clone();
         async move {
             if let Err(error) = converse(stream, peer, &endpoint).await {
-                debug!(%peer, %error, "a PostgreSQL client's connection is lost");
+                debug!(%peer, %error, "PostgreSQL connection failed");
             }
             drop(place);
         }

@@ -59,9 +59,8 @@ impl SqlError {
 
     /// Something that PostgreSQL takes and Headwater does not.
     pub(crate) fn unsupported(what: impl Into<String>) -> SqlError {
-        SqlError::new(sqlstate::NOT_SUPPORTED, what).hint(
-            "Headwater takes the statements of a shard log, not SQL in general: docs/postgres.md lists them.",
-        )
+        SqlError::new(sqlstate::NOT_SUPPORTED, what)
+            .hint("Headwater supports a subset of SQL; docs/postgres.md lists the statements.")
     }
 
     pub(crate) fn detail(mut self, detail: impl Into<String>) -> SqlError {
@@ -121,11 +120,9 @@ impl From<Error> for SqlError {
         };
         let sql = SqlError::new(code, error.to_string());
         match error {
-            Error::Stopping => {
-                SqlError::new(code, "the node has no role now: it starts, stops, or changes it")
-            }
+            Error::Stopping => SqlError::new(code, "the node is starting up, shutting down or changing role"),
             Error::Unknown(_) => {
-                sql.hint("The write may have happened, or may yet: look before you repeat it.")
+                sql.hint("The write may have committed, or may still commit. Check before retrying.")
             }
             _ => sql,
         }

@@ -1,7 +1,7 @@
-//! The door for PostgreSQL's clients: its protocol, and of its SQL what a shard log can answer.
+//! The PostgreSQL endpoint: the wire protocol, and the subset of SQL that a shard log can execute.
 //!
-//! A statement is parsed (`parse`), matched to what it asks for (`statement`), and becomes requests to the node, whatever its role is then
-//! (`read`, `write`). docs/postgres.md lists the statements and their answers.
+//! A statement is parsed (`parse`), matched to one operation (`statement`), and executed as requests to the
+//! node's current role (`read`, `write`). `docs/postgres.md` lists the statements and their results.
 
 mod error;
 mod value;

@@ -1,4 +1,4 @@
-//! The node, as one session asks it.
+//! A session's requests to the node, with authorization, timeouts and cancellation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -118,17 +118,18 @@ impl Node {
     /// What the node says of itself.
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
         match self.ask_for_door(Request::Status).await? {
-            Response::Status(json) => serde_json::from_slice(&json)
-                .map_err(|error| SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("no status: {error}"))),
-            other => unreachable!("a status is answered with one, not {other:?}"),
+            Response::Status(json) => serde_json::from_slice(&json).map_err(|error| {
+                SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
+            }),
+            other => unreachable!("unexpected response to a status request: {other:?}"),
         }
     }
 
     /// Says where writes go, as a PostgreSQL client needs it.
     async fn not_writable(&self, rw: String) -> SqlError {
-        let error = SqlError::new(sqlstate::READ_ONLY, "cannot write on a read-only node of Headwater");
+        let error = SqlError::new(sqlstate::READ_ONLY, "cannot write on a read-only node");
         if rw.is_empty() {
-            return error.hint("This node does not know yet which node takes writes.");
+            return error.hint("This node does not know the read-write node yet. Retry later.");
         }
         let known = self.shared.rw.lock().clone().filter(|(native, _)| *native == rw).map(|(_, pg)| pg);
         let pg = match known {
@@ -137,7 +138,7 @@ impl Node {
         };
         match pg {
             Some(pg) => {
-                let hint = format!("The read-write node takes PostgreSQL connections at {pg}.");
+                let hint = format!("The read-write node accepts PostgreSQL connections at {pg}.");
                 *self.shared.rw.lock() = Some((rw, pg));
                 error.hint(hint)
             }

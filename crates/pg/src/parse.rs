@@ -1,4 +1,4 @@
-//! From text to syntax trees.
+//! Parses SQL text into syntax trees, within size and depth limits.
 
 use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
@@ -17,10 +17,10 @@ const BEGINNINGS_MAX: usize = 256 << 10;
 pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
     // The messages' decoder puts it where bytes are no UTF-8: a shard's name must not be changed silently.
     if sql.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(SqlError::new(sqlstate::BAD_ENCODING, "the statement is not UTF-8, or has U+FFFD in it"));
+        return Err(SqlError::new(sqlstate::BAD_ENCODING, "the statement contains invalid UTF-8 or U+FFFD"));
     }
     if beginnings(sql) > BEGINNINGS_MAX {
-        return Err(too_complex().hint("Give data as a parameter, or in hexadecimal: '\\x...'."));
+        return Err(too_complex().hint("Pass data as a parameter, or in hexadecimal: '\\x...'."));
     }
     let dialect = PostgreSqlDialect {};
     let tokens = Tokenizer::new(&dialect, sql).tokenize_with_location().map_err(|error| {

@@ -1,4 +1,4 @@
-//! Entries, names and other rows, a page at a time.
+//! Executes reads, and returns their rows a page at a time.
 
 use std::sync::Arc;
 use std::vec;
@@ -208,7 +208,7 @@ impl Names {
             };
             let (names, more) = match node.ask(request).await? {
                 Response::Shards { names, more, .. } => (names, more),
-                other => unreachable!("a listing is answered with one, not {other:?}"),
+                other => unreachable!("unexpected response to a listing: {other:?}"),
             };
             self.has_ended = !more;
             if let Some(last) = names.last() {
@@ -247,14 +247,14 @@ async fn newest(
         let has_moved = last == head.seqno && entries.last().is_some_and(|entry| entry.seqno > last);
         entries.retain(|entry| entry.seqno <= last);
         if entries.last().is_some_and(|entry| entry.seqno < last) {
-            return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, "too many entries to give the newest first")
-                .hint(format!("Up to {SCAN_ENTRIES_MAX} entries and {SCAN_BYTES_MAX} bytes can be had so: add a LIMIT, or ask for them ascending.")));
+            return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, "result is too large for descending order")
+                .hint(format!("The limit is {SCAN_ENTRIES_MAX} entries and {SCAN_BYTES_MAX} bytes. Add a LIMIT, or use ascending order.")));
         }
         if !has_moved {
             return Ok(entries);
         }
     }
-    Err(SqlError::new(sqlstate::RETRY, "the shard is written faster than its newest entries can be read"))
+    Err(SqlError::new(sqlstate::RETRY, "could not read the newest entries due to concurrent writes"))
 }
 
 /// The newest entry; none if the shard was never written.
@@ -265,7 +265,7 @@ pub(crate) async fn head(
 ) -> Result<Option<Entry>, SqlError> {
     match node.ask(Request::Head { shard: shard.clone(), consistency }).await? {
         Response::Head { entry, .. } => Ok(entry),
-        other => unreachable!("a head is answered with one, not {other:?}"),
+        other => unreachable!("unexpected response to a head read: {other:?}"),
     }
 }
 
@@ -280,6 +280,6 @@ pub(crate) async fn scan(
     let request = Request::Scan { shard: shard.clone(), from, limit, bytes_max: SCAN_BYTES_MAX, consistency };
     match node.ask(request).await? {
         Response::Scan { entries, more, .. } => Ok((entries, more)),
-        other => unreachable!("a scan is answered with entries, not {other:?}"),
+        other => unreachable!("unexpected response to a scan: {other:?}"),
     }
 }

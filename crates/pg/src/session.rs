@@ -1,4 +1,4 @@
-//! One client's session, whatever carries its messages: its settings, its transaction, what its statements do.
+//! A client's session, independent of the wire protocol: settings, transaction state and statement execution.
 
 use std::sync::Arc;
 
@@ -181,7 +181,7 @@ impl Session {
                 Ok(Outcome::Rows(Rows::one(row), "SELECT"))
             }
             Statement::Show(name) if name == "all" => {
-                Err(SqlError::unsupported("SHOW takes the name of a setting"))
+                Err(SqlError::unsupported("SHOW ALL is not supported; name a setting"))
             }
             Statement::Show(name) => {
                 Ok(Outcome::Rows(Rows::one(vec![Some(text(self.setting(name).await?))]), "SHOW"))
@@ -312,8 +312,8 @@ impl Session {
         if !self.has_written {
             return Ok(());
         }
-        Err(SqlError::unsupported("a transaction writes or removes entries once")
-            .detail("Each write is committed by itself. What comes between two Syncs, or in one simple query, is one transaction, too."))
+        Err(SqlError::unsupported("only one write per transaction is supported")
+            .detail("Each write commits immediately. The statements between two Sync messages, or in one simple query, also form a transaction."))
     }
 
     fn end_transaction(&mut self, commits: bool) -> Result<Outcome, SqlError> {
@@ -329,7 +329,7 @@ impl Session {
         }
         if has_written {
             return Err(SqlError::unsupported("the transaction's write cannot be rolled back")
-                .detail("Each write is committed by itself."));
+                .detail("Each write commits immediately."));
         }
         Ok(Outcome::Done("ROLLBACK".into()))
     }
@@ -348,7 +348,7 @@ impl Session {
             self.transaction = TransactionStatus::Error;
         }
         if self.has_written && error.detail.is_none() {
-            return error.detail("What was written before in this transaction stays written.");
+            return error.detail("An earlier write in this transaction is not rolled back.");
         }
         error
     }

@@ -1,4 +1,4 @@
-//! A connection's beginning: who it is, and what he is told.
+//! Connection start-up: protocol negotiation, authentication and the initial parameters.
 
 use std::io;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(crate) async fn welcome(
     wire.has_started();
     if context.guard.certificate.is_some() && !wire.is_encrypted() && !is_of_this_host {
         let why = SqlError::new(sqlstate::NOT_AUTHORIZED, "connections from other hosts must be encrypted");
-        return Ok(Err(why.hint("sslmode=require")));
+        return Ok(Err(why.hint("Connect with sslmode=require.")));
     }
     negotiate(wire, &startup);
     let mut settings = Settings::default();
@@ -134,7 +134,7 @@ async fn authenticate(
     let wrong = || {
         SqlError::new(sqlstate::WRONG_PASSWORD, format!("password authentication failed for user \"{user}\""))
     };
-    let garbled = || SqlError::new(sqlstate::PROTOCOL_VIOLATION, "expected an answer to SCRAM-SHA-256");
+    let garbled = || SqlError::new(sqlstate::PROTOCOL_VIOLATION, "expected a SCRAM-SHA-256 response");
 
     wire.put(PgWireBackendMessage::Authentication(Authentication::SASL(vec![SCRAM.into()])));
     let Some(first) = answer(wire).await? else { return Ok(Ok(None)) };

@@ -1,6 +1,6 @@
-//! What a statement asks for, found in its syntax tree: what is written in it may have any spacing, letter case and order that PostgreSQL takes.
+//! Matches a syntax tree to a supported operation. Spacing, letter case and order may vary as in PostgreSQL.
 //!
-//! Whatever a tree has beside what is matched makes it another statement, which is refused ([`plain`]): nothing is passed over.
+//! A tree with any clause beyond the matched ones is rejected ([`plain`]); nothing is silently ignored.
 
 mod term;
 mod plain;

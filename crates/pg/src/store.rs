@@ -1,4 +1,4 @@
-//! What a client has a session keep by name, bounded.
+//! A session's named prepared statements or portals, within a memory limit.
 
 use std::collections::HashMap;
 
@@ -13,8 +13,8 @@ pub(crate) struct Store<T> {
 }
 
 fn too_much() -> SqlError {
-    let why = "the session keeps too many or too large statements or portals";
-    SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Close some.")
+    let why = "prepared statements or portals exceed the session's memory limit";
+    SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Close unused ones.")
 }
 
 /// What one counts for at least.

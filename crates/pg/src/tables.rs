@@ -155,7 +155,7 @@ impl Node {
         };
         let has_shards = match self.ask_for_door(shards).await? {
             Response::Shards { names, .. } => !names.is_empty(),
-            other => unreachable!("a listing is answered with one, not {other:?}"),
+            other => unreachable!("unexpected response to a listing: {other:?}"),
         };
         if namespace == Namespace::default() || has_shards {
             return Err(SqlError::unsupported("cannot drop public.consensus or a table that has rows")
@@ -179,7 +179,7 @@ impl Node {
                 Ok((catalogue, Some(entry.seqno)))
             }
             Response::Head { entry: None, .. } => Ok((Catalogue::default(), None)),
-            other => unreachable!("a head is answered with one, not {other:?}"),
+            other => unreachable!("unexpected response to a head read: {other:?}"),
         }
     }
 
@@ -193,19 +193,19 @@ impl Node {
             if !change(&mut catalogue)? {
                 return Ok(false);
             }
-            let data = serde_json::to_vec(&catalogue).expect("names can be written as JSON").into();
+            let data = serde_json::to_vec(&catalogue).expect("the catalog serializes to JSON").into();
             let write = Request::CompareAndSet { shard: catalogue_shard(), expected, data, commit: None };
             match self.ask(write).await? {
                 Response::Committed { .. } => return Ok(true),
                 Response::Mismatch { .. } => {}
-                other => unreachable!("a compare-and-set is answered with its outcome, not {other:?}"),
+                other => unreachable!("unexpected response to a compare-and-set: {other:?}"),
             }
         }
     }
 }
 
 fn catalogue_shard() -> ShardName {
-    ShardName::new(CATALOGUE).expect("it is a name")
+    ShardName::new(CATALOGUE).expect("the catalog's shard name is valid")
 }
 
 /// The names of a table's shards begin with its own, which must end where it does.

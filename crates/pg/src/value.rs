@@ -1,4 +1,4 @@
-//! Values as clients write and read them.
+//! The text and binary encodings of values.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::api::Type;
@@ -82,7 +82,12 @@ impl Format {
             [] => Ok(Format::Text),
             [code] => Format::of(*code),
             codes => codes.get(place).map_or_else(
-                || Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "there are fewer formats than values")),
+                || {
+                    Err(SqlError::new(
+                        sqlstate::PROTOCOL_VIOLATION,
+                        "bind message has fewer format codes than values",
+                    ))
+                },
                 |code| Format::of(*code),
             ),
         }

@@ -1,4 +1,4 @@
-//! What the cluster says of itself, as tables.
+//! The rows of the system views.
 
 use std::time::Duration;
 

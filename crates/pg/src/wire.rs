@@ -1,4 +1,4 @@
-//! Messages in and out of a socket.
+//! Reads and writes protocol messages on a client's socket.
 
 use std::io;
 use std::time::Duration;
@@ -126,7 +126,7 @@ impl Wire {
         let start = self.out.len();
         if let Err(error) = message.encode(&mut self.out) {
             // Only texts can be too long, and those that quote a client are cut.
-            tracing::error!(%error, "a message is not sent");
+            tracing::error!(%error, "cannot encode a PostgreSQL message");
             self.out.truncate(start);
         }
     }

@@ -1,6 +1,7 @@
-//! Writes, and their outcomes as PostgreSQL would have them.
+//! Executes writes, and reports their outcomes as PostgreSQL would.
 //!
-//! What is no write in a shard log is refused, never made up for: a row that would leave a hole, a second shard, entries that are not the oldest.
+//! What a shard log cannot do is rejected, never emulated: leaving a gap, involving a second shard, or
+//! deleting entries other than the oldest.
 
 use bytes::Bytes;
 use headwater_protocol::request::Request;
@@ -30,12 +31,12 @@ pub(crate) async fn append(
         [row] => (row, 1),
         [one, other] if is_marker(one, parameters) => (other, 2),
         [other, one] if is_marker(one, parameters) => (other, 2),
-        _ => return Err(SqlError::unsupported("an INSERT adds one entry")),
+        _ => return Err(SqlError::unsupported("an INSERT must add exactly one entry")),
     };
     let called = row.shard.get(parameters).ok_or_else(|| null("shard"))?;
     let seqno = row.seqno.get(parameters).ok_or_else(|| null("sequence_number"))?;
     let data = row.data.data(parameters).ok_or_else(|| null("data"))?.clone();
-    let one_shard = || SqlError::unsupported("an INSERT looks at the shard that it adds to, and at no other");
+    let one_shard = || SqlError::unsupported("an INSERT must refer to only one shard");
     if append.rows.iter().any(|row| row.shard.get(parameters) != Some(called)) {
         return Err(one_shard());
     }
@@ -47,8 +48,8 @@ pub(crate) async fn append(
         return Err(one_shard());
     }
     let shard = namespace.shard(called).ok_or_else(|| {
-        SqlError::new(sqlstate::BAD_PARAMETER, "no shard can be called so")
-            .detail("A name has 1 to 1,024 bytes; in the table consensus it does not begin with @pg/.")
+        SqlError::new(sqlstate::BAD_PARAMETER, "invalid shard name")
+            .detail("A name must have 1 to 1,024 bytes. In the table consensus, it must not begin with @pg/.")
     })?;
     let conflict = |key| {
         if append.passes_over { Ok(0) } else { Err(duplicate(append, called, key)) }
@@ -63,7 +64,7 @@ pub(crate) async fn append(
                 false => Ok(0),
             },
             Guard::Entry(..) | Guard::Head(..) => {
-                Err(SqlError::unsupported("the first entry of a shard follows none"))
+                Err(SqlError::unsupported("a shard's first entry cannot require a previous entry"))
             }
         };
     }
@@ -72,7 +73,7 @@ pub(crate) async fn append(
         Guard::Entry(_, expected) | Guard::Head(_, expected) => {
             let Some(expected) = expected.get(parameters) else { return Ok(0) };
             if expected.checked_add(1) != Some(seqno) {
-                return Err(hole(called, seqno, &format!("the row that it is to follow is {expected}")));
+                return Err(hole(called, seqno, &format!("the expected head is {expected}")));
             }
             // No row below 0 is in a shard.
             let Some(expected) = seqno_of(expected) else { return Ok(0) };
@@ -89,7 +90,7 @@ pub(crate) async fn append(
     let (head, lsn) = match node.ask(request).await? {
         Response::Committed { .. } => return Ok(inserted),
         Response::Mismatch { head, lsn } => (head, lsn),
-        other => unreachable!("a compare-and-set is answered with its outcome, not {other:?}"),
+        other => unreachable!("unexpected response to a compare-and-set: {other:?}"),
     };
     match (&append.guard, before, head) {
         (Guard::Head(..), ..) => Ok(0),
@@ -102,7 +103,7 @@ pub(crate) async fn append(
         (_, _, Some(head)) if before.is_none_or(|before| before < head) => conflict(seqno),
         (_, _, Some(head)) => Err(hole(called, seqno, &format!("the head is {head}"))),
         (_, _, None) => Err(hole(called, seqno, "the shard was never written").hint(
-            "A log that begins past 0 begins with two rows: VALUES (shard, -1, ''), (shard, number, data).",
+            "To start a shard above 0, insert two rows: VALUES (shard, -1, ''), (shard, number, data).",
         )),
     }
 }
@@ -114,7 +115,7 @@ fn is_marker(row: &Row, parameters: Parameters<'_>) -> bool {
 /// The first write of a shard; false if it was written before.
 async fn first(shard: ShardName, seqno: i64, data: Bytes, node: &mut Node) -> Result<bool, SqlError> {
     let seqno = seqno_of(seqno)
-        .ok_or_else(|| SqlError::new(sqlstate::CHECK, format!("an entry cannot have the number {seqno}")))?;
+        .ok_or_else(|| SqlError::new(sqlstate::CHECK, format!("sequence_number {seqno} is negative")))?;
     let request = match seqno {
         Seqno::ZERO => Request::CompareAndSet { shard, expected: None, data, commit: None },
         seqno => Request::Begin { shard, seqno, data, commit: None },
@@ -122,7 +123,7 @@ async fn first(shard: ShardName, seqno: i64, data: Bytes, node: &mut Node) -> Re
     match node.ask(request).await? {
         Response::Committed { .. } => Ok(true),
         Response::Mismatch { .. } | Response::Error(Error::NotEmpty { .. }) => Ok(false),
-        other => unreachable!("a first write is answered with its outcome, not {other:?}"),
+        other => unreachable!("unexpected response to a first write: {other:?}"),
     }
 }
 
@@ -145,7 +146,7 @@ pub(crate) async fn truncate(
     let (stays, from) = &truncate.stays;
     if begins > 0 || stays.get(parameters) != called || from.get(parameters) != Some(cut) {
         return Err(SqlError::unsupported(
-            "a DELETE removes the oldest entries of a shard, and makes sure that the next one stays",
+            "a DELETE must remove a shard's oldest entries, and use EXISTS to check that a later one remains",
         ));
     }
     let Some(shard) = called.and_then(|called| namespace.shard(called)) else { return Ok(0) };
@@ -153,7 +154,7 @@ pub(crate) async fn truncate(
     match node.ask(Request::Truncate { shard, cut, commit: None }).await? {
         Response::Truncated { removed, .. } => Ok(removed),
         Response::Error(Error::UnknownShard | Error::CutAboveHead { .. }) => Ok(0),
-        other => unreachable!("a truncate is answered with its outcome, not {other:?}"),
+        other => unreachable!("unexpected response to a truncation: {other:?}"),
     }
 }
 
@@ -178,6 +179,6 @@ fn duplicate(append: &Append, shard: &[u8], seqno: i64) -> SqlError {
 
 fn hole(shard: &[u8], seqno: i64, why: &str) -> SqlError {
     let shard = String::from_utf8_lossy(shard);
-    SqlError::new(sqlstate::CHECK, format!("entry {seqno} of {shard} would leave a hole: {why}"))
-        .detail("The numbers of a shard's entries form one interval; each write adds the next one.")
+    SqlError::new(sqlstate::CHECK, format!("entry {seqno} of {shard} would leave a gap: {why}"))
+        .detail("A shard's sequence numbers are consecutive; each write must add the next one.")
 }

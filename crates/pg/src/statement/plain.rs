@@ -1,4 +1,4 @@
-//! Syntax trees taken apart. Each function gives the parts that Headwater knows; the rest must be as in a statement that has nothing else.
+//! Destructures syntax trees. Each function returns the supported clauses, and fails if any other is present.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ use crate::parse::parse;
 
 /// A statement of nothing but what it must have.
 fn bare(sql: &str) -> Statement {
-    parse(sql).ok().and_then(|mut statements| statements.pop()).expect("it is SQL")
+    parse(sql).ok().and_then(|mut statements| statements.pop()).expect("the template is valid SQL")
 }
 
 /// What a query has around its body. Locks make no difference: each statement is atomic.
@@ -61,9 +61,9 @@ pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
     static BARE: LazyLock<Select> = LazyLock::new(|| match bare("SELECT") {
         Statement::Query(query) => match *query.body {
             SetExpr::Select(select) => *select,
-            _ => unreachable!("it is a SELECT"),
+            _ => unreachable!("the template is a SELECT"),
         },
-        _ => unreachable!("it is a query"),
+        _ => unreachable!("the template is a query"),
     });
     let select = match body {
         SetExpr::Select(select) => select,
@@ -103,10 +103,10 @@ fn joined(from: &[TableWithJoins]) -> SqlError {
     let is_catalogue = |name: &ObjectName| matches!(&*name.to_string(), name if name.starts_with("pg_") || name.starts_with("information_schema."));
     match from.first().map(|first| &first.relation) {
         Some(TableFactor::Table { name, .. }) if is_catalogue(name) => {
-            SqlError::unsupported("Headwater has no system catalogue")
+            SqlError::unsupported("system catalogs are not supported")
                 .hint("SELECT * FROM headwater_tables lists the tables, headwater_nodes the nodes.")
         }
-        _ => SqlError::unsupported("a statement reads one table"),
+        _ => SqlError::unsupported("joins are not supported"),
     }
 }
 
@@ -116,7 +116,7 @@ pub(super) fn table(factor: &TableFactor) -> Result<(&ObjectName, Option<&TableA
         Statement::Delete(Delete { from: FromTable::WithFromKeyword(mut from), .. }) => {
             from.remove(0).relation
         }
-        _ => unreachable!("it is a DELETE"),
+        _ => unreachable!("the template is a DELETE"),
     });
     let mut rest = factor.clone();
     match (factor, &mut rest, &*BARE) {
@@ -139,7 +139,7 @@ pub(super) type Inserted<'a> = (&'a ObjectName, &'a [ObjectName], &'a Query, Opt
 pub(super) fn insert(insert: &Insert) -> Result<Inserted<'_>, SqlError> {
     static BARE: LazyLock<Insert> = LazyLock::new(|| match bare("INSERT INTO t VALUES (1)") {
         Statement::Insert(insert) => Insert { source: None, ..insert },
-        _ => unreachable!("it is an INSERT"),
+        _ => unreachable!("the template is an INSERT"),
     });
     let rest =
         Insert { table: BARE.table.clone(), columns: Vec::new(), source: None, on: None, ..insert.clone() };
@@ -154,7 +154,7 @@ pub(super) fn insert(insert: &Insert) -> Result<Inserted<'_>, SqlError> {
 pub(super) fn delete(delete: &Delete) -> Result<(&TableFactor, Option<&Expr>), SqlError> {
     static BARE: LazyLock<Delete> = LazyLock::new(|| match bare("DELETE FROM t") {
         Statement::Delete(delete) => delete,
-        _ => unreachable!("it is a DELETE"),
+        _ => unreachable!("the template is a DELETE"),
     });
     let rest = Delete { from: BARE.from.clone(), selection: None, ..delete.clone() };
     match &delete.from {
@@ -176,5 +176,5 @@ pub(super) fn unknown(what: impl std::fmt::Display) -> SqlError {
         text.truncate(end);
         text.push_str(" ...");
     }
-    SqlError::unsupported(format!("Headwater does not take this: {text}"))
+    SqlError::unsupported(format!("unsupported SQL: {text}"))
 }

@@ -1,4 +1,4 @@
-//! What is read.
+//! Matches `SELECT` statements.
 
 use bytes::Bytes;
 use pgwire::api::Type;
@@ -28,7 +28,7 @@ pub(super) fn query(query: &Query, outer: Outer, parameters: &mut Parameters) ->
     if view_schema::exists(&source.table) {
         let name = &source.table.name;
         return view(&outer, &inner, name).ok_or_else(|| {
-            SqlError::unsupported(format!("all rows of {name} are shown, and only its columns can be chosen"))
+            SqlError::unsupported(format!("a query on {name} supports only a list of columns"))
         });
     }
     if inner.is_distinct {
@@ -116,7 +116,7 @@ fn outputs(items: &[SelectItem], source: &Source) -> Result<Vec<Output>, SqlErro
     }
     // It would take its room in the row each time.
     if outputs.iter().filter(|output| output.column == Column::Data).count() > 1 {
-        return Err(SqlError::unsupported("an entry's data is given once a row"));
+        return Err(SqlError::unsupported("the data column can be selected only once"));
     }
     Ok(outputs)
 }
@@ -134,8 +134,8 @@ fn read(
     }
     let Some(shard) = filter.shard else {
         let table = &source.table.name;
-        return Err(SqlError::unsupported("a read is of one shard").hint(format!(
-            "Say which: ... WHERE shard = 'NAME'. SELECT DISTINCT shard FROM {table} lists them."
+        return Err(SqlError::unsupported("a query must select one shard").hint(format!(
+            "Add WHERE shard = 'NAME'. SELECT DISTINCT shard FROM {table} lists the shards."
         )));
     };
     let order = match outer.order_by {

@@ -1,4 +1,4 @@
-//! Statements about the session, its transactions and the tables themselves.
+//! Matches session, transaction and DDL statements.
 
 use sqlparser::ast::{
     CloseCursor, ColumnOption, CreateTableOptions, Expr, Ident, ObjectName, ObjectType, Reset, SchemaName,
@@ -80,7 +80,7 @@ pub(super) fn statement(tree: &Tree) -> Result<Statement, SqlError> {
                 && columns.next().is_none()
                 && matches!(&*table.constraints, [constraint] if primary_key(constraint));
             if !is_log || table.query.is_some() || table.temporary {
-                return Err(SqlError::unsupported("every table is a log of shards").hint(
+                return Err(SqlError::unsupported("unsupported table definition").hint(
                     "CREATE TABLE t (shard text NOT NULL, sequence_number bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (shard, sequence_number))",
                 ));
             }

@@ -1,4 +1,4 @@
-//! Which entries of which shard a query or a `DELETE` is about.
+//! The table, shard and seqno range that a query or a `DELETE` selects.
 
 use sqlparser::ast::{BinaryOperator, Cte, Expr, Ident, ObjectName, ObjectNamePart, TableFactor};
 

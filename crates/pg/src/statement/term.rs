@@ -1,4 +1,4 @@
-//! Values in a statement: literals, parameters, and a number more or less.
+//! Values in a statement: literals, parameters, and numbers with a constant offset.
 
 use bytes::Bytes;
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, UnaryOperator, Value as Literal};
@@ -63,7 +63,7 @@ impl Parameters {
             match declared.get(place) {
                 Some(&oid) if oid != 0 && !kind.takes(oid) => Err(SqlError::new(
                     sqlstate::WRONG_TYPE,
-                    format!("parameter ${number} is declared as of another type than its place takes"),
+                    format!("the declared type of parameter ${number} does not match its use"),
                 )),
                 _ => Ok(kind),
             }
@@ -84,7 +84,7 @@ impl Term {
     pub(crate) fn data<'a>(&'a self, parameters: &'a [Option<Value>]) -> Option<&'a Bytes> {
         self.value(parameters).map(|value| match value {
             Value::Data(data) => data,
-            _ => unreachable!("a term has the kind of its place"),
+            _ => unreachable!("a term's type was checked when it was parsed or bound"),
         })
     }
 }
@@ -94,7 +94,7 @@ impl Text {
     pub(crate) fn get<'a>(&'a self, parameters: &'a [Option<Value>]) -> Option<&'a Bytes> {
         self.0.value(parameters).map(|value| match value {
             Value::Text(text) => text,
-            _ => unreachable!("a term has the kind of its place"),
+            _ => unreachable!("a term's type was checked when it was parsed or bound"),
         })
     }
 }
@@ -104,7 +104,7 @@ impl Number {
     pub(crate) fn get(&self, parameters: &[Option<Value>]) -> Option<i64> {
         self.term.value(parameters).map(|value| match value {
             Value::Number(number) => number.saturating_add(self.plus),
-            _ => unreachable!("a term has the kind of its place"),
+            _ => unreachable!("a term's type was checked when it was parsed or bound"),
         })
     }
 
@@ -202,5 +202,5 @@ pub(super) fn kind_of(data_type: &DataType) -> Option<Kind> {
 }
 
 fn not_a_value(expr: &Expr) -> SqlError {
-    SqlError::unsupported(format!("a value or a parameter is expected, not {expr}"))
+    SqlError::unsupported(format!("expected a literal or a parameter, found {expr}"))
 }

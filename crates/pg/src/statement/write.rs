@@ -1,4 +1,5 @@
-//! What is written: one entry more, in any of the ways in which PostgreSQL makes sure that it follows the head; or fewer of the oldest.
+//! Matches writes: an `INSERT` that appends one entry, with any supported check that it follows the head, and
+//! a `DELETE` of the oldest entries.
 
 use sqlparser::ast::{
     BinaryOperator, Cte, Delete, Expr, Insert, OnConflictAction, OnInsert, Query, SelectItem, SetExpr,
@@ -217,7 +218,7 @@ pub(super) fn delete(tree: &Delete, parameters: &mut Parameters) -> Result<State
     let source = Source::of(from)?;
     let Filter { shard, range, rest } = source.filter(condition, parameters)?;
     let unguarded = || {
-        SqlError::unsupported("a DELETE must leave the newest entry of its one shard").hint(
+        SqlError::unsupported("a DELETE must select one shard and keep its newest entry").hint(
             "DELETE FROM t WHERE shard = $1 AND sequence_number < $2 AND EXISTS (SELECT * FROM t WHERE shard = $1 AND sequence_number >= $2)",
         )
     };
