@@ -13,7 +13,7 @@ use headwater_client::{Cas, Client, Consistency, ErrorKind, Options, Seqno, Shar
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let (Some(node), Some(log), Some(change)) = (args.next(), args.next(), args.next()) else {
-        return Err("say a node's address, a log's name, and what to commit".into());
+        return Err("usage: commit ADDRESS SHARD DATA".into());
     };
     // Any node will do: it knows the others.
     let client = Client::connect(Options { nodes: vec![node], ..Options::default() }).await?;
@@ -28,9 +28,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 println!("{log} is at version {version}");
                 break;
             }
-            Ok(Cas::Mismatch { .. }) => println!("somebody was quicker; once more"),
+            Ok(Cas::Mismatch { .. }) => println!("another writer committed first; retrying"),
             Err(error) if error.kind() == ErrorKind::Indeterminate => {
-                return Err(format!("it may be there or not, look before you do it again: {error}").into());
+                return Err(format!("the write may have committed; check before retrying: {error}").into());
             }
             Err(error) => return Err(error.into()),
         }

@@ -46,7 +46,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// No nodes yet, 5 s, reads from replicas, forwarded to the RW where they must be.
+    /// No nodes, a deadline of 5 s, and reads from the ROs that fall back to the RW.
     fn default() -> Options {
         Options {
             nodes: Vec::new(),

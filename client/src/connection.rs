@@ -149,7 +149,7 @@ impl Connection {
         let _room = timeout_at(expires, shared.room.acquire_many(units))
             .await
             .map_err(|_| timeout(false))?
-            .expect("nobody closes the semaphore");
+            .expect("the semaphore is never closed");
         if Instant::now() >= expires {
             // Sent now, a write would only become one of which nobody knows whether it happened.
             return Err(timeout(false));
@@ -325,7 +325,7 @@ impl Shared {
         {
             let mut outbox = self.outbox.lock();
             if outbox.bytes.len() + frame.len() > OUTBOX_BYTES_MAX {
-                return Err("the socket is closed for writing".into());
+                return Err("the send buffer is full: the node is not reading requests".into());
             }
             if outbox.busy {
                 outbox.bytes.unsplit(frame);

@@ -1,4 +1,4 @@
-//! The nodes of the cluster as this client knows them: who they are, which is the RW, which answer.
+//! The client's view of the cluster: the known nodes, their roles and which of them respond.
 
 mod node;
 mod pin;

@@ -1,4 +1,4 @@
-//! A connection to a node: opened, its other end known to be a node of this version, encrypted or not; its frames split.
+//! The socket to a node: connecting, the handshake with its version check and optional TLS, and framing.
 
 use std::io;
 use std::net::SocketAddr;
