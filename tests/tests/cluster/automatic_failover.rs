@@ -345,7 +345,7 @@ async fn f7_no_election_starts_while_the_previous_rw_recovers_its_log() {
     assert!(Command::new("mkfifo").arg(cluster.rw.data_dir().join("log.origin")).status().unwrap().success());
     let attempt = Pledge { epoch: Epoch::NONE.next_term(), ..Pledge::default() };
     cluster.rw.connect().await.order(&Order::StandDown(attempt), PATIENCE).await.unwrap();
-    cluster.rw.logged("the log is closed").await;
+    cluster.rw.logged("close record written").await;
     // Ten rank delays.
     tokio::time::sleep(Duration::from_secs(3)).await;
     for ro in &cluster.ros {

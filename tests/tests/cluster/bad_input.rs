@@ -409,7 +409,7 @@ async fn an_ro_does_not_follow_another_cluster_that_took_its_rws_place() {
     let elsewhere = cluster.dir.path().join("elsewhere");
     cluster.rw.set("data-dir", elsewhere.display());
     cluster.rw.start().await;
-    ro.logged("another cluster of the same name").await;
+    ro.logged("this is another cluster named").await;
     let says_why = || async {
         let upstream = ro.status().await.upstream?;
         (!upstream.connected && upstream.why.contains("another cluster")).then_some(())

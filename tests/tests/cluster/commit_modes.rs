@@ -270,8 +270,8 @@ async fn an_rw_stops_though_writes_wait_for_ros() {
     cluster.rw.terminate();
     assert!(cluster.rw.exited().await.success());
     let log = cluster.rw.log();
-    assert!(log.contains("its last writes still wait for ROs"));
-    assert!(!log.contains("in time; its link is closed"), "it waited for what the RO may not apply");
+    assert!(log.contains("uncommitted writes still wait for ROs"));
+    assert!(!log.contains("RO did not catch up"), "it waited for what the RO may not apply");
     cluster.rw.start().await;
     // Nobody has seen it yet, and nobody does before both have it.
     let unseen = cluster.rw.connect().await.head(&shard("a"), Consistency::Eventual, PATIENCE).await;

@@ -113,7 +113,7 @@ async fn an_rw_with_a_full_disk_switches_over_without_loss() {
     assert!(cluster.client().await.promote(&switchover).await.unwrap().whole);
     let written = append(&cluster.ros[0].connect().await, Some(head)).await;
     assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
-    cluster.rw.logged("the log is closed").await;
+    cluster.rw.logged("close record written").await;
     drop(cluster);
 }
 
@@ -145,7 +145,7 @@ async fn an_ro_with_a_full_disk_goes_on_only_from_what_is_on_it() {
     }
     cluster.rw.kill();
     cluster.rw.start().await;
-    cluster.ros[0].logged("the link with the RW is closed").await;
+    cluster.ros[0].logged("link to the RW closed").await;
     fs::remove_file(&ballast).unwrap();
     cluster.all_attached().await;
     cleared(&cluster.ros[0], ProblemKind::DiskFull).await;

@@ -409,7 +409,7 @@ async fn ros_that_pledged_themselves_in_vain_follow_on() {
     cluster.rw.resume();
     cluster.settled(Epoch::new(1)).await;
     for ro in &cluster.ros[..2] {
-        assert!(ro.log().contains("released from a pledge"), "{} was asked", ro.name());
+        assert!(ro.log().contains("promise released"), "{} was asked", ro.name());
     }
     client.append(&shard(), "one".into()).await.unwrap();
     for node in cluster.nodes() {
@@ -438,7 +438,7 @@ async fn a_pledge_is_released_by_its_own_try_only_and_not_made_again() {
     order(ro, Order::Release(theirs)).await.unwrap();
     assert_eq!(pledged().await, mine.epoch, "only the same try gives it up");
     ro.logged("its epoch is 1, but this node requires 2 or later").await;
-    cluster.rw.logged("an RO has pledged itself to a later epoch").await;
+    cluster.rw.logged("an RO has promised a later epoch").await;
 
     // Two tries, of which the first is given up first.
     order(ro, Order::Pledge(later)).await.unwrap();

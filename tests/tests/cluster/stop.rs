@@ -68,7 +68,7 @@ async fn stop_under_load(entries: u64) -> bool {
         acknowledged.push(written.unwrap());
     }
     let log = cluster.rw.log();
-    if log.contains("the RO is gone") || log.contains("did not apply the last of the log in time") {
+    if log.contains("RO disconnected") || log.contains("RO did not catch up") {
         return false;
     }
 
@@ -79,7 +79,7 @@ async fn stop_under_load(entries: u64) -> bool {
         states.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
     }
     assert!(states[0] == states[1], "the ROs differ");
-    assert!(cluster.rw.log().contains("the log is closed"), "with a record that says so");
+    assert!(cluster.rw.log().contains("close record written"), "with a record that says so");
 
     cluster.rw.start().await;
     let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
@@ -186,7 +186,7 @@ async fn the_rw_stops_although_a_ros_ring_is_full_and_nobody_empties_it() {
         cluster.rw.terminate();
         let status = cluster.rw.exited().await;
         assert!(status.success(), "{transport}: {status}");
-        cluster.rw.logged("did not apply the last of the log in time").await;
+        cluster.rw.logged("RO did not catch up").await;
     }
 }
 
