@@ -21,7 +21,7 @@ spec:
     - {name: postgres, port: 7700}
     - {name: http, port: 7800}
 ---
-# For reads: any node that can answer strongly.
+# For reads: any node that can serve strong reads.
 apiVersion: v1
 kind: Service
 metadata:
@@ -105,7 +105,7 @@ spec:
             - {name: native, containerPort: 7600}
             - {name: postgres, containerPort: 7700}
             - {name: http, containerPort: 7800}
-          # A start reads a checkpoint and the log since: as long as it takes.
+          # Startup reads a checkpoint and replays the log, and has no time limit.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
