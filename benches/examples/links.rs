@@ -75,7 +75,7 @@ fn by_verbs(near: IpAddr, far: IpAddr) -> Result<(Party, Party), Failed> {
     let (near_stream, far_stream) = sockets(near, far)?;
     let ((near_log, near_exports), (far_log, far_exports)) = (exports()?, exports()?);
     let other = thread::spawn(move || -> Result<Arc<dyn Link>, Failed> {
-        let request = listener.accept()?.ok_or("nobody came")?;
+        let request = listener.accept()?.ok_or("no RDMA connection request arrived")?;
         Ok(verbs::link(Side::Accepting(request), far_stream, far_exports, PATIENCE)?)
     });
     let side = Side::Connecting(route, [0; TOKEN_BYTES]);
@@ -155,7 +155,7 @@ fn main() -> Result<(), Failed> {
     let (near, far) = match transport.as_str() {
         "verbs" => by_verbs(near, far)?,
         "tcp" => by_tcp(near, far)?,
-        other => return Err(format!("{other} is neither verbs nor tcp").into()),
+        other => return Err(format!("unknown transport {other}; use verbs or tcp").into()),
     };
     let (write, fetch, ship) = (write_us(&near, &far)?, fetch_us(&near)?, ship_mb_per_s(&near, &far)?);
     println!(

@@ -151,10 +151,7 @@ async fn main() {
         count.load(Ordering::Relaxed) as f64 * 1e6 / time.load(Ordering::Relaxed) as f64
     };
     let (during, beside) = (rate(&during, &during_time), rate(&beside, &beside_time));
-    println!(
-        "writes/s with a checkpoint under way / without: {:.2} ({during:.0}, {beside:.0})",
-        during / beside
-    );
+    println!("writes/s during a checkpoint / otherwise: {:.2} ({during:.0}, {beside:.0})", during / beside);
 
     let status = rw.status().await;
     // The RW has the rings of ROs on its host mapped, to write into them. They are the ROs' memory.
@@ -184,7 +181,7 @@ async fn main() {
         ros[0].spawn();
         let reader = client(&[&ros[0]], ReadFrom::Named).await;
         let read = || async { reader.head(&shard(0), Consistency::Strong).await.ok() };
-        ro_starts.push(timed(async { drop(eventually("the RO reads strongly", read).await) }).await);
+        ro_starts.push(timed(async { drop(eventually("the RO serves strong reads", read).await) }).await);
     }
 
     // The same cluster, with etcd to say who reigns.
@@ -214,15 +211,15 @@ async fn main() {
             }
             rw
         };
-        let rw = eventually("one node reigns and the others follow", look).await;
+        let rw = eventually("one node is the RW and the others follow it", look).await;
         first_write(&writer).await;
         nodes[rw].kill();
         promotions.push(timed(first_write(&writer)).await);
         nodes[rw].spawn();
     }
-    println!("medians of {rounds} rounds (least to most), s");
+    println!("medians of {rounds} rounds (min to max), s");
     println!("cat of the checkpoint                    {}", shown(cats));
-    println!("RW killed and started to first write     {}", shown(rw_starts));
-    println!("RO killed and started to strong read     {}", shown(ro_starts));
-    println!("RW lost to first write, by etcd          {}", shown(promotions));
+    println!("RW restart to first write                {}", shown(rw_starts));
+    println!("RO restart to first strong read          {}", shown(ro_starts));
+    println!("automatic failover to first write        {}", shown(promotions));
 }

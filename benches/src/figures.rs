@@ -102,7 +102,7 @@ pub fn outputs(raw: &Path, plots: Option<&Path>) -> Result<File, String> {
 
 /// Goals, and whether they are met.
 pub fn goals(judged: &[Judged]) -> Table {
-    let mut table = table(4, ["goal", "aim", "found", ""]);
+    let mut table = table(4, ["goal", "aim", "measured", ""]);
     for Judged { goal, aim, found, met } in judged {
         table.add_row([*goal, aim, &found.to_string(), if *met { "met" } else { "**not met**" }]);
     }

@@ -195,7 +195,7 @@ fn count(name: &str) -> u64 {
             "glibc.cpu.hwcaps=-AVX512F,-AVX512VL,-AVX2,-AVX_Fast_Unaligned_Load,-ERMS,-FSRM",
         )
         .output()
-        .expect("valgrind is installed: scripts/install-deps --valgrind");
+        .expect("cannot run valgrind; install it with scripts/install-deps --valgrind");
     let said = String::from_utf8_lossy(&output.stderr);
     let collected =
         said.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse::<u64>().ok());
@@ -207,7 +207,7 @@ fn count(name: &str) -> u64 {
 
 /// The name and version of the compiler that is in use here.
 fn compiler() -> String {
-    let output = Command::new("rustc").arg("--version").output().expect("who builds this has rustc");
+    let output = Command::new("rustc").arg("--version").output().expect("cannot run rustc");
     let version = String::from_utf8_lossy(&output.stdout);
     version.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
@@ -223,14 +223,15 @@ fn main() -> ExitCode {
     let renews = match argument.as_deref() {
         None => false,
         Some("--renew") => true,
-        Some(other) => panic!("neither --renew nor an operation: {other:?}"),
+        Some(other) => panic!("unknown argument {other:?}; expected --renew or an operation's name"),
     };
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
-    let text = fs::read_to_string(&path).expect("the documentation is there");
+    let text = fs::read_to_string(&path).expect("cannot read docs/performance.md");
     let table =
         text.split_once(TABLE.0).and_then(|(before, table)| Some((before, table.split_once(TABLE.1)?)));
-    let (before, (known_compiler, after)) = table.expect("the documentation has the table");
+    let (before, (known_compiler, after)) =
+        table.expect("docs/performance.md lacks the table of instruction counts");
     let rows: String = after.split_inclusive('\n').take_while(|line| line.starts_with('|')).collect();
     let known = |name: &str| {
         let number =
@@ -248,16 +249,16 @@ fn main() -> ExitCode {
     }
     if renews {
         let text = [before, TABLE.0, &compiler(), TABLE.1, &renewed, &after[rows.len()..]].concat();
-        fs::write(&path, text).expect("the documentation can be written");
+        fs::write(&path, text).expect("cannot write docs/performance.md");
     } else if dearer {
         eprintln!(
-            "An operation costs over {:.0} % more instructions than docs/performance.md says. If that is meant: scripts/instructions --renew",
+            "An operation costs over {:.0} % more instructions than its baseline in docs/performance.md. If that is intended, run scripts/instructions --renew",
             TOLERANCE * 100.0
         );
         if compiler() == known_compiler {
             return ExitCode::FAILURE;
         }
-        eprintln!("The table is from {known_compiler}, and this is {}: it may be that.", compiler());
+        eprintln!("Not failing: the baseline is from {known_compiler}, and this build uses {}.", compiler());
     }
     ExitCode::SUCCESS
 }

@@ -63,7 +63,9 @@ impl Etcd {
             }
             command.args(["--initial-cluster", &named.join(",")]);
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            let process = command.spawn().map_err(|e| format!("etcd (Debian's package etcd-server): {e}"))?;
+            let process = command
+                .spawn()
+                .map_err(|e| format!("cannot start etcd (Debian package etcd-server): {e}"))?;
             etcd.processes.push(process);
         }
         eventually("etcd serves", async || {
@@ -141,7 +143,7 @@ impl Connection {
         let found = self.client.clone().get(format!("{shard}/"), Some(options)).await.map_err(failed)?;
         let Some(entry) = found.kvs().first() else { return Ok(None) };
         let number = entry.key_str().ok().and_then(|key| key.rsplit_once('/')?.1.parse().ok());
-        number.map(Some).ok_or_else(|| "etcd: a key that nobody wrote".into())
+        number.map(Some).ok_or_else(|| "etcd: the last key does not end in a seqno".into())
     }
 
     pub(crate) async fn scan(&self, shard: &str, from: u64, limit: u32) -> Result<usize, Failure> {

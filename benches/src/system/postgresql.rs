@@ -78,9 +78,9 @@ impl Postgresql {
     }
 
     async fn client(address: &str) -> Result<Client, Failure> {
-        let (host, port) = address.rsplit_once(':').ok_or("an address has a port")?;
+        let (host, port) = address.rsplit_once(':').ok_or("PostgreSQL: the address has no port")?;
         let mut config = Config::new();
-        config.host(host).port(port.parse().map_err(|_| "a port is a number")?);
+        config.host(host).port(port.parse().map_err(|_| "PostgreSQL: the port is not a number")?);
         config.user("postgres").dbname("postgres");
         let (client, connection) = config.connect(NoTls).await.map_err(failed)?;
         // It ends with the client; what goes wrong the client's calls say.

@@ -36,7 +36,7 @@ impl Redis {
                 command.args(["--replicaof", "127.0.0.1", &primary.to_string()]);
             }
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            command.spawn().map_err(|e| format!("redis-server (Debian's package of that name): {e}"))
+            command.spawn().map_err(|e| format!("cannot start Redis (Debian package redis-server): {e}"))
         };
         let processes = [start(ports[0], None)?, start(ports[1], Some(ports[0]))?];
         let redis = Redis { processes, ports };
@@ -58,7 +58,7 @@ impl Redis {
         let reader = match reads {
             Reads::Primary => 0,
             Reads::Eventual => 1,
-            Reads::Replica => return Err("a replica of Redis answers nothing strong".into()),
+            Reads::Replica => return Err("Redis: a replica cannot serve strong reads".into()),
         };
         Ok(Connection { primary: self.open(0).await?, reader: self.open(reader).await? })
     }

@@ -128,7 +128,7 @@ fn seconds(text: &str) -> Result<f64, InvalidValue> {
 }
 
 fn positive(number: f64) -> Result<f64, &'static str> {
-    if number > 0.0 { in_range(number) } else { Err("must be more than 0") }
+    if number > 0.0 { in_range(number) } else { Err("must be greater than 0") }
 }
 
 fn in_range(number: f64) -> Result<f64, &'static str> {

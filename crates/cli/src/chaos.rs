@@ -193,7 +193,8 @@ impl Chaos {
         };
         // What the helpers of tests find impossible they say by a panic.
         let held = AssertUnwindSafe(exercised).catch_unwind().await;
-        let held = held.unwrap_or_else(|_| Err("a helper panicked; standard error says where".into()));
+        let held =
+            held.unwrap_or_else(|_| Err("the harness panicked; see standard error for the location".into()));
         // Whatever came of it; and only now, as what the nodes hold at the end was told to a client, too.
         self.judge().await?;
         self.find_lost_writes(&held?);
@@ -287,11 +288,11 @@ impl Chaos {
             match health::check(&self.cluster.nodes).await {
                 Ok(rw) => {
                     let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
-                    self.say(format!("   healed after {ms} ms{last}: {name} is the RW"));
+                    self.say(format!("   recovered after {ms} ms{last}: {name} is the RW"));
                     return Ok(rw);
                 }
                 Err(why) if began.elapsed() > PATIENCE => {
-                    return Err(format!("not healed within {PATIENCE:?}: {why}"));
+                    return Err(format!("the cluster did not recover within {PATIENCE:?}: {why}"));
                 }
                 // As a person would who finds the cluster so.
                 Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {

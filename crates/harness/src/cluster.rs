@@ -71,7 +71,7 @@ impl Cluster {
         }
         for ro in &cluster.ros {
             ro.attached().await;
-            ro.until("it knows of all others", |status| status.members.nodes.len() == transports.len() + 1)
+            ro.until("it lists all members", |status| status.members.nodes.len() == transports.len() + 1)
                 .await;
         }
         cluster
@@ -158,7 +158,7 @@ impl Cluster {
             }
             rw
         };
-        eventually("one node reigns and all others follow it", look).await
+        eventually("one node is the RW and all others follow it", look).await
     }
 
     /// Every node, the RW first.

@@ -189,7 +189,7 @@ impl History {
     pub(crate) fn assert_unless_waived(&self) {
         let waived = self.lock().waived;
         match waived {
-            Some(why) => eprintln!("the history is not judged: {why}"),
+            Some(why) => eprintln!("skipping the linearizability check: {why}"),
             None => drop(self.assert_linearizable()),
         }
     }

@@ -106,7 +106,7 @@ impl Load {
             let done = self.progress.committed() >= committed && self.progress.strong_reads() >= read;
             std::future::ready(done.then_some(()))
         };
-        eventually("the clients get on", look).await;
+        eventually("the clients make progress", look).await;
     }
 
     /// Adds a client that writes through `rw`, its entries `bytes` long, and truncates now and then.
@@ -243,7 +243,7 @@ async fn ask_again(error: &ClientError) {
     let nobody_reigns = matches!(error, ClientError::Refused(Error::NotWritable { .. }));
     assert!(
         error.is_transient() || nobody_reigns || error.kind() == ErrorKind::Indeterminate,
-        "a load's calls are sound: {error}"
+        "unexpected error in a load client: {error}"
     );
     tokio::time::sleep(Duration::from_millis(5)).await;
 }

@@ -10,58 +10,58 @@ use stateright::{Model, Property};
 pub use crate::failover::Record as Lsn;
 use crate::failover::{self, Command, Failover, Set, properties};
 
-/// What is tried out.
+/// The configuration to check.
 #[derive(Clone, Debug, Args)]
 pub struct Epochs {
-    /// Nodes that keep a log; the first reigns.
+    /// The number of members. Node 0 is the first RW.
     #[arg(long, default_value_t = 3)]
     pub nodes: usize,
-    /// The last of them joins later.
+    /// The last node joins later.
     #[arg(long)]
     pub joins: bool,
-    /// ROs that must have received a write before it is visible (`received k`); with 0 (`local`) nobody can be promoted without a loss.
+    /// The number of ROs that a commit waits for (`received k`); 0 is `local`, where a promotion may lose writes.
     #[arg(long, default_value_t = 1)]
     pub replicas: usize,
-    /// Records that are written in all.
+    /// The number of writes.
     #[arg(long, default_value_t = 3)]
     pub records: usize,
-    /// Crashes of an RW.
+    /// The number of RW crashes.
     #[arg(long, default_value_t = 1)]
     pub crashes: usize,
-    /// Nodes that are lost for good.
+    /// The number of permanently lost nodes.
     #[arg(long, default_value_t = 1)]
     pub losses: usize,
-    /// Promotions.
+    /// The number of promotions.
     #[arg(long, default_value_t = 1)]
     pub promotions: usize,
-    /// What is done wrongly.
+    /// A rule to break.
     #[arg(long)]
     pub mutant: Option<Mutant>,
 }
 
-/// A rule that is broken.
+/// A broken rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Mutant {
-    /// W4: what is not flushed is shown.
+    /// W4: a record commits before it is flushed.
     ShownUnflushed,
-    /// W8: an RW that starts again shows what it recovered before enough ROs have it.
+    /// W8: a restarted RW commits its recovered log before enough ROs have it.
     RecoveredAtOnce,
-    /// E4: what was recovered is shown once enough ROs have it, though not yet the record with which the epoch begins: then another node may
-    /// stand further by its epoch, without it.
+    /// E4: the recovered log commits before enough ROs have the epoch's first record. A node that lacks the log may
+    /// then be the most up to date by its epoch.
     StartNotAwaited,
-    /// S3: an RO applies what it has received.
+    /// S3: an RO applies uncommitted records.
     AppliedPastPublished,
-    /// S3: bytes of the epoch before are applied once a flushed LSN of the new one is past them.
+    /// S3: an RO applies records of the previous epoch once the new epoch's commit LSN passes them.
     OldBytesBelieved,
-    /// E2: an RO that received what the RW lost drops everything that it has not applied.
+    /// E2: an RO that has a record that the RW lost drops all unapplied records.
     DropsAllReceived,
-    /// E3: a new RW does not wait for the leases of the epoch before.
+    /// E3: a new RW does not wait for the previous epoch's leases.
     NoLeaseWait,
-    /// E4: whoever has pledged itself may reign, not only who stands furthest.
+    /// E4: any node that has promised may become the RW, not only the most up-to-date one.
     NotTheFurthest,
-    /// E4: one pledge is enough.
+    /// E4: one promise suffices.
     OnePledge,
-    /// E4: an RO that joins counts at once, though others that a promotion may ask do not know of it.
+    /// E4: a new RO counts toward the commit quorum before every promotion quorum knows about it.
     JoinerCountsAtOnce,
 }
 
@@ -195,9 +195,9 @@ impl Model for Epochs {
     fn properties(&self) -> Vec<Property<Self>> {
         let always = Property::<Self>::always;
         vec![
-            always("what nodes show is one log", |_, state| properties::is_one_log(&state.cluster)),
+            always("all nodes expose the same log", |_, state| properties::is_one_log(&state.cluster)),
             always("no acknowledged write is lost", |_, state| properties::nothing_is_lost(&state.cluster)),
-            always("strong reads are those of the abstract log", |_, state| {
+            always("strong reads match the abstract log", |_, state| {
                 properties::no_read_is_stale(&state.cluster)
             }),
         ]

@@ -11,33 +11,33 @@
 use clap::{Args, ValueEnum};
 use stateright::{Model, Property};
 
-/// What is tried out.
+/// The configuration to check.
 #[derive(Clone, Debug, Args)]
 pub struct Leases {
-    /// ROs that keep a log.
+    /// The number of ROs that keep a log.
     #[arg(long, default_value_t = 2)]
     pub ros: usize,
-    /// ROs that a write waits for; none with `local`.
+    /// The number of ROs that a commit waits for; 0 is `local`.
     #[arg(long, default_value_t = 1)]
     pub replicas: usize,
-    /// Ticks of a lease.
+    /// The lease duration in ticks.
     #[arg(long, default_value_t = 2)]
     pub lease: u8,
-    /// What is done wrongly.
+    /// A rule to break.
     #[arg(long)]
     pub mutant: Option<Mutant>,
 }
 
-/// A rule that is broken.
+/// A broken rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Mutant {
-    /// E3: the next RW does not wait.
+    /// E3: a new RW does not wait for the previous epoch's leases.
     NoWait,
-    /// E3: an RO's lease is not set back by what the RW's right has run.
+    /// E3: an RO's epoch lease is not shortened by the elapsed part of the RW's quorum lease.
     NotSetBack,
-    /// E3: an RO's lease runs from when its clock comes back, not from when it was sent.
+    /// E3: an RO's epoch lease runs from when the echo of its clock arrives, not from when the clock was sent.
     FromArrival,
-    /// E3: the RW counts an RO by when it hears of it, not by the clock that it gives back.
+    /// E3: the RW's quorum lease runs from when an RO's report arrives, not from the clock that it echoes.
     CountedByHearing,
 }
 
@@ -195,13 +195,13 @@ impl Model for Leases {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(
-                "one RW at a time calls its state the newest",
+                "at most one RW serves strong reads at a time",
                 |model: &Leases, state: &State| !state.reigns || state.followed_ago >= model.lease,
             ),
-            Property::always("no RO reads strongly by an RW that has a successor", |_, state: &State| {
+            Property::always("no RO serves strong reads under a superseded RW", |_, state: &State| {
                 !state.reigns || state.ros.iter().all(|ro| ro.lease == 0)
             }),
-            Property::sometimes("another RW reigns", |_, state: &State| state.reigns),
+            Property::sometimes("a new RW takes over", |_, state: &State| state.reigns),
         ]
     }
 }

@@ -1,4 +1,4 @@
-//! Looks at every state of a model, of any size that there is memory for.
+//! Checks a model exhaustively, at any size that fits in memory.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -12,24 +12,24 @@ use headwater_model::{
 use stateright::Model;
 
 #[derive(Parser)]
-#[command(about = "Looks at every state of a model of Headwater's protocol")]
+#[command(about = "Checks every reachable state of a model of Headwater's protocol")]
 struct Cli {
     #[command(subcommand)]
     model: Which,
-    /// Shows the model at this address in a browser instead, to walk through it.
+    /// Serve an interactive state explorer at this address instead of checking the model.
     #[arg(long, global = true, value_name = "HOST:PORT")]
     explore: Option<String>,
 }
 
 #[derive(Subcommand)]
 enum Which {
-    /// One reign: writes on their way to an RO, and strong reads.
+    /// One epoch: writes, their replication to an RO, and strong reads.
     Reads(Reads),
     /// Restarts, promotions, joining nodes and disk accidents.
     Failover(Failover),
     /// A subset of `failover`: promotions in one step, and nodes that join or are lost.
     Epochs(Epochs),
-    /// Clocks and pledges: who may answer strongly.
+    /// Leases and promises: which nodes may serve strong reads.
     Leases(Leases),
     /// Read leases: strong reads without a fetch.
     ReadLeases(ReadLeases),
@@ -61,7 +61,7 @@ where
     let outcome = check(model, std::thread::available_parallelism().map_or(1, usize::from));
     println!("{} states, up to {} steps deep, in {:.1?}", outcome.states, outcome.depth, began.elapsed());
     for (property, steps) in &outcome.broken {
-        println!("\nNOT TRUE: {property}\n  {}", steps.join("\n  "));
+        println!("\nVIOLATED: {property}\n  {}", steps.join("\n  "));
     }
     if outcome.broken.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

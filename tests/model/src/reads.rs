@@ -15,65 +15,66 @@ use crate::log::{Change, Query, Shards};
 const QUERIES: [Query; 3] =
     [Query::Head, Query::Scan { from: 0, limit: 1 }, Query::Scan { from: 2, limit: 1 }];
 
-/// What is tried out.
+/// The configuration to check.
 #[derive(Clone, Debug, Args)]
 pub struct Reads {
-    /// Records that are written in all.
+    /// The number of records to write.
     #[arg(long, default_value_t = 3)]
     pub records: usize,
-    /// So many before these are of the epoch before: the RO has them still to apply, and no stamp says of what they were.
+    /// The number of earlier records, recovered from the previous epoch. They are not stamped, and the RO has yet to
+    /// apply them.
     #[arg(long, default_value_t = 0)]
     pub recovered: usize,
-    /// Truncates among them.
+    /// How many of the records are truncates.
     #[arg(long, default_value_t = 1)]
     pub truncates: usize,
-    /// Shards that they are of: 1 or 2.
+    /// The number of shards: 1 or 2.
     #[arg(long, default_value_t = 1)]
     pub shards: usize,
-    /// Whether there are also writes that expect the wrong head.
+    /// Also send writes that expect the wrong head.
     #[arg(long)]
     pub mismatches: bool,
-    /// Strong reads at a time, of the first shard; any number one after the other.
+    /// The number of concurrent strong reads, all of the first shard. Any number may run in sequence.
     #[arg(long, default_value_t = 1)]
     pub readers: usize,
-    /// What they ask for: the head; also a scan from 0; also one from 2.
+    /// The kinds of reads: 1 reads the head, 2 adds a scan from seqno 0, and 3 adds a scan from seqno 2.
     #[arg(long, default_value_t = 3)]
     pub queries: usize,
-    /// Slots that shards share (R4).
+    /// The number of timestamp slots that shards share (R4).
     #[arg(long, default_value_t = 1)]
     pub shard_slots: usize,
-    /// Slots that pages share (R4). A page has one seqno.
+    /// The number of timestamp slots that pages share (R4). A page has one seqno.
     #[arg(long, default_value_t = 4)]
     pub page_slots: usize,
-    /// What is done wrongly.
+    /// A rule to break.
     #[arg(long)]
     pub mutant: Option<Mutant>,
 }
 
-/// A rule that is broken.
+/// A broken rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Mutant {
-    /// W1: a compare-and-set is decided by what is visible, not by what is appended.
+    /// W1: a compare-and-set is checked against the visible state instead of the appended log.
     DecidedByVisible,
-    /// W3: 1 after 3.
+    /// W3: the RW stamps a record after it publishes the commit LSN.
     StampedAfterPublished,
-    /// W3: 3 before 2.
+    /// W3: the RW publishes the commit LSN before it applies the record.
     PublishedBeforeVisible,
-    /// W3: 4 before 1.
+    /// W3: the RW acknowledges a write before it stamps it.
     AnsweredBeforeStamped,
     /// W3: the pages that a truncate removes are not stamped.
     TruncateStampsNoPage,
-    /// W4: a mismatch is answered when it is decided.
+    /// W4: a mismatch is returned before the head that caused it is committed.
     MismatchAtOnce,
-    /// S3: the RO applies what it has received.
+    /// S3: the RO applies uncommitted records.
     AppliedPastPublished,
-    /// R1: a fetch is taken to be as young as its end.
+    /// R1: a fetch's age counts from its completion, not from when it was sent.
     CompletionForSendTime,
-    /// R2: the new send time is there before the new value.
+    /// R2: a fetch's send time is published before its value.
     SendTimeBeforeValue,
-    /// R5: stamps begin anew with an epoch.
+    /// R5: timestamps are reset in a new epoch.
     StampsForgotten,
-    /// R3: what a read touches is not looked at again when it has waited.
+    /// R3: a read does not recheck the pages that it touches after waiting.
     RangeNotCheckedAgain,
 }
 
@@ -483,16 +484,15 @@ impl Model for Reads {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("writes are those of the abstract log", |_, state: &State| {
-                Shards::allow(&state.log)
-            }),
-            Property::always("what is acknowledged is visible", |model: &Reads, state: &State| {
+            Property::always("writes match the abstract log", |_, state: &State| Shards::allow(&state.log)),
+            Property::always("acknowledged writes are visible", |model: &Reads, state: &State| {
                 model.done(state, Step::Answer) <= model.done(state, Step::Show)
             }),
-            Property::always("what is applied is visible", |model: &Reads, state: &State| {
-                state.applied <= model.done(state, Step::Show)
-            }),
-            Property::always("answers are those of the abstract log", |_, state: &State| !state.wrong),
+            Property::always(
+                "records that the RO applied are visible on the RW",
+                |model: &Reads, state: &State| state.applied <= model.done(state, Step::Show),
+            ),
+            Property::always("responses match the abstract log", |_, state: &State| !state.wrong),
         ]
     }
 }

@@ -51,9 +51,9 @@ where
     }
 }
 
-const NO_OTHER_ANSWER: &str = "answers are those of the abstract log";
+const NO_OTHER_ANSWER: &str = "responses match the abstract log";
 const NOTHING_LOST: &str = "no acknowledged write is lost";
-const ONE_LOG: &str = "what nodes show is one log";
+const ONE_LOG: &str = "all nodes expose the same log";
 const NOT_STALE: &str = "no strong read is stale";
 const BOUNDED_PAUSE: &str = "the write pause is bounded";
 
@@ -80,9 +80,11 @@ fn writes_and_refusals_fit_one_log() {
 fn every_broken_rule_of_a_reign_is_caught() {
     use reads::Mutant::*;
     are_caught::<Reads, reads::Mutant>(|mutant| match mutant {
-        DecidedByVisible => ("writes are those of the abstract log", "--readers 0"),
-        AnsweredBeforeStamped => ("what is acknowledged is visible", ""),
-        PublishedBeforeVisible | AppliedPastPublished => ("what is applied is visible", ""),
+        DecidedByVisible => ("writes match the abstract log", "--readers 0"),
+        AnsweredBeforeStamped => ("acknowledged writes are visible", ""),
+        PublishedBeforeVisible | AppliedPastPublished => {
+            ("records that the RO applied are visible on the RW", "")
+        }
         MismatchAtOnce => (NO_OTHER_ANSWER, "--readers 0 --mismatches"),
         CompletionForSendTime | SendTimeBeforeValue => {
             (NO_OTHER_ANSWER, "--readers 2 --records 2 --queries 1 --page-slots 1")
@@ -110,7 +112,7 @@ fn every_broken_rule_of_epochs_is_caught() {
     use epochs::Mutant::*;
     are_caught::<Epochs, epochs::Mutant>(|mutant| match mutant {
         AppliedPastPublished | OldBytesBelieved => (ONE_LOG, "--records 1"),
-        NoLeaseWait => ("strong reads are those of the abstract log", "--records 1"),
+        NoLeaseWait => ("strong reads match the abstract log", "--records 1"),
         ShownUnflushed | RecoveredAtOnce | NotTheFurthest | OnePledge => (NOTHING_LOST, "--records 1"),
         DropsAllReceived => (NOTHING_LOST, "--nodes 2 --records 2"),
         StartNotAwaited => (NOTHING_LOST, "--records 1 --promotions 2 --losses 0"),
@@ -129,10 +131,10 @@ fn the_right_to_answer_ends_before_another_rw_begins() {
 fn every_broken_rule_of_leases_is_caught() {
     use leases::Mutant::*;
     are_caught::<Leases, leases::Mutant>(|mutant| match mutant {
-        NoWait => ("one RW at a time calls its state the newest", ""),
-        CountedByHearing => ("one RW at a time calls its state the newest", "--ros 1"),
-        FromArrival => ("no RO reads strongly by an RW that has a successor", "--ros 1 --replicas 0"),
-        NotSetBack => ("no RO reads strongly by an RW that has a successor", "--replicas 2"),
+        NoWait => ("at most one RW serves strong reads at a time", ""),
+        CountedByHearing => ("at most one RW serves strong reads at a time", "--ros 1"),
+        FromArrival => ("no RO serves strong reads under a superseded RW", "--ros 1 --replicas 0"),
+        NotSetBack => ("no RO serves strong reads under a superseded RW", "--replicas 2"),
     });
 }
 

@@ -12,7 +12,7 @@ fn main() -> ExitCode {
     return simulate::main();
     #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
     {
-        eprintln!("simulate: it stands in for the kernel of Linux on x86-64, and for no other");
+        eprintln!("simulate: unsupported platform; the simulator requires Linux on x86-64");
         ExitCode::FAILURE
     }
 }

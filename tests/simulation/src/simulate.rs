@@ -21,16 +21,16 @@ use crate::kernel;
 /// How long a seed may take, s: one takes a few.
 const SEED_MAX: u32 = 300;
 
-/// Runs Headwater clusters on a simulated kernel, and verifies what their clients were told
+/// Runs Headwater clusters on a simulated kernel, and checks their clients' histories for linearizability
 #[derive(Parser, Debug)]
 struct Args {
-    /// How many fresh seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// Run fresh seeds for so long instead
+    /// Run seeds for this duration instead
     #[arg(long = "for", value_name = "TIME", conflicts_with = "seeds")]
     lasts: Option<humantime::Duration>,
-    /// The first of them [default: another one each time]
+    /// First seed [default: different on each run]
     #[arg(long, value_name = "SEED")]
     first: Option<u64>,
     /// Run this seed only
@@ -38,13 +38,13 @@ struct Args {
     seed: Option<u64>,
     #[command(flatten)]
     plan: Plan,
-    /// Write the nodes' logs there
+    /// File to write the nodes' logs to
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
-    /// Write down there who asked what of the kernel: for when two runs of a seed differ
+    /// File to write a system call trace to, for comparing two runs of a seed that differ
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// What they log
+    /// Log level of the nodes
     #[arg(long, default_value = "info")]
     level: String,
 }
@@ -78,9 +78,9 @@ pub(crate) fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     kernel::end_after(SEED_MAX);
-    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let dir = tempfile::tempdir().expect("cannot create a temporary directory");
     if let Some(path) = &args.log {
-        let file = File::create(path).expect("the log can be written");
+        let file = File::create(path).expect("cannot create the --log file");
         let log = Log(Mutex::new(file));
         let filter = tracing_subscriber::EnvFilter::new(&args.level);
         tracing_subscriber::fmt()
@@ -90,7 +90,7 @@ pub(crate) fn main() -> ExitCode {
             .with_writer(log)
             .init();
     }
-    let trace = args.trace.map(|path| File::create(path).expect("the trace can be written"));
+    let trace = args.trace.map(|path| File::create(path).expect("cannot create the --trace file"));
     kernel::begin(seed, trace);
     std::env::set_current_dir(dir.path()).expect("the folder is there");
     std::fs::create_dir("disks").expect("a folder can be made");
@@ -129,7 +129,7 @@ fn is_the_same_each_time() -> bool {
     let mut command = Command::new("/proc/self/exe");
     command.args(std::env::args_os().skip(1)).env_clear().env(MARK, "1").env("MALLOC_ARENA_MAX", "1");
     command.env("TOKIO_WORKER_THREADS", "2");
-    eprintln!("cannot start again: {}", command.exec());
+    eprintln!("cannot re-execute the simulator: {}", command.exec());
     false
 }
 

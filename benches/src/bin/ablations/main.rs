@@ -64,16 +64,16 @@ const WORKLOADS: [Workload; 7] = [
 const SLOTS: [u32; 5] = [64, 256, 1024, 4096, 16_384];
 const SIZED: (Workload, Contender) = (HALF_WRITES, CONTENDERS[2]);
 
-/// Measures what each part of a strong read on an RO is worth, by leaving it out.
+/// Measures the benefit of each optimization of strong reads on an RO, by disabling it.
 #[derive(Parser, Debug)]
 struct Args {
-    /// Three rounds of less than a second for each: under four minutes
+    /// Run three rounds of under a second per contender; takes under four minutes
     #[arg(long)]
     quick: bool,
-    /// Rounds [default: 5, with --quick 3]
+    /// Number of rounds [default: 5, with --quick 3]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Seconds for each contender and workload in a round [default: 3, with --quick 0.7]
+    /// Seconds per contender and workload in each round [default: 3, with --quick 0.7]
     #[arg(long)]
     seconds: Option<f64>,
 }

@@ -98,17 +98,17 @@ impl Results {
     /// What each contender does of each workload: medians.
     pub(crate) fn contenders(&self) -> Table {
         let header = [
-            "clients",
-            "RO by",
-            "reads",
+            "workload",
+            "transport",
+            "contender",
             "reads/s",
             "gain",
             "p50 µs",
             "p99 µs",
-            "fetches a read",
+            "fetches/read",
             "reused %",
             "waited %",
-            "falsely %",
+            "false waits %",
         ];
         let mut table = figures::table(3, header);
         for workload in WORKLOADS {
@@ -139,8 +139,13 @@ impl Results {
 
     /// False waits by the size of the timestamp table, with one level alone.
     pub(crate) fn sizes(&self) -> Table {
-        let header =
-            ["slots", "by shards alone: falsely %", "reads/s", "by pages alone: falsely %", "reads/s"];
+        let header = [
+            "slots",
+            "shard level only: false waits %",
+            "reads/s",
+            "page level only: false waits %",
+            "reads/s",
+        ];
         let mut table = figures::table(0, header);
         let (workload, contender) = SIZED;
         for slots in SLOTS {

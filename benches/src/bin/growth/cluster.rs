@@ -18,7 +18,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// So many ROs by that transport.
     pub(crate) async fn start(ros: usize, transport: &str) -> Result<Cluster, Failure> {
-        let dir = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
+        let dir = tempfile::tempdir().map_err(|e| format!("cannot create a temporary directory: {e}"))?;
         let mut rw = Node::rw(dir.path(), "rw").as_shipped();
         rw.start().await;
         let mut cluster = Cluster { rw, ros: Vec::new(), dir };
@@ -57,7 +57,10 @@ pub(crate) fn apart(nodes: &[&Node]) -> Result<(), Failure> {
     cpus.next().into_iter().for_each(|cpu| first.set(cpu));
     cpus.for_each(|cpu| others.set(cpu));
     if others.count() == 0 {
-        return Err("there is one processor: who asks would take time from those who are asked".into());
+        return Err(
+            "cannot isolate the nodes from the load generator: only one CPU is available; use at least two"
+                .into(),
+        );
     }
     nodes.iter().try_for_each(|node| pin(node.pid(), &first))?;
     pin(std::process::id(), &others)

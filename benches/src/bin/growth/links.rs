@@ -79,10 +79,17 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
     let (rw, ro) = (&cluster.rw, &cluster.ros[0]);
     let shard = |i: usize| ShardName::new(&format!("links/{i:04}")).map_err(|e| e.to_string());
 
-    println!("\n### Beyond one machine\n");
+    println!("\n### Network traffic\n");
     let mut writes = table(
         1,
-        ["writers", "CaS/s", "commits a flush", "B a commit, computed", "counted", "B back a commit"],
+        [
+            "writers",
+            "CaS/s",
+            "commits/flush",
+            "B/commit, computed",
+            "B/commit, measured",
+            "B/commit, RO to RW",
+        ],
     );
     for writers in [1, 8, 64, 512] {
         let streams = (0..writers).map(|i| Ok(Stream::new(client(rw), vec![shard(i)?], ENTRY_BYTES, None)));
@@ -115,10 +122,8 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
     }
     println!("{writes}\n");
 
-    let mut reads = table(
-        1,
-        ["readers", "strong heads/s", "fetches/s", "heads a fetch", "µs a fetch", "B a fetch, both ways"],
-    );
+    let mut reads =
+        table(1, ["readers", "strong heads/s", "fetches/s", "heads/fetch", "µs/fetch", "B/fetch, both ways"]);
     for readers in [1, 8, 64, 512] {
         let mut workers = Vec::new();
         for (i, connection) in connections(ro, readers).await?.into_iter().enumerate() {

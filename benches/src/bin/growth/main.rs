@@ -25,19 +25,20 @@ use serde_json::{Value, json};
 /// Why something could not be measured.
 type Failure = String;
 
-/// Measures clusters of Headwater on this machine, and prints tables in Markdown.
+/// Measures overload, log shipping, scaling and network traffic on local clusters, and prints Markdown tables.
 #[derive(Parser, Debug)]
 struct Args {
-    /// Fewer points and shorter runs: at most six minutes
+    /// Use fewer points and shorter runs; takes at most six minutes
     #[arg(long)]
     quick: bool,
-    /// Only parts whose name contains this: overload, shipping, growth of shards, entries, ros, clients or data, links
+    /// Run only the parts whose name contains WORD: overload, shipping, growth of shards, entries, ros, clients or
+    /// data, links
     #[arg(long, value_name = "WORD", default_value = "")]
     only: String,
-    /// Where every run's figures go, one a line
+    /// File for the raw results, one JSON object per line; it is overwritten
     #[arg(long, value_name = "FILE", default_value = "target/growth.jsonl")]
     raw: PathBuf,
-    /// Also draw them, as SVG into this folder
+    /// Directory to write SVG plots to
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
 }

@@ -183,7 +183,7 @@ async fn offer(
     }
     arrivals.stop().await;
     if let Some(failure) = &*outcomes.failure.lock().unwrap_or_else(PoisonError::into_inner) {
-        return Err(format!("a write was neither answered nor refused: {failure}"));
+        return Err(format!("a write failed with an unexpected error: {failure}"));
     }
     let windows = outcomes.windows.lock().unwrap_or_else(PoisonError::into_inner).clone();
     Ok(windows)
@@ -238,19 +238,19 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
 impl Overload {
     fn show(&self, unloaded_ms: f64) {
         println!(
-            "\n### More than it can do\n\n{CLOSED} clients that wait: {} CaS/s; the most, to clients that do not: {:.0}\n",
+            "\n### Overload\n\nclosed loop, {CLOSED} clients: {} CaS/s; open-loop peak: {:.0} CaS/s\n",
             self.waiting.per_s, self.most_per_s
         );
         let mut table = table(
             1,
             [
-                "offered, of that",
+                "offered / peak",
                 "offered/s",
-                "answered/s",
-                "of the most",
+                "completed/s",
+                "completed / peak",
                 "p50 ms",
                 "p99 ms",
-                "refused/s",
+                "rejected/s",
                 "late/s",
                 "not sent/s",
             ],
@@ -270,19 +270,19 @@ impl Overload {
         }
         println!("{table}");
         let after: Vec<_> = self.after_ms.iter().map(|p99| format!("{p99:.1}")).collect();
-        println!("\np99 in quarters of a second after the fall, ms: {}", after.join(", "));
+        println!("\np99 per 250 ms after the load drops, ms: {}", after.join(", "));
         match self.back_after_s {
-            Some(after) => println!("back to {unloaded_ms:.1} ms after {after} s (aim: at most 2 s)"),
-            None => println!("not back to {unloaded_ms:.1} ms (aim: after at most 2 s)"),
+            Some(after) => {
+                println!("p99 recovered to {unloaded_ms:.1} ms after {after} s (aim: at most 2 s)")
+            }
+            None => println!("p99 did not recover to {unloaded_ms:.1} ms (aim: at most 2 s)"),
         }
         let at_three_times =
             self.steps.iter().filter(|step| step.share == 3.0).map(|step| step.answered.per_s);
         let goodput = at_three_times.sum::<f64>() / self.most_per_s;
-        println!("answered at 300 % / the most: {goodput:.2} (aim: at least 0.9)");
+        println!("goodput at 300 % / peak: {goodput:.2} (aim: at least 0.9)");
         if goodput > 1.1 {
-            println!(
-                "More was answered than what was taken for the most: this run does not show an overload."
-            );
+            println!("Goodput exceeded the estimated peak, so this run did not overload the cluster.");
         }
     }
 }

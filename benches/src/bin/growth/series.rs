@@ -130,7 +130,7 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
         let mut costs = Vec::new();
         for (at, point) in &series.points {
             if let Some(too_much) = too_much(point)? {
-                println!("\n{} {at}: left out, as {too_much}", series.grows);
+                println!("\n{} {at}: skipped, because {too_much}", series.grows);
                 continue;
             }
             let cost = cost(at.clone(), *point, series.restarts, run.args.quick).await?;
@@ -149,7 +149,7 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
                     .map(|cost| Bar { name: &cost.at, spread: spread(figure(cost)), is_ours: true })
                     .collect();
                 let path = dir.join(format!("growth-{}-{what}.svg", series.name));
-                bar_chart(&path, &format!("{what} a second by {}", series.grows), &bars)
+                bar_chart(&path, &format!("{what} per second by {}", series.grows), &bars)
                     .map_err(|e| format!("{}: {e}", path.display()))?;
             }
         }
@@ -162,12 +162,12 @@ fn too_much(point: &Point) -> Result<Option<String>, Failure> {
     let memory = std::fs::read_to_string("/proc/meminfo").map_err(|e| e.to_string())?;
     let free = memory.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.trim().strip_suffix(" kB"));
     let free =
-        free.and_then(|kib| kib.parse::<u64>().ok()).ok_or("the kernel does not say what memory is free")?
+        free.and_then(|kib| kib.parse::<u64>().ok()).ok_or("cannot read MemAvailable from /proc/meminfo")?
             << 10;
     let needed = (point.resting_bytes as f64 * MEMORY_PER_BYTE) as u64 * (1 + point.ros as u64);
     let is_too_much = needed as f64 > free as f64 * MEMORY_SHARE;
     Ok(is_too_much
-        .then(|| format!("the nodes would take {} of the {} that are free", size(needed), size(free))))
+        .then(|| format!("the nodes would need {} of the {} of available memory", size(needed), size(free))))
 }
 
 fn names(of: &str, first: usize, many: usize, step: usize) -> Result<Vec<ShardName>, Failure> {
@@ -246,7 +246,7 @@ async fn cost(at: String, point: Point, restarts: bool, quick: bool) -> Result<C
             let began = Instant::now();
             ro.spawn();
             let client = client(ro);
-            eventually("the RO reads strongly", || async {
+            eventually("the RO serves strong reads", || async {
                 client.head(shard, Consistency::Strong).await.ok()
             })
             .await;
@@ -278,7 +278,7 @@ async fn caught_up(cluster: &Cluster) {
 }
 
 fn show(series: &Series, costs: &[Cost]) {
-    println!("\n### Cost as it grows: {}\n", series.grows);
+    println!("\n### Scaling: {}\n", series.grows);
     let mut header = vec![
         series.grows,
         "CaS/s",
@@ -287,15 +287,15 @@ fn show(series: &Series, costs: &[Cost]) {
         "strong heads/s",
         "p50 ms",
         "p99 ms",
-        "µs of RW a CaS",
-        "of an RO",
-        "µs of RO a head",
+        "RW CPU µs/CaS",
+        "RO CPU µs/CaS",
+        "RO CPU µs/head",
         "data MiB",
         "RW MiB",
         "RO MiB",
     ];
     if series.restarts {
-        header.extend(["RW back, s", "RO back, s"]);
+        header.extend(["RW restart, s", "RO restart, s"]);
     }
     let mut table = table(1, header);
     let shown =

@@ -52,7 +52,7 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
     }
 
     println!("\n### Shipping\n");
-    let mut table = table(1, ["", "median", "least", "most"]);
+    let mut table = table(1, ["", "median", "min", "max"]);
     let mut row = |what: &str, figure: fn(&Round) -> f64| {
         if let Some(Spread { median, least, most }) = Spread::of(measured.iter().map(figure).collect()) {
             table.add_row([
@@ -64,8 +64,8 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
         }
     };
     row("log received by an RO over tcp, GB/s", |round| round.shipped / 1e9);
-    row("iperf3 over the loopback, GB/s", |round| round.iperf3 / 1e9);
-    row("ratio, round by round", |round| round.shipped / round.iperf3);
+    row("iperf3 over loopback, GB/s", |round| round.iperf3 / 1e9);
+    row("ratio within each round", |round| round.shipped / round.iperf3);
     println!("{table}");
     Ok(())
 }
@@ -98,7 +98,9 @@ async fn received_per_s(rw: &Node, ro: &Node) -> Result<f64, Failure> {
         (Some((from, had)), Some((to, has))) if *had < end / 2 => {
             Ok((has - had) as f64 / (*to - *from).as_secs_f64())
         }
-        _ => Err("the RO had most of the log before it could be asked".into()),
+        _ => {
+            Err("cannot measure log shipping: the RO received half the log before it could be sampled".into())
+        }
     }
 }
 
@@ -119,7 +121,9 @@ fn iperf3() -> Result<f64, Failure> {
         let bits = answer.pointer("/end/sum_received/bits_per_second").and_then(Value::as_f64);
         // The server may not listen yet, which is no failure by its status.
         if bits.is_some() || began.elapsed() > PATIENCE {
-            break bits.map(|bits| bits / 8.0).ok_or_else(|| format!("iperf3 says: {answer}"));
+            break bits
+                .map(|bits| bits / 8.0)
+                .ok_or_else(|| format!("iperf3 reported no throughput: {answer}"));
         }
     };
     server.kill().and_then(|()| server.wait()).map_err(|e| format!("iperf3: {e}"))?;

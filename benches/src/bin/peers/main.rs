@@ -28,28 +28,28 @@ use tempfile::TempDir;
 use crate::results::{Results, Run};
 use crate::workload::Beside;
 
-/// Measures Headwater beside PostgreSQL, etcd and Redis on this machine, and says which goals are met.
+/// Compares Headwater with PostgreSQL, etcd and Redis on this machine, and reports which goals are met.
 #[derive(Parser, Debug)]
 struct Args {
-    /// Three rounds of two seconds, and fewer systems: under five minutes
+    /// Run three rounds of two seconds, with fewer systems; takes under five minutes
     #[arg(long)]
     quick: bool,
-    /// One JSON document on standard output
+    /// Print one JSON document
     #[arg(long)]
     json: bool,
-    /// Only workloads whose name contains this
+    /// Run only the workloads whose name contains WORD
     #[arg(long, value_name = "WORD", default_value = "")]
     only: String,
-    /// Rounds [default: 5, with --quick 3]
+    /// Number of rounds [default: 5, with --quick 3]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Seconds for each system and workload in a round [default: 5, with --quick 2]
+    /// Seconds per system and workload in each round [default: 5, with --quick 2]
     #[arg(long)]
     seconds: Option<f64>,
-    /// Where every run's figures go, one a line
+    /// File for the raw results, one JSON object per line; it is overwritten
     #[arg(long, value_name = "FILE", default_value = "target/peers.jsonl")]
     raw: PathBuf,
-    /// Also draw them, as SVG into this folder
+    /// Directory to write SVG plots to
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
 }
@@ -182,7 +182,7 @@ impl Contest<'_> {
     }
 
     fn dir() -> Result<TempDir, Failure> {
-        tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))
+        tempfile::tempdir().map_err(|e| format!("cannot create a temporary directory: {e}"))
     }
 
     /// One client that waits for each answer, beside what it cannot do without.

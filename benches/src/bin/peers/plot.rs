@@ -26,7 +26,7 @@ pub(crate) fn draw(results: &Results, dir: &Path) -> Result<(), Failure> {
             if bars.len() > 1 {
                 let name: String = workload.chars().filter(|c| c.is_ascii_alphanumeric()).collect();
                 let path = dir.join(format!("peers-{what}-{name}.svg"));
-                bar_chart(&path, &format!("{workload}: {what} a second"), &bars)
+                bar_chart(&path, &format!("{workload}: {what} per second"), &bars)
                     .map_err(|e| format!("{}: {e}", path.display()))?;
             }
         }

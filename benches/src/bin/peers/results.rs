@@ -80,7 +80,7 @@ impl Results {
             return Ok(());
         }
         println!("{}", self.loads());
-        println!("\nRatios and figures round by round; median (least to most)\n{}", figures::goals(&judged));
+        println!("\nGoals, computed within each round: median (min to max)\n{}", figures::goals(&judged));
         Ok(())
     }
 

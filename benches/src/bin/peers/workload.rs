@@ -45,7 +45,7 @@ impl Work for Mix {
         if what < self.writes + self.truncates + self.scans {
             self.reader.scan(shard, head.map_or(0, |head| head.saturating_sub(9)), 10).await?;
         } else if self.reader.head(shard).await?.is_none() {
-            return Err(format!("{shard} is gone"));
+            return Err(format!("shard {shard} no longer exists"));
         }
         Ok(Kind::Read)
     }

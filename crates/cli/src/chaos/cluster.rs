@@ -277,10 +277,7 @@ impl Cluster {
                 break;
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!(
-                    "{} does not archive its log within {PATIENCE:?}",
-                    self.nodes[rw].name()
-                ));
+                return Err(format!("{} did not archive its log within {PATIENCE:?}", self.nodes[rw].name()));
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -289,7 +286,7 @@ impl Cluster {
             Ok(archive) => archive.restore(&node.data_dir(), Until::End, |_, _| {}).await,
             Err(error) => Err(error),
         };
-        restored.map_err(|error| format!("nothing can be restored from the archive: {error}"))?;
+        restored.map_err(|error| format!("cannot restore the archive: {error}"))?;
         node.spawn();
         node.serves().await?;
         contents(&node).await

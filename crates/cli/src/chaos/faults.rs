@@ -24,9 +24,9 @@ pub(super) enum Fault {
     KillRwAndRo,
     /// All nodes are killed together
     KillAll,
-    /// The RW is paused for a while
+    /// The RW is paused, then resumed
     PauseRw,
-    /// An RO is paused for a while
+    /// An RO is paused, then resumed
     PauseRo,
     /// The network between the RW and all others is cut or stalled
     CutRw,
@@ -46,9 +46,9 @@ pub(super) enum Fault {
     TornTail,
     /// An RO loses a file
     LostFile,
-    /// A file of an RO is cut short, or has a flipped bit
+    /// A file of an RO is truncated, or has a flipped bit
     DamagedFile,
-    /// A node's disk is full for a while
+    /// A node's disk is temporarily full
     FullDisk,
     /// Nodes are killed, paused and partitioned at random for a few seconds
     Storm,
@@ -181,7 +181,7 @@ impl Chaos {
 
     /// Stops it for less, or for more, than its right lasts.
     async fn stop_for_a_while(&mut self, node: usize) {
-        self.say(format!("stop {}", self.name(node)));
+        self.say(format!("pause {}", self.name(node)));
         self.cluster.pause(node);
         let waited = self.pause_by_the_lease().await;
         self.cluster.resume(node);
@@ -231,7 +231,7 @@ impl Chaos {
         for ro in &others[..self.rng.usize(..=spare)] {
             match self.rng.u32(..3) {
                 0 => {
-                    self.say(format!("stop {}", self.name(*ro)));
+                    self.say(format!("pause {}", self.name(*ro)));
                     self.cluster.pause(*ro);
                 }
                 1 => {
@@ -256,7 +256,7 @@ impl Chaos {
         self.pause(0..300).await;
         let early = self.rng.u32(..4) == 0;
         if early {
-            self.say(format!("   {} starts again, just now", self.name(rw)));
+            self.say(format!("   {} restarts during the failover", self.name(rw)));
             self.cluster.spawn(rw);
             self.pause(0..100).await;
         }
@@ -266,7 +266,7 @@ impl Chaos {
 
     /// The RW stands still, another is promoted, and the RW goes on.
     async fn forced_promotion(&mut self, rw: usize) {
-        self.say(format!("stop {}", self.name(rw)));
+        self.say(format!("pause {}", self.name(rw)));
         self.cluster.pause(rw);
         self.pause(0..300).await;
         // Where writes wait for ROs, it takes no force.
@@ -299,7 +299,7 @@ impl Chaos {
     /// What the RW wrote with one RO only, which no client was told of, is on both; the others go on without it.
     async fn minority(&mut self, rw: usize, others: &[usize]) -> Result<(), String> {
         let (with_rw, majority) = (others[0], &others[1..]);
-        self.say(format!("stop {}", self.names(majority)));
+        self.say(format!("pause {}", self.names(majority)));
         for ro in majority {
             self.cluster.pause(*ro);
         }
@@ -333,7 +333,7 @@ impl Chaos {
     /// Has a node reign; says what came of it.
     pub(super) async fn promote(&mut self, promotion: &Promotion) {
         let what = match promotion {
-            Promotion { in_order: true, .. } => "hand over",
+            Promotion { in_order: true, .. } => "switch over",
             Promotion { force: true, .. } => "promote by force",
             _ => "promote",
         };
@@ -351,7 +351,7 @@ impl Chaos {
         self.cluster.kill(node);
         let dir = self.cluster.nodes[node].data_dir();
         let what = change(&dir, &mut self.rng)
-            .map_err(|error| format!("the files of {}: {error}", self.name(node)))?;
+            .map_err(|error| format!("cannot modify the files of {}: {error}", self.name(node)))?;
         self.say(format!("kill {}; {what}", self.name(node)));
         self.pause(0..500).await;
         self.cluster.spawn(node);
@@ -360,7 +360,7 @@ impl Chaos {
 
     async fn fill_disk(&mut self) -> Result<(), String> {
         let Ok((disk, node)) = self.cluster.disk() else { return Ok(()) };
-        let ballast = files::fill(disk).map_err(|error| format!("a disk cannot be filled: {error}"))?;
+        let ballast = files::fill(disk).map_err(|error| format!("cannot fill the disk: {error}"))?;
         self.say(format!("the disk of {} is full", self.name(node)));
         self.pause(200..2000).await;
         fs::remove_file(&ballast).map_err(|error| format!("{}: {error}", ballast.display()))?;
@@ -370,7 +370,7 @@ impl Chaos {
 
     /// One thing after the other, before the last is put right.
     async fn storm(&mut self, rw: usize) {
-        self.say("a storm".into());
+        self.say("storm of overlapping faults".into());
         for _ in 0..self.rng.usize(4..12) {
             let node = self.rng.usize(..self.cluster.nodes.len());
             let name = self.name(node);
@@ -395,7 +395,7 @@ impl Chaos {
                 3 => {
                     let modes = [Mode::Cut, Mode::Held];
                     let mode = modes[self.rng.usize(..2)];
-                    self.say(format!("   the network before {} is {mode:?}", self.name(rw)));
+                    self.say(format!("   the network to {} is set to {mode:?}", self.name(rw)));
                     self.cluster.set_network(rw, mode);
                 }
                 _ => {

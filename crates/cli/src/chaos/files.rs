@@ -20,22 +20,24 @@ pub(super) fn tear_tail(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     });
     match checked {
         // A file that it lost before, and did not need.
-        Err(OpenError::Damaged(_)) => return Ok("its log has a gap, and nothing is torn".into()),
+        Err(OpenError::Damaged(_)) => return Ok("no torn tail injected: its log has a gap".into()),
         checked => checked.map_err(|error| error.to_string())?,
     };
-    let Some((file, offset, bytes)) = last else { return Ok("there is no record to tear after".into()) };
+    let Some((file, offset, bytes)) = last else {
+        return Ok("no torn tail injected: its log has no record".into());
+    };
     let mut tear = || -> std::io::Result<String> {
         let record = read_record(&file, offset, bytes)?;
         let (file, at) = place_after(&file, offset, bytes)?;
         let (what, garbage) = match rng.u32(..3) {
-            0 => ("noise", (0..rng.usize(1..GARBAGE_BYTES_MAX)).map(|_| rng.u8(..)).collect()),
-            1 => ("the last record once more", record),
-            _ => ("the last record's beginning once more", record[..rng.usize(1..=record.len())].to_vec()),
+            0 => ("random data", (0..rng.usize(1..GARBAGE_BYTES_MAX)).map(|_| rng.u8(..)).collect()),
+            1 => ("a copy of the last record", record),
+            _ => ("a prefix of the last record", record[..rng.usize(1..=record.len())].to_vec()),
         };
         let file_bytes = file.metadata()?.len();
         let room = file_bytes.saturating_sub(at).min(garbage.len() as u64) as usize;
         file.write_all_at(&garbage[..room], at)?;
-        Ok(format!("{what}, {room} bytes, is written after its last record"))
+        Ok(format!("wrote {what} ({room} bytes) after the end of its log"))
     };
     tear().map_err(|error| error.to_string())
 }
@@ -67,7 +69,7 @@ fn place_after(file: &Path, offset: u64, bytes: u64) -> std::io::Result<(File, u
 
 /// Removes a segment or a checkpoint. Says which.
 pub(super) fn lose_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
-    change_one(dir, rng, |file, _| fs::remove_file(file).map(|()| "is lost".into()))
+    change_one(dir, rng, |file, _| fs::remove_file(file).map(|()| "is deleted".into()))
 }
 
 /// Cuts a segment or a checkpoint short, or flips a bit in it. Says what.
@@ -77,7 +79,7 @@ pub(super) fn damage_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
         let at = rng.u64(..file.metadata()?.len().max(1));
         if rng.bool() {
             file.set_len(at)?;
-            return Ok(format!("is cut short at byte {at}"));
+            return Ok(format!("is truncated at byte {at}"));
         }
         let mut byte = [0];
         file.read_exact_at(&mut byte, at)?;
@@ -97,7 +99,7 @@ fn change_one(
     };
     let mut files: Vec<_> = listed.flatten().map(|entry| entry.path()).filter(is_of_the_log).collect();
     files.sort();
-    let Some(file) = rng.choice(&files) else { return Ok("it has no file of a log".into()) };
+    let Some(file) = rng.choice(&files) else { return Ok("it has no segment or checkpoint file".into()) };
     let what = change(file, rng).map_err(|error| error.to_string())?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     Ok(format!("its file {name}, one of {}, {what}", files.len()))

@@ -177,7 +177,7 @@ impl Report {
         let mut text = format!(
             "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
              faults: {kinds}\n\
-             writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; none accepted for {} ms at most\n\
+             writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n{table}",
             units::of(faults, "fault", "faults"),
             self.seconds,

@@ -31,7 +31,7 @@ fn cores() -> Check {
             cores.to_string(),
             "give a node 2 or more: it flushes, replicates and serves requests concurrently",
         ),
-        Err(e) => Check::warn("cores", e.to_string(), "the number of cores cannot be read"),
+        Err(e) => Check::warn("cores", e.to_string(), "cannot determine the number of cores"),
     }
 }
 
@@ -47,7 +47,7 @@ fn memory() -> Check {
             units::bytes(kib << 10),
             "all state is in memory: free some, or use a larger machine",
         ),
-        None => Check::warn("memory available", "unknown".into(), "/proc/meminfo cannot be read"),
+        None => Check::warn("memory available", "unknown".into(), "cannot read /proc/meminfo"),
     }
 }
 

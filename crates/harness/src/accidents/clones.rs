@@ -66,7 +66,7 @@ impl<T: Testbed> Run<'_, T> {
                 break;
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!("cannot forget {name} within {PATIENCE:?}: {error}"));
+                return Err(format!("cannot remove member {name} within {PATIENCE:?}: {error}"));
             }
             sleep(health::poll_interval(began.elapsed())).await;
         }

@@ -119,7 +119,7 @@ impl Member {
 fn why_not_ready(report: &NodeReport) -> Option<String> {
     let upstream = report.upstream.as_ref()?;
     if !upstream.connected {
-        return Some(format!("{} does not attach to its RW: {}", report.name, upstream.why));
+        return Some(format!("{} did not attach to its RW: {}", report.name, upstream.why));
     }
     let state = report.read_lease.as_ref()?.state;
     matches!(state, ReadLeaseState::Waiting | ReadLeaseState::Suspended)

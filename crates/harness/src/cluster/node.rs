@@ -230,7 +230,7 @@ impl Node {
     }
 
     pub(super) fn try_spawn(&mut self) -> Result<(), LaunchError> {
-        assert!(self.process.is_none(), "{} runs already", self.name);
+        assert!(self.process.is_none(), "{} is already running", self.name);
         let _ = fs::remove_file(self.ready_file());
         let log = File::options().create(true).append(true).mode(0o644).open(self.log_file());
         let log = log.map_err(LaunchError::file("create", &self.log_file()))?;
@@ -274,10 +274,10 @@ impl Node {
         let began = Instant::now();
         while !self.ready_file().exists() {
             if let Some(status) = self.ended() {
-                return Err(format!("{} ended with {status} instead of serving", self.name));
+                return Err(format!("{} exited with {status} before it was ready", self.name));
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!("{} does not serve within {PATIENCE:?}", self.name));
+                return Err(format!("{} was not ready within {PATIENCE:?}", self.name));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -315,7 +315,7 @@ impl Node {
         self.signal(Signal::STOP);
         let began = Instant::now();
         while !self.is_stopped() {
-            assert!(began.elapsed() < PATIENCE, "{} does not stop", self.name);
+            assert!(began.elapsed() < PATIENCE, "{} did not stop after SIGSTOP", self.name);
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -354,7 +354,7 @@ impl Node {
 
     /// Waits until it has ended.
     pub async fn exited(&mut self) -> ExitStatus {
-        let what = format!("{} ends", self.name);
+        let what = format!("{} exits", self.name);
         let status = eventually(&what, || std::future::ready(self.ended())).await;
         self.process = None;
         status
@@ -363,7 +363,7 @@ impl Node {
     /// A connection to it. Tries on while it cannot be reached: a node that changes its role, or begins anew, closes its
     /// connections meanwhile.
     pub async fn connect(&self) -> Connection {
-        let what = format!("{} can be reached", self.name);
+        let what = format!("{} is reachable", self.name);
         eventually(&what, || async { self.open(PATIENCE).await.ok() }).await
     }
 
@@ -418,7 +418,7 @@ impl Node {
 
     /// What it says of itself.
     pub async fn status(&self) -> NodeStatus {
-        self.until("it answers a status", |_| true).await
+        self.until("it reports its status", |_| true).await
     }
 
     /// Waits until what it says of itself meets `condition`.
@@ -459,7 +459,7 @@ impl Node {
     pub async fn attached(&self) {
         let attached =
             |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
-        self.until("it is attached and may read strongly", attached).await;
+        self.until("it is attached and can serve strong reads", attached).await;
     }
 
     /// Waits until one of its ROs has everything up to `lsn` on its disk: what an RO has only received is gone when it is killed.

@@ -18,7 +18,7 @@ pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>)
         if let Some(found) = look().await {
             return found;
         }
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(began.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting until: {what}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -31,7 +31,7 @@ pub async fn assert_behind<T: Debug, F: Future<Output = Result<T, ClientError>>>
         match ask().await {
             Err(ClientError::Refused(Error::ReplicaBehind { .. })) => return,
             Err(ClientError::Timeout { .. }) if began.elapsed() < PATIENCE => {}
-            other => panic!("neither stale nor weaker: {other:?}"),
+            other => panic!("expected ReplicaBehind, got {other:?}"),
         }
     }
 }
@@ -39,5 +39,5 @@ pub async fn assert_behind<T: Debug, F: Future<Output = Result<T, ClientError>>>
 /// A client that has met its nodes. Tries on while none of them answers in time.
 pub async fn connect(options: Options) -> headwater_client::Client {
     let connected = || async { headwater_client::Client::connect(options.clone()).await.ok() };
-    eventually("a node that serves can be reached", connected).await
+    eventually("a serving node is reachable", connected).await
 }

@@ -122,7 +122,7 @@ fn shrink<'a>(
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "In {} this does not hold: {}.\nBut {}.", self.shard, self.rule, self.why)?;
+        writeln!(f, "Rule violated in {}: {}.\nObserved: {}.", self.shard, self.rule, self.why)?;
         let begin = self.calls.iter().map(|call| call.from).fold(f64::INFINITY, f64::min);
         let moments = self.calls.iter().flat_map(|call| [Some(call.from), call.to]).flatten();
         let seconds = moments.fold(begin, f64::max) - begin;

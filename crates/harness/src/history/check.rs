@@ -261,7 +261,7 @@ impl<'a> Shard<'a> {
         if self.violations.is_empty()
             && let Err(at) = order::find(&seen, &self.writers, self.first, &self.cuts)
         {
-            self.broken(Rule::NoOrder, at, "what some were told contradicts what others were told".into());
+            self.broken(Rule::NoOrder, at, "no sequential order explains all responses".into());
         }
     }
 
@@ -283,11 +283,11 @@ impl<'a> Shard<'a> {
                 self.broken(
                     Rule::TwoWriters,
                     event.ended,
-                    format!("two writes were told that they are {seqno}"),
+                    format!("two writes were acknowledged with seqno {seqno}"),
                 );
             }
             if let Some(other) = lsns.insert(*lsn, self.shard) {
-                self.broken(Rule::Lsn, event.ended, format!("LSN {lsn} was given before, in {other}"));
+                self.broken(Rule::Lsn, event.ended, format!("LSN {lsn} was already assigned in {other}"));
             }
         }
         let known = self.writers.iter().filter_map(|(seqno, w)| Some((*seqno, w.lsn?, w.began)));
@@ -339,7 +339,7 @@ impl<'a> Shard<'a> {
                 ..
             } => {
                 if committed != seqno {
-                    let what = format!("{committed} was committed where {seqno} was to be");
+                    let what = format!("a write committed at seqno {committed} instead of {seqno}");
                     self.broken(Rule::Answer, event.ended, what);
                 }
                 let head = Bounds { at_most: rank(*expected), at_least: rank(Some(*committed)) };
@@ -350,7 +350,7 @@ impl<'a> Shard<'a> {
                     self.broken(
                         Rule::Answer,
                         event.ended,
-                        format!("{head:?} was expected, and is a mismatch"),
+                        format!("a mismatch reported the expected head {head:?}"),
                     );
                 }
                 (Bounds::exactly(rank(*head)), Bounds::ANY, true)
@@ -378,7 +378,11 @@ impl<'a> Shard<'a> {
             }
             What::Truncate { outcome: Outcome::Answered(Cut::AboveHead(head)), cut } => {
                 if Some(*cut) <= *head {
-                    self.broken(Rule::Answer, event.ended, format!("{cut} was said to be above {head:?}"));
+                    self.broken(
+                        Rule::Answer,
+                        event.ended,
+                        format!("the cut {cut} was rejected as above the head {head:?}"),
+                    );
                 }
                 (Bounds::exactly(rank(*head)), Bounds::ANY, true)
             }
@@ -423,17 +427,20 @@ impl<'a> Shard<'a> {
         for entry in entries {
             while writers.next_if(|(seqno, _)| **seqno < entry.seqno).is_some() {}
             let Some((_, writer)) = writers.next_if(|(seqno, _)| **seqno == entry.seqno) else {
-                broken.push((Rule::Unwritten, format!("nobody wrote {}", entry.seqno)));
+                broken.push((Rule::Unwritten, format!("seqno {} was read but never written", entry.seqno)));
                 continue;
             };
             // Mostly they are the same bytes of this process's memory.
             let is_same =
                 writer.data.as_ptr() == entry.data.as_ptr() && writer.data.len() == entry.data.len();
             if !is_same && *writer.data != entry.data {
-                broken.push((Rule::Bytes, format!("{} has other bytes than were written", entry.seqno)));
+                broken.push((
+                    Rule::Bytes,
+                    format!("the data of seqno {} differs from what was written", entry.seqno),
+                ));
             }
             if let Some(lsn) = writer.lsn.filter(|lsn| *lsn > reflected) {
-                let what = format!("an answer of LSN {reflected} shows {} of LSN {lsn}", entry.seqno);
+                let what = format!("a read at LSN {reflected} returned seqno {} of LSN {lsn}", entry.seqno);
                 broken.push((Rule::Lsn, what));
             }
         }
@@ -450,13 +457,17 @@ impl<'a> Shard<'a> {
             if let Consistency::AtLeast(least) = asked
                 && lsn < least
             {
-                self.broken(Rule::Lsn, event.ended, format!("an answer of LSN {lsn} is behind LSN {least}"));
+                self.broken(
+                    Rule::Lsn,
+                    event.ended,
+                    format!("a read at LSN {lsn} is behind the requested LSN {least}"),
+                );
             }
             let written = &known[..known.partition_point(|(written, _)| written <= lsn)];
             if let Some((written, seqno)) = written.last()
                 && head.at_most < rank(Some(*seqno))
             {
-                let what = format!("an answer of LSN {lsn} lacks {seqno} of LSN {written}");
+                let what = format!("a read at LSN {lsn} lacks seqno {seqno} of LSN {written}");
                 self.broken(Rule::Lsn, event.ended, what);
             }
         }
@@ -481,13 +492,15 @@ impl<'a> Shard<'a> {
                     None => {
                         let missing = self.first + asked.len() as u64;
                         let what = format!(
-                            "{} is known at {ended:?}, and nobody wrote {missing}",
+                            "seqno {} was observed at {ended:?}, but seqno {missing} was never written",
                             head.at_least - 1
                         );
                         self.broken(Rule::Unwritten, ended, what);
                     }
                     Some((began, seqno)) if *began > ended => {
-                        let what = format!("{seqno} is known at {ended:?}, and was asked for at {began:?}");
+                        let what = format!(
+                            "seqno {seqno} was observed at {ended:?}, but its write was sent at {began:?}"
+                        );
                         self.broken(Rule::Unwritten, ended, what);
                     }
                     Some(_) => {}
@@ -496,7 +509,7 @@ impl<'a> Shard<'a> {
             if lo.at_least > self.first
                 && self.cuts.asked(lo.at_least, lo.is_exact()).is_none_or(|began| began > ended)
             {
-                let what = format!("nobody had cut at {} by {ended:?}", lo.at_least);
+                let what = format!("no truncate at seqno {} had been sent by {ended:?}", lo.at_least);
                 self.broken(Rule::Unwritten, ended, what);
             }
         }
@@ -516,17 +529,18 @@ impl<'a> Shard<'a> {
                 lo = lo.max(ended.lo.at_least);
             }
             let Event { began, ended, .. } = seen.event;
-            let asked = format_args!("by the answer at {ended:?} to what was asked at {began:?}");
+            let asked = format_args!("in the response at {ended:?} to the request sent at {began:?}");
             if seen.head.at_most < head {
                 let shown = |rank: Rank| rank.checked_sub(1).map_or("none".into(), |head| head.to_string());
                 let (at_most, known) = (shown(seen.head.at_most), shown(head));
-                let what = format!("{asked}, the head was {at_most} at most, and {known} was known before");
+                let what =
+                    format!("{asked}, the head was at most {at_most}, but {known} was observed earlier");
                 self.broken(Rule::Stale, *ended, what);
             }
             if seen.lo.at_most < lo {
                 let begin = seen.lo.at_most;
                 let what =
-                    format!("{asked}, the log began at {begin} at most, and at {lo} as was known before");
+                    format!("{asked}, the first seqno was at most {begin}, but {lo} was observed earlier");
                 self.broken(Rule::Stale, *ended, what);
             }
         }

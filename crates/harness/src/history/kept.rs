@@ -32,7 +32,7 @@ pub(super) fn lost_writes(events: &[Arc<Event>], holds: &Snapshot) -> Vec<String
         let at = seqno.get().checked_sub(begins.get());
         let what = match at.and_then(|at| entries.get(at as usize)) {
             Some(entry) if entry.data == *data => continue,
-            Some(_) => "has other bytes",
+            Some(_) => "has different data",
             // Never the head, so there is something above it.
             None if at.is_none() && cuts.get(&event.shard).is_some_and(|cut| seqno < cut) => continue,
             None => "is missing",

@@ -322,7 +322,7 @@ fn a_case_is_the_few_calls_that_show_a_violation() {
     // The write is not shown: it is what was not asked for yet.
     let (rule, calls, text) = case(vec![read_head(300, 301, Some(35))]);
     assert_eq!((rule, calls), (Rule::Unwritten, vec![(300, "strong head".into())]), "{text}");
-    assert!(text.contains("35 is known at 301s, and was asked for at 350s"), "{text}");
+    assert!(text.contains("seqno 35 was observed at 301s, but its write was sent at 350s"), "{text}");
     let (rule, calls, text) = case(vec![cut(211, 230, 5, 5), scanned(200, 240, 0, 5..20, false)]);
     assert_eq!((rule, calls.len()), (Rule::NoOrder, 3), "{text}");
 }

@@ -80,7 +80,7 @@ fn one_rw_commits_per_epoch(state: &State) -> bool {
 pub(super) fn of(model: &Failover) -> Vec<Property<Failover>> {
     let always = Property::<Failover>::always;
     let mut properties = vec![
-        always("what nodes show is one log", |_, state| state.oracle.beyond_limits || is_one_log(state)),
+        always("all nodes expose the same log", |_, state| state.oracle.beyond_limits || is_one_log(state)),
         always("no acknowledged write is lost", |_, state| {
             state.oracle.beyond_limits || nothing_is_lost(state)
         }),

@@ -162,7 +162,7 @@ fn futex(mut look: Look, call: &Call) -> isize {
             let woken = look.wake(on, u32::MAX, value);
             (woken + look.requeue(on, to, call.args[3])) as isize
         }
-        other => panic!("no simulated futex does {other}"),
+        other => panic!("futex operation {other} is not simulated"),
     }
 }
 

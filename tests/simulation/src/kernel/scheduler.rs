@@ -274,7 +274,7 @@ impl World {
 
     /// Everybody waits for somebody else, for ever.
     fn stuck(&self) -> ! {
-        eprintln!("everybody waits for ever:");
+        eprintln!("deadlock: all threads are blocked:");
         for thread in &self.threads {
             let name = std::fs::read_to_string(format!("/proc/self/task/{}/comm", thread.tid));
             let name = name.unwrap_or_default();

@@ -33,7 +33,7 @@ struct Report {
 /// Runs fresh seeds on all processors: so many, or for so long. Each that fails is said at once, with how to see it again.
 pub(crate) fn run(args: &Args) -> ExitCode {
     let first = args.first.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
-    println!("seeds from {first} on");
+    println!("starting at seed {first}");
     let (began, next) = (Instant::now(), AtomicU64::new(first));
     let report = Mutex::new(Report::default());
     let is_over = |seed: u64| match args.lasts {
@@ -68,7 +68,7 @@ fn live(seed: u64, plan: Plan) -> Result<Outcome, String> {
     let output = command.output().map_err(|error| error.to_string())?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let why = match output.status.code() {
-            Some(EXIT_STUCK) => "everybody waited for ever".to_owned(),
+            Some(EXIT_STUCK) => "deadlock: all threads were blocked".to_owned(),
             _ => output.status.to_string(),
         };
         format!("{why}\n{}", String::from_utf8_lossy(&output.stderr))
@@ -100,7 +100,7 @@ impl Report {
         if !wrong.is_empty() {
             self.failed.push(seed);
             println!(
-                "seed {seed} failed; again, with the nodes' logs: simulate {} --log FILE",
+                "seed {seed} failed; to reproduce it with the nodes' logs, run: simulate {} --log FILE",
                 plan.args(seed).join(" ")
             );
             wrong.iter().for_each(|what| println!("  {what}"));

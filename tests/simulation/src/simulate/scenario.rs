@@ -237,7 +237,7 @@ impl Cluster {
         self.errors[node] = error.clone();
         self.processes[node] = kernel::start(host(node), move || {
             if let Err(why) = run_with(program, args) {
-                info!(%why, "the node ends");
+                info!(%why, "node exited");
                 let _ = error.set(why);
             }
         });
@@ -249,8 +249,8 @@ impl Cluster {
             match kernel::state(self.processes[node]) {
                 ProcessState::Running | ProcessState::Paused => {}
                 ProcessState::Ended(Some(code)) if !self.may_end[node] => {
-                    let why = self.errors[node].get().map_or("it does not say why", |why| why);
-                    return Err(format!("node {node} has ended by itself, with code {code}: {why}"));
+                    let why = self.errors[node].get().map_or("no error was reported", |why| why);
+                    return Err(format!("node {node} exited unexpectedly with code {code}: {why}"));
                 }
                 ProcessState::Ended(_) => self.spawn(node),
             }
@@ -387,7 +387,7 @@ impl Cluster {
         let client = self.client();
         self.promotions.spawn(async move {
             let promoted = client.promote(&Promotion { in_order, ..Promotion::default() }).await;
-            info!(?promoted, "a promotion");
+            info!(?promoted, "promotion finished");
             promoted.is_ok()
         });
     }
@@ -434,7 +434,7 @@ impl Cluster {
             self.start_ended()?;
             match health::check(&self.nodes).await {
                 Ok(rw) => {
-                    info!("all is well");
+                    info!("cluster recovered");
                     self.may_end = [false; NODES_MAX];
                     while let Some(promoted) = self.promotions.try_join_next() {
                         self.count_promotion(promoted);
@@ -442,7 +442,7 @@ impl Cluster {
                     return Ok(rw);
                 }
                 Err(why) if began.elapsed() > PATIENCE => {
-                    return Err(format!("not well within {PATIENCE:?}: {why}"));
+                    return Err(format!("the cluster did not recover within {PATIENCE:?}: {why}"));
                 }
                 Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {
                     info!(%why, "the operator promotes a node");
@@ -459,14 +459,14 @@ impl Cluster {
     async fn verify(&mut self, history: &Arc<History>) -> Result<(), String> {
         let mut all: Vec<Snapshot> = Vec::new();
         for node in &self.nodes {
-            let gives = |error| format!("{} does not give all that it holds: {error}", node.address());
+            let gives = |error| format!("cannot read the contents of {}: {error}", node.address());
             let connection = Connection::open(node.address(), PATIENCE).await.map_err(gives)?;
             let connection = history.connection(connection, node.address());
             all.push(snapshot(&connection, Consistency::Strong, PATIENCE).await.map_err(gives)?);
         }
         for (node, held) in all.iter().enumerate() {
             if *held != all[0] {
-                self.outcome.wrong.push(format!("node {node} holds something else than node 0"));
+                self.outcome.wrong.push(format!("the contents of node {node} differ from those of node 0"));
             }
         }
         self.outcome
@@ -481,7 +481,7 @@ fn damaged(node: usize) -> Vec<String> {
     let entries = std::fs::read_dir(kernel::disk(host(node)).join("data"));
     let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
     let damaged = names.filter(|name| name.to_string_lossy().contains("damaged"));
-    damaged.map(|name| format!("node {node} took its files for damaged: {}", name.display())).collect()
+    damaged.map(|name| format!("node {node} quarantined its files as corrupt: {}", name.display())).collect()
 }
 
 /// Cuts a node's links to all hosts from `first` on, or mends them.

@@ -66,7 +66,7 @@ impl Testbed for Cluster {
     }
 
     fn record(&mut self, promotion: &Promotion, result: &Result<Promoted, PromotionError>) {
-        info!(?promotion, ?result, "a promotion");
+        info!(?promotion, ?result, "promotion finished");
         self.outcome.promotions += u32::from(result.is_ok());
     }
 

@@ -90,7 +90,7 @@ impl Cluster {
         while began.elapsed() < OBSERVATION {
             let sent = Instant::now();
             let written = writer.append(&shard, kernel::now().to_string().into()).await;
-            written.map_err(|error| format!("a write failed after a holder did: {error}"))?;
+            written.map_err(|error| format!("a write failed after a lease holder's failure: {error}"))?;
             pauses.extend(Some(sent.elapsed()).filter(|latency| *latency > PAUSE_MIN));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
