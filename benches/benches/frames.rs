@@ -1,4 +1,4 @@
-//! What a session does for each request besides answering it: requests in, answers out.
+//! Measures the encoding and decoding of requests and responses.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The transports: fetching a word, posting words, and a round trip through two sleeping owners' bells, between two links of one process.
+//! Measures the transports within one process: fetching a word, posting writes, and a doorbell round trip between two
+//! sleeping threads.
 
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! The state machine: what a read takes of it, and what applying takes.
+//! Measures the state machine: reads, and applying changes.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Timestamps: what a write pays to stamp, and what a strong read pays when another's fetch serves it.
+//! Measures timestamps: stamping a write, a strong read's shared or own fetch, and advancing a position.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The log: laying a record out, giving it its place in the ring, and making it durable.
+//! Measures the WAL: encoding a record, appending it to the ring buffer, receiving it, and flushing it.
 
 use std::hint::black_box;
 use std::sync::mpsc;

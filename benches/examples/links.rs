@@ -1,5 +1,5 @@
-//! What a link costs by itself, measured as perftest's `ib_write_lat`, `ib_read_lat` and `ib_write_bw` measure a NIC: both sides in one
-//! process, each on an address of its own. Prints one JSON object. `scripts/measure-rdma` runs it beside perftest.
+//! Measures a link alone, as perftest's `ib_write_lat`, `ib_read_lat` and `ib_write_bw` measure a NIC. Both ends run in
+//! one process, each on its own address. Prints one JSON object. `scripts/measure-rdma` compares it with perftest.
 //!
 //! ```sh
 //! cargo run --release -p benches --features verbs --example links -- verbs 10.9.0.1 10.9.0.2

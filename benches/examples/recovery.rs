@@ -1,5 +1,6 @@
-//! How long a cluster with much data takes to come back, each beside the time in which `cat` reads the checkpoint; what memory it takes, and what a
-//! checkpoint costs those who write meanwhile. Real nodes and a real etcd, all on this machine.
+//! Measures restart and failover times of a cluster with 1 GiB of data, against the time that `cat` takes to read the
+//! checkpoint. Also measures memory use, and write throughput during a checkpoint. The nodes and etcd are local
+//! processes.
 //!
 //! ```sh
 //! scripts/measure-recovery [ROUNDS]

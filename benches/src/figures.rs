@@ -1,4 +1,4 @@
-//! Figures of several rounds: how they spread, whether they reach what is aimed at, and tables and pictures of them.
+//! Summarizes results over several rounds, compares them with goals, and formats tables and charts.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -11,19 +11,19 @@ use serde::Serialize;
 const WIDTH: u32 = 760;
 const BAR: u32 = 34;
 
-/// A figure's median over some rounds, the least and the most.
+/// The median and range of a result over several rounds.
 #[derive(Clone, Copy, Serialize, Debug, PartialEq)]
 pub struct Spread {
     /// The median.
     pub median: f64,
-    /// The least.
+    /// The minimum.
     pub least: f64,
-    /// The most.
+    /// The maximum.
     pub most: f64,
 }
 
 impl Spread {
-    /// None of no figures.
+    /// The spread of `figures`, or `None` if it is empty.
     pub fn of(mut figures: Vec<f64>) -> Option<Spread> {
         figures.sort_by(f64::total_cmp);
         let (least, most) = (*figures.first()?, *figures.last()?);
@@ -38,12 +38,12 @@ impl fmt::Display for Spread {
     }
 }
 
-/// What a figure's median should be.
+/// The bound that a result's median should meet.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Aim {
-    /// That, or more.
+    /// An inclusive lower bound.
     AtLeast(f64),
-    /// That, or less.
+    /// An inclusive upper bound.
     AtMost(f64),
 }
 
@@ -66,7 +66,7 @@ impl fmt::Display for Aim {
     }
 }
 
-/// A goal, and how far it is reached.
+/// A goal, its measured result, and whether it is met.
 #[derive(Serialize, Debug)]
 pub struct Judged {
     goal: &'static str,
@@ -76,13 +76,13 @@ pub struct Judged {
 }
 
 impl Judged {
-    /// Judges what was found.
+    /// Compares the median of `found` with `aim`.
     pub fn new(goal: &'static str, aim: Aim, found: Spread) -> Judged {
         Judged { goal, aim: aim.to_string(), found, met: aim.margin(found.median) >= 0.0 }
     }
 }
 
-/// A table without rows; the first `words` columns are text, the others numbers.
+/// An empty Markdown table. The first `words` columns are text, and the others are right-aligned numbers.
 pub fn table<'a>(words: usize, header: impl IntoIterator<Item = &'a str>) -> Table {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN).set_header(header);
@@ -92,7 +92,8 @@ pub fn table<'a>(words: usize, header: impl IntoIterator<Item = &'a str>) -> Tab
     table
 }
 
-/// Opens the file for raw figures anew, and makes the folder for pictures: what cannot be written is found out before anything is measured.
+/// Creates or truncates the raw results file, and creates the plot directory. Call it first, so that an unwritable path
+/// fails before the measurement.
 pub fn outputs(raw: &Path, plots: Option<&Path>) -> Result<File, String> {
     if let Some(dir) = plots {
         fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
@@ -100,7 +101,7 @@ pub fn outputs(raw: &Path, plots: Option<&Path>) -> Result<File, String> {
     File::create(raw).map_err(|e| format!("{}: {e}", raw.display()))
 }
 
-/// Goals, and whether they are met.
+/// A table of goals, and whether each is met.
 pub fn goals(judged: &[Judged]) -> Table {
     let mut table = table(4, ["goal", "aim", "measured", ""]);
     for Judged { goal, aim, found, met } in judged {
@@ -109,17 +110,17 @@ pub fn goals(judged: &[Judged]) -> Table {
     table
 }
 
-/// What one bar shows.
+/// One bar of a chart.
 pub struct Bar<'a> {
-    /// Written before it.
+    /// Its label.
     pub name: &'a str,
-    /// Its length.
+    /// Its value.
     pub spread: Spread,
-    /// Whether it stands out.
+    /// Whether it is highlighted.
     pub is_ours: bool,
 }
 
-/// Draws bars below each other, as SVG: each as long as its median, with a line from the least to the most.
+/// Writes a horizontal bar chart as SVG. Each bar shows the median, with a line from the minimum to the maximum.
 pub fn bar_chart(path: &Path, title: &str, bars: &[Bar<'_>]) -> Result<(), Box<dyn std::error::Error>> {
     let height = 60 + BAR * bars.len() as u32;
     let area = SVGBackend::new(path, (WIDTH, height)).into_drawing_area();

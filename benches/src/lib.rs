@@ -1,7 +1,8 @@
-//! What the benchmarks share. Each measures one part by itself; `headwater bench` measures a running cluster.
+//! Shared code of the benchmarks. Each microbenchmark measures one component; `headwater bench` measures a running
+//! cluster.
 //!
-//! Run them with `cargo bench -p benches`; a word after `--` picks those whose name contains it. Logs are written below
-//! `TMPDIR`: point it at the disk that is to be measured.
+//! Run them with `cargo bench -p benches`. A word after `--` selects those whose name contains it. Logs are written
+//! under `TMPDIR`; point it at the disk to measure.
 
 #[cfg(feature = "peers")]
 pub mod figures;
@@ -28,10 +29,10 @@ use headwater_timestamp::{Lamport, Layout, Nanos, Table};
 use headwater_wal::{Appender, Receiver, Wal};
 use tempfile::TempDir;
 
-/// Bytes of a log's ring, and of its segments.
+/// The size of a log's ring buffer, and of each segment.
 pub const RING_BYTES: u64 = 64 << 20;
 
-/// A name as long as those in use: 19 bytes.
+/// A shard name of realistic length: 19 bytes for a number below 1,000.
 pub fn shard(number: usize) -> ShardName {
     ShardName::new(&format!("warehouse/table-{number:03}")).expect("a short name")
 }
@@ -46,7 +47,7 @@ pub fn append(shard: ShardName, number: u64, data_bytes: usize) -> Change {
     Change::Append { shard, seqno: seqno(number), data: vec![7; data_bytes].into() }
 }
 
-/// Shards that each hold that many entries of `data_bytes` bytes.
+/// A state of `shards` shards, each with `entries` entries of `data_bytes` bytes.
 pub fn filled(shards: usize, entries: u64, data_bytes: usize) -> ShardLog {
     let log = ShardLog::new();
     for number in 0..entries {
@@ -57,12 +58,12 @@ pub fn filled(shards: usize, entries: u64, data_bytes: usize) -> ShardLog {
     log
 }
 
-/// A ring's memory, every page of it touched.
+/// Memory for a ring buffer, with every page already touched.
 pub fn ring_memory() -> Arc<Vec<AtomicU64>> {
     Arc::new((0..RING_BYTES / 8).map(|_| AtomicU64::new(1)).collect())
 }
 
-/// A new log in a directory of its own, which goes with the [`TempDir`].
+/// A new log in a temporary directory, which is removed when the [`TempDir`] is dropped.
 pub fn new_log(memory: Arc<Vec<AtomicU64>>) -> (TempDir, Arc<Wal>, Appender) {
     let dir = TempDir::new().expect("TMPDIR can be written");
     let opened = Wal::alone(dir.path(), RING_BYTES, memory, RING_BYTES);
@@ -70,7 +71,7 @@ pub fn new_log(memory: Arc<Vec<AtomicU64>>) -> (TempDir, Arc<Wal>, Appender) {
     (dir, wal, appender)
 }
 
-/// An RO that reads the ring of a [`new_log`] from its beginning.
+/// An RO's receiver that reads the ring buffer of a [`new_log`] from its start.
 pub fn receiver(memory: Arc<Vec<AtomicU64>>, wal: &Wal) -> Receiver {
     Receiver::new(memory, 0, RING_BYTES, wal.history().clone(), Lsn::ZERO, 0)
 }
@@ -82,7 +83,7 @@ pub fn compare_and_set(data_bytes: usize) -> RequestFrame {
     RequestFrame { id: 1, deadline_ms: 5000, request }
 }
 
-/// The answer to a scan: so many entries of `data_bytes` bytes.
+/// A scan response with `entries` entries of `data_bytes` bytes.
 pub fn scanned(entries: u64, data_bytes: usize) -> Response {
     let data = Bytes::from(vec![7; data_bytes]);
     let entries = (0..entries).map(|n| Entry { seqno: seqno(n), data: data.clone() }).collect();
@@ -90,17 +91,17 @@ pub fn scanned(entries: u64, data_bytes: usize) -> Response {
     Response::Scan { entries, more: false, reflects }
 }
 
-/// A table of timestamps of the usual size.
+/// A timestamp table of the default size.
 pub fn timestamps() -> Table {
     let layout = Layout { shard_slots: 16_384, page_slots: 65_536, page_entries: 64 };
     let memory: Arc<Vec<AtomicU64>> = Arc::new((0..layout.words()).map(|_| AtomicU64::new(0)).collect());
     Table::new(memory, layout, Epoch::new(1), Lsn::ZERO)
 }
 
-/// A word whose fetches take no time.
+/// A linear Lamport timestamp whose fetches complete immediately.
 pub type Near = Lamport<Ready<Result<u64, Infallible>>>;
 
-/// What a read that arrived at `arrival` gets without waiting, and whether it was fetched for somebody else.
+/// The timestamp for a read that arrived at `arrival`, and whether it reused another read's fetch. Never waits.
 pub fn timestamp(lamport: &Near, arrival: Nanos) -> (Lsn, bool) {
     let fetch = || ready(Ok(64));
     let get = pin!(lamport.get(arrival, || arrival, fetch));

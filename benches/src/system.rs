@@ -1,4 +1,4 @@
-//! What is compared: each system started anew, as it is shipped, and one way to ask all of them the same.
+//! Launches the systems under comparison, and gives them a common client interface.
 
 mod etcd;
 mod headwater;
@@ -16,14 +16,14 @@ pub use redis::Redis;
 pub use route::Route;
 pub use stream::Stream;
 
-/// Why something was not done. The text names the system.
+/// An error message.
 pub type Failure = String;
 
-/// A system that runs. Dropped, it is stopped, and its files are removed.
+/// A running system. Dropping it stops its processes.
 pub enum System {
-    /// Headwater, by its native protocol.
+    /// Headwater, over its native protocol.
     Headwater(Headwater),
-    /// PostgreSQL, or Headwater by PostgreSQL's protocol.
+    /// PostgreSQL, or Headwater's PostgreSQL endpoint.
     Postgresql(Postgresql),
     /// etcd.
     Etcd(Etcd),
@@ -34,20 +34,20 @@ pub enum System {
 /// Where reads go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reads {
-    /// To whom writes go.
+    /// The node that accepts writes.
     Primary,
-    /// To a replica, and as strong as the primary's.
+    /// A replica, with the same consistency as the primary.
     Replica,
-    /// To a replica that may answer what is old.
+    /// A replica, which may return stale data.
     Eventual,
 }
 
-/// One connection. Clones share it; what they ask is in flight at the same time.
+/// A connection. Clones share it, and their requests can be in flight concurrently.
 #[derive(Clone)]
 pub enum Connection {
-    /// Headwater, by its native protocol.
+    /// Headwater, over its native protocol.
     Headwater(headwater::Connection),
-    /// PostgreSQL, or Headwater by PostgreSQL's protocol.
+    /// PostgreSQL, or Headwater's PostgreSQL endpoint.
     Postgresql(postgresql::Connection),
     /// etcd.
     Etcd(Box<etcd::Connection>),
@@ -73,7 +73,7 @@ impl Connection {
         headwater::Connection::open(address, address, reads).await.map(Connection::Headwater)
     }
 
-    /// Appends an entry if `expected` is the head, or the shard is new and it is none. False if another was quicker.
+    /// Appends an entry if the head is `expected`; `None` expects a new shard. Returns false on a mismatch.
     pub async fn compare_and_set(
         &self,
         shard: &str,
@@ -88,7 +88,7 @@ impl Connection {
         }
     }
 
-    /// The head's number.
+    /// The head's seqno.
     pub async fn head(&self, shard: &str) -> Result<Option<u64>, Failure> {
         match self {
             Connection::Headwater(connection) => connection.head(shard).await,
@@ -98,7 +98,7 @@ impl Connection {
         }
     }
 
-    /// How many entries there are from `from` on, `limit` at most, with their data.
+    /// Reads up to `limit` entries with their data, starting at `from`, and returns their number.
     pub async fn scan(&self, shard: &str, from: u64, limit: u32) -> Result<usize, Failure> {
         match self {
             Connection::Headwater(connection) => connection.scan(shard, from, limit).await,
@@ -108,7 +108,7 @@ impl Connection {
         }
     }
 
-    /// Removes what is below `cut`.
+    /// Removes the entries below `cut`.
     pub async fn truncate(&self, shard: &str, cut: u64) -> Result<(), Failure> {
         match self {
             Connection::Headwater(connection) => connection.truncate(shard, cut).await,

@@ -1,9 +1,10 @@
-//! What the operations that everything else consists of cost in instructions, as valgrind counts them: the same on a busy machine as on an
-//! idle one. The table in `docs/performance.md` says what they cost last, and this fails where one costs notably more.
+//! Counts the instructions of the core operations with valgrind, so the results do not depend on the machine's load.
+//! Fails if a count exceeds its baseline in `docs/performance.md` by more than 10 %. With another compiler version than
+//! the baseline's, it only warns.
 //!
 //! ```sh
-//! scripts/instructions            # compares
-//! scripts/instructions --renew    # writes the table anew
+//! scripts/instructions            # compares with the baseline
+//! scripts/instructions --renew    # rewrites the baseline
 //! ```
 
 use std::hint::black_box;

@@ -11,9 +11,10 @@ use headwater_harness::delay::DelayProxy;
 
 use super::{Failure, Reads};
 
-/// etcd, of one node or several.
+/// An etcd cluster of one or more members.
 ///
-/// An entry is a key, its number written so that keys are in its order. One is appended by a transaction that finds the one before, and not itself.
+/// Each entry is a key with a zero-padded seqno, so that keys sort by seqno. An append is a transaction that requires
+/// the previous key to exist, and its own not to.
 pub struct Etcd {
     processes: Vec<Child>,
     endpoints: Vec<String>,
@@ -21,7 +22,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// With the settings that it has by itself.
+    /// Starts `nodes` members with default settings.
     pub async fn start(dir: &Path, nodes: usize) -> Result<Etcd, Failure> {
         Etcd::launch(dir, nodes, None).await
     }

@@ -10,7 +10,7 @@ use super::{Failure, Reads};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// By which transport the ROs follow.
+/// The ROs' transport.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Transport {
     /// Shared memory.
@@ -96,7 +96,7 @@ impl Connection {
         self.rw.truncate(&name(shard)?, seqno(cut)?, DEADLINE).await.map(drop).map_err(|e| e.to_string())
     }
 
-    /// The number that comes next after `from`, once a replica shows it.
+    /// Watches a shard on the node that serves this connection's reads, starting at seqno `from`.
     pub async fn watch(&self, shard: &str, from: u64) -> Result<headwater_client::Watch, Failure> {
         self.reader.watch(&name(shard)?, seqno(from)?).await.map_err(|e| e.to_string())
     }

@@ -10,16 +10,16 @@ use tokio_postgres::{Client, Config, NoTls, Statement};
 
 use super::{Failure, Headwater, Reads, Route};
 
-/// By which statements, and at which isolation level, entries are written.
+/// The isolation level of writes, which also selects their statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// The predecessor locked for its key, the successor kept out by the primary key.
+    /// Locks the previous row with `FOR KEY SHARE`; the primary key rejects a competing append.
     ReadCommitted,
-    /// The head compared, and conflicts found by the database.
+    /// Compares the head, and relies on the database to detect conflicts.
     Serializable,
 }
 
-/// Whether a second server has each commit before it is answered.
+/// Whether commits wait for a synchronous standby.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standby {
     /// No standby.
@@ -28,7 +28,7 @@ pub enum Standby {
     RemoteApply,
 }
 
-/// PostgreSQL, or Headwater's door for its clients.
+/// PostgreSQL, or Headwater's PostgreSQL endpoint.
 pub struct Postgresql {
     server: Server,
     isolation: Isolation,
@@ -43,7 +43,7 @@ const TABLE: &str = "CREATE TABLE consensus (shard text NOT NULL, sequence_numbe
     PRIMARY KEY (shard, sequence_number))";
 
 impl Postgresql {
-    /// With the settings that the package comes with, but for connections.
+    /// Starts PostgreSQL with the package's default settings, except for those of connections.
     pub async fn start(dir: &Path, isolation: Isolation, standby: Standby) -> Result<Postgresql, Failure> {
         Postgresql::with_delay(dir, isolation, standby, Duration::ZERO).await
     }
@@ -72,7 +72,7 @@ impl Postgresql {
         Ok(system)
     }
 
-    /// Headwater, asked as PostgreSQL is.
+    /// Uses Headwater through its PostgreSQL endpoint, with the same statements.
     pub fn door(headwater: Headwater) -> Postgresql {
         Postgresql { server: Server::Headwater(headwater), isolation: Isolation::ReadCommitted }
     }

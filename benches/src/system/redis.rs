@@ -8,8 +8,8 @@ use redis::{Client, RedisError, Value, cmd};
 
 use super::{Failure, Reads};
 
-/// Redis with a replica, flushing every write. What it answers may be lost with it all the same, and its replica may be behind: it is a lower
-/// bound of what a log in memory with a flush costs, and no log that keeps what it says.
+/// Redis with one replica and `appendfsync always`. It can still lose acknowledged writes, and its replica can be
+/// stale. It is therefore only a lower bound on the cost of an in-memory log with a flush.
 pub struct Redis {
     processes: [Child; 2],
     ports: [u16; 2],

@@ -9,7 +9,7 @@ use super::{Connection, Failure};
 /// Entries of a shard that are kept: all before them are removed when as many have been written.
 const KEPT: u64 = 32;
 
-/// One shard's writer: each entry is built on the one before.
+/// One shard's writer. Each entry is a compare-and-set on the previous one.
 pub struct Stream {
     /// Where it writes.
     pub connection: Connection,

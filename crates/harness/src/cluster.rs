@@ -1,4 +1,4 @@
-//! Nodes as processes: started, killed, paused, stopped, started again on the same data and address.
+//! Runs nodes as processes: starts, kills, pauses and stops them, and restarts them with the same data and address.
 
 mod error;
 mod lease_reads;
@@ -31,13 +31,14 @@ use crate::proxy::Proxy;
 
 /// One RW and its ROs.
 ///
-/// Its end judges what its clients were told, and fails the test if that is not linearizable; [`History::waive`] is for tests in which it cannot be.
+/// Dropping it checks its clients' history, and panics if that is not linearizable. A test that expects a violation
+/// calls [`History::waive`].
 pub struct Cluster {
     /// The RW.
     pub rw: Node,
-    /// The ROs, in the order asked for.
+    /// The ROs, in the order in which they were added.
     pub ros: Vec<Node>,
-    /// Where their files are; gone with the cluster.
+    /// The directory of the nodes' files, removed when the cluster is dropped.
     pub dir: TempDir,
 }
 
@@ -62,7 +63,8 @@ impl Cluster {
         cluster
     }
 
-    /// The same, with these flags also for the ROs, of which any may become the RW. Waits also until each node knows of all others.
+    /// Like [`Cluster::start`], but also sets `flags` on the ROs, so that any of them can become the RW. Also waits
+    /// until each RO lists all members.
     pub async fn start_of_equals(flags: &[(&'static str, &str)], transports: &[&str]) -> Cluster {
         let mut cluster = Cluster::start(flags, &[]).await;
         for transport in transports {
@@ -77,7 +79,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same without ROs, and a network before the RW, by which all others know it.
+    /// Starts an RW without ROs, behind a proxy whose address it advertises.
     pub async fn start_behind_proxy(flags: &[(&'static str, &str)]) -> (Cluster, Proxy) {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let mut rw = Node::rw(dir.path(), "rw");
@@ -90,30 +92,30 @@ impl Cluster {
         (Cluster { rw, ros: Vec::new(), dir }, proxy)
     }
 
-    /// An RO of this cluster, whose RW is reached at `rw`; not started yet.
+    /// Creates an RO of this cluster that reaches the RW at `rw`. Does not start it.
     pub fn ro(&self, name: &str, rw: &str, transport: &str) -> Node {
         let mut ro = Node::ro(self.dir.path(), name, rw, transport);
         ro.record_in(self.history());
         ro
     }
 
-    /// What the clients of its nodes asked and were told.
+    /// The recorded requests and responses of the cluster's clients.
     pub fn history(&self) -> &Arc<History> {
         self.rw.history()
     }
 
-    /// Clients to come, which write so many shards.
+    /// A load on `shards` shards that records in the cluster's history. It has no clients yet.
     pub fn load(&self, shards: usize) -> Load {
         Load::new(self.history().clone(), shards)
     }
 
-    /// Starts one more RO and waits until it is attached. Gives its place in [`Cluster::ros`].
+    /// Starts another RO and waits until it is attached. Returns its index in [`Cluster::ros`].
     pub async fn add_ro(&mut self, transport: &str) -> usize {
         let rw = self.rw.address().to_owned();
         self.add_ro_of(&rw, transport).await
     }
 
-    /// The same, the RW being reached by another address.
+    /// Like [`Cluster::add_ro`], but the RO reaches the RW at the address `rw`.
     pub async fn add_ro_of(&mut self, rw: &str, transport: &str) -> usize {
         self.start_ro(rw, transport, &[]).await;
         let place = self.ros.len() - 1;
@@ -141,7 +143,7 @@ impl Cluster {
         self.history().client(connect(options).await, "the cluster")
     }
 
-    /// Waits until one node reigns that epoch and all others follow it; gives its place in the order of [`Cluster::nodes`].
+    /// Waits until one node is the RW of `epoch` and all others follow it. Returns its index in [`Cluster::nodes`].
     pub async fn settled(&self, epoch: Epoch) -> usize {
         let look = || async {
             let mut rw = None;
@@ -166,14 +168,14 @@ impl Cluster {
         [&self.rw].into_iter().chain(&self.ros)
     }
 
-    /// Kills the RW and starts it again on the same log and address; waits until every RO has found it.
+    /// Kills the RW, restarts it with the same data and address, and waits until every RO has reattached.
     pub async fn crash_rw(&mut self) {
         self.rw.kill();
         self.rw.start().await;
         self.all_attached().await;
     }
 
-    /// Waits until every RO follows the RW's present epoch and may read strongly.
+    /// Waits until every RO follows the RW's current epoch and can serve strong reads.
     pub async fn all_attached(&self) {
         let epoch = self.rw.status().await.epoch;
         for ro in &self.ros {

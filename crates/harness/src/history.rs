@@ -1,7 +1,7 @@
-//! What clients asked, when, and what they were told: recorded while a test runs, and judged afterwards.
+//! Records clients' requests and responses with their times, and checks them for linearizability.
 //!
-//! All clients of a test are in one process, so that one clock orders what they did: an answer that was there before
-//! something was asked came before it, whoever asked whom.
+//! All clients of a test run in one process, so one clock orders their calls. A call that returned before another was
+//! sent precedes it, whichever clients and nodes were involved.
 
 mod case;
 mod check;
@@ -29,9 +29,10 @@ pub use clients::{Client, Connection};
 
 use crate::snapshot::Snapshot;
 
-/// A recorded history: of all that the clients of one cluster do that were made by [`History::client`] and [`History::connection`].
+/// The recorded calls of one cluster's clients, as wrapped by [`History::client`] and [`History::connection`].
 ///
-/// Shards begin only by what is recorded here. Two writes of the same bytes are told apart by their seqnos only.
+/// The checker assumes that only recorded writes create shards. It distinguishes writes of the same data only by their
+/// seqnos.
 pub struct History {
     start: Instant,
     recorded: Mutex<Recorded>,
@@ -123,12 +124,12 @@ impl fmt::Debug for History {
 }
 
 impl History {
-    /// Has it record the calls of a client, which people are told of by that name.
+    /// Wraps a client so that its calls are recorded. `name` labels it in reports.
     pub fn client(self: &Arc<History>, client: headwater_client::Client, name: &str) -> Client {
         Client { client, recorder: self.recorder(name) }
     }
 
-    /// Has it record the calls of a connection, by that name.
+    /// Wraps a connection so that its calls are recorded. `name` labels it in reports.
     pub fn connection(
         self: &Arc<History>,
         connection: headwater_client::Connection,
@@ -137,7 +138,7 @@ impl History {
         Connection { connection, recorder: self.recorder(name) }
     }
 
-    /// Records the calls of a client that is not Headwater's own, which people are told of by that name.
+    /// A recorder for any other client, such as a PostgreSQL driver. `name` labels it in reports.
     pub fn recorder(self: &Arc<History>, name: &str) -> Recorder {
         let mut recorded = self.lock();
         recorded.clients += 1;
@@ -154,33 +155,34 @@ impl History {
         recorded.events.iter().chain(recorded.in_flight.values()).cloned().collect()
     }
 
-    /// Judges what was recorded so far; gives every violation that it finds, and what it looked at.
+    /// Checks the calls recorded so far. Returns their counts, and every violation found.
     pub fn check(&self) -> (Counts, Vec<Violation>) {
         check::check(&self.events())
     }
 
-    /// The few calls that show a violation, which [`History::check`] found.
+    /// Reduces the history to the few calls that prove a violation found by [`History::check`].
     pub fn case(&self, violation: &Violation) -> Case {
         Case::of(violation, &self.events())
     }
 
-    /// Every acknowledged write that is missing from what a node holds, in words: neither is it there, nor was it to be truncated.
+    /// Describes each acknowledged write that is missing or different in `holds`, unless a truncate may have removed
+    /// it.
     pub fn lost_writes(&self, holds: &Snapshot) -> Vec<String> {
         kept::lost_writes(&self.events(), holds)
     }
 
-    /// The longest time between two acknowledgements of writes, whoever got them.
+    /// The longest interval between two consecutive write acknowledgements, over all clients.
     pub fn longest_without_writes(&self) -> Duration {
         kept::longest_without_writes(&self.events())
     }
 
-    /// Writes down what was recorded, one call a line: from when to when, who, which shard, what.
+    /// Writes one line per call: start and end time, client, shard, request and response.
     pub fn write_to(&self, to: &mut impl Write) -> io::Result<()> {
         self.events().iter().try_for_each(|event| writeln!(to, "{event}"))
     }
 
-    /// Has the end of the cluster assert nothing, and says so: for tests whose point is that an acknowledged write is lost, or a shard written by
-    /// other means.
+    /// Skips the check when the cluster is dropped, and prints `why` instead. This is for tests that expect to lose an
+    /// acknowledged write, or that write a shard without recording it.
     pub fn waive(&self, why: &'static str) {
         self.lock().waived = Some(why);
     }
@@ -194,7 +196,7 @@ impl History {
         }
     }
 
-    /// Judges it, and panics with the violations if there are any.
+    /// Checks the history, and panics with the violations if there are any.
     pub fn assert_linearizable(&self) -> Counts {
         let (counts, violations) = self.check();
         if let Some(first) = violations.first() {
@@ -206,7 +208,7 @@ impl History {
     }
 }
 
-/// Records what one client does. Its methods take the call that is to be recorded; the call must not have begun.
+/// Records one client's calls. Each method takes the call as a future, which must not have started.
 #[derive(Clone)]
 pub struct Recorder {
     history: Arc<History>,
@@ -214,7 +216,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A write after `expected`.
+    /// Records a compare-and-set on the head `expected`.
     pub async fn compare_and_set(
         &self,
         shard: &ShardName,
@@ -231,7 +233,7 @@ impl Recorder {
         result
     }
 
-    /// A first write at a given seqno.
+    /// Records a shard's first write, at `seqno`.
     pub async fn begin(
         &self,
         shard: &ShardName,
@@ -252,7 +254,7 @@ impl Recorder {
         result
     }
 
-    /// A removal of entries below `cut`.
+    /// Records a truncate of the entries below `cut`.
     pub async fn truncate(
         &self,
         shard: &ShardName,
@@ -273,7 +275,7 @@ impl Recorder {
         result
     }
 
-    /// A read of the head.
+    /// Records a read of the head.
     pub async fn head(
         &self,
         shard: &ShardName,
@@ -288,7 +290,7 @@ impl Recorder {
         result
     }
 
-    /// A read of entries from `from` on.
+    /// Records a scan that starts at `from`.
     pub async fn scan(
         &self,
         shard: &ShardName,

@@ -1,4 +1,4 @@
-//! Clients that write and read without pause, whatever happens to the nodes, and record what they are told.
+//! Clients that keep writing and reading through faults, and record their calls in a history.
 
 mod read_pace;
 
@@ -38,7 +38,7 @@ pub struct Load {
     writing: Arc<RwLock<()>>,
 }
 
-/// What the clients have achieved, for tests that wait for some of it.
+/// Counts of completed operations, which tests can wait on.
 #[derive(Default)]
 pub struct Progress {
     committed: AtomicU64,
@@ -46,20 +46,20 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Writes acknowledged.
+    /// The number of acknowledged writes.
     pub fn committed(&self) -> u64 {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// Strong reads answered.
+    /// The number of successful strong reads.
     pub fn strong_reads(&self) -> u64 {
         self.strong_reads.load(Ordering::Relaxed)
     }
 }
 
 impl Load {
-    /// No clients yet; those to come use so many shards, and their writes meet in them. What they do is recorded there, and nobody else writes these
-    /// shards.
+    /// A load without clients. Clients added later share `shards` shards, where their writes can conflict, and record
+    /// their calls in `history`. No other client may write these shards.
     pub fn new(history: Arc<History>, shards: usize) -> Load {
         let shards = (0..shards).map(|n| ShardName::new(&format!("load/{n}")).expect("a good name"));
         Load {
@@ -74,7 +74,7 @@ impl Load {
         }
     }
 
-    /// Has the clients to come rest for so long after each turn: for a load that lasts, and a history that memory holds.
+    /// Makes clients added later pause for `pace` after each iteration, so that a long run's history fits in memory.
     pub fn pace(&mut self, pace: Duration) {
         self.pace = pace;
     }
@@ -84,12 +84,12 @@ impl Load {
         self.outage_slowdown = factor;
     }
 
-    /// What is recorded.
+    /// The recorded calls.
     pub fn history(&self) -> &Arc<History> {
         &self.history
     }
 
-    /// What is achieved.
+    /// The counts of completed operations.
     pub fn progress(&self) -> &Arc<Progress> {
         &self.progress
     }
@@ -99,7 +99,7 @@ impl Load {
         self.work(more, 0).await;
     }
 
-    /// The same, and that this many more strong reads are answered.
+    /// Waits until `writes` more writes are acknowledged and `reads` more strong reads have succeeded.
     pub async fn work(&self, writes: u64, reads: u64) {
         let (committed, read) = (self.progress.committed() + writes, self.progress.strong_reads() + reads);
         let look = || {
@@ -109,12 +109,12 @@ impl Load {
         eventually("the clients make progress", look).await;
     }
 
-    /// Adds a client that writes through `rw`, its entries `bytes` long, and truncates now and then.
+    /// Adds a client that writes entries of `bytes` bytes through `rw`, and truncates periodically.
     pub async fn writer(&mut self, rw: &Node, bytes: usize) {
         self.writer_of(&[rw], bytes).await;
     }
 
-    /// The same, through whichever of the nodes is the RW.
+    /// Like [`Load::writer`], through whichever of `nodes` is the RW.
     pub async fn writer_of(&mut self, nodes: &[&Node], bytes: usize) {
         let name = self.clients.len();
         let shard = self.shards[name % self.shards.len()].clone();
@@ -152,12 +152,12 @@ impl Load {
         });
     }
 
-    /// Adds a client that reads from `node`, strongly, heads and scans in turn.
+    /// Adds a client that alternates strong head reads and scans on `node`.
     pub async fn reader(&mut self, node: &Node) {
         self.reader_of(node, Consistency::Strong).await;
     }
 
-    /// The same, as fresh as `consistency` asks.
+    /// Like [`Load::reader`], at the given consistency level.
     pub async fn reader_of(&mut self, node: &Node, consistency: Consistency) {
         let shards = self.shards.clone();
         let client = node.client(DEADLINE).await;
@@ -205,7 +205,7 @@ impl Load {
         probe
     }
 
-    /// Ends the clients, each after the call that it is in.
+    /// Stops each client after its current iteration, and returns the history.
     pub async fn stop(mut self) -> Arc<History> {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {

@@ -1,4 +1,4 @@
-//! A network between two nodes: a TCP proxy that can be held up and cut.
+//! A TCP proxy that injects network faults between nodes: it stalls, throttles, closes or refuses connections.
 
 use std::fs;
 use std::io;
@@ -15,30 +15,30 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::cluster::free_port;
 
-/// How the network is.
+/// The state of the network.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// Everything passes.
+    /// All traffic passes.
     Open,
-    /// Nothing passes and nothing is refused: a black hole. What was on its way passes when it is opened again.
+    /// A black hole: nothing passes, and nothing is refused. Held data is delivered when the proxy reopens.
     Held,
-    /// Nothing that the upstream sends on its n-th connection passes, counted from 0; all else does.
+    /// Holds data from the upstream on the connection with this index, counted from 0. Other traffic passes.
     HeldFromUpstream(usize),
-    /// What the upstream sends on a connection does not pass beyond about so many bytes; all else does.
+    /// Holds data from the upstream after about this many bytes on each connection. Other traffic passes.
     HeldAfter(u64),
-    /// What the upstream sends passes at so many bytes a second; all else at once.
+    /// Limits data from the upstream to this many bytes per second on each connection. Other traffic is not delayed.
     SlowFromUpstream(u32),
-    /// Every connection is closed, new ones at once.
+    /// Closes all connections, and new ones as soon as they are accepted.
     Cut,
-    /// Nobody listens: as on a host that runs, whose node does not.
+    /// Closes the listener and all connections, like a running host whose node is down.
     Refused,
-    /// As [`Mode::Held`], for the connections of one process of this host, named by its id.
+    /// Like [`Mode::Held`], for the connections of the local process with this id.
     HeldOf(u32),
-    /// As [`Mode::Cut`], for the connections of that process.
+    /// Like [`Mode::Cut`], for the connections of the local process with this id.
     CutOf(u32),
 }
 
-/// The proxy. Dropped, it is a cut that nobody mends.
+/// A running proxy. Dropping it closes its listener and connections.
 pub struct Proxy {
     address: String,
     mode: Arc<watch::Sender<Mode>>,
@@ -53,7 +53,7 @@ impl Drop for Proxy {
 }
 
 impl Proxy {
-    /// Listens on a port of its own and connects to `upstream` for everyone who comes.
+    /// Listens on a free loopback port, and forwards each connection to `upstream`.
     pub async fn start(upstream: &str) -> Proxy {
         let address = format!("127.0.0.1:{}", free_port());
         let listener = TcpListener::bind(&address).await.expect("the port was free");
@@ -74,12 +74,12 @@ impl Proxy {
         &self.address
     }
 
-    /// Changes the network from here on.
+    /// Sets the mode, for both existing and new connections.
     pub fn set(&self, mode: Mode) {
         self.mode.send_replace(mode);
     }
 
-    /// How it is.
+    /// The current mode.
     pub fn mode(&self) -> Mode {
         *self.mode.borrow()
     }

@@ -1,14 +1,14 @@
-//! A disk that can be filled.
+//! A small file system, for disk-full tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A file system of its own, in memory. Unmounted when dropped.
+/// A tmpfs of limited size. Dropping it unmounts it.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of so many bytes on a new folder. An error says why that cannot be had: in general, because it takes root.
+    /// Creates the directory `at`, and mounts a tmpfs of `bytes` bytes on it. This usually requires root.
     pub fn mount(at: &Path, bytes: u64) -> Result<SmallDisk, String> {
         fs::create_dir(at).map_err(|error| error.to_string())?;
         let size = format!("size={bytes}");
@@ -21,7 +21,7 @@ impl SmallDisk {
         }
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         &self.0
     }

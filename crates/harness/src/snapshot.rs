@@ -1,4 +1,4 @@
-//! All that a node holds, to be compared with another node's.
+//! Reads a node's complete state, to compare it with another node's.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::history::Connection;
 /// Every shard with its entries, ascending.
 pub type Snapshot = BTreeMap<ShardName, Vec<Entry>>;
 
-/// Reads everything, page by page. The pages are of one state only if nobody writes meanwhile.
+/// Reads all shards, page by page. The result is consistent only if there are no concurrent writes.
 pub async fn snapshot(
     node: &Connection,
     consistency: Consistency,

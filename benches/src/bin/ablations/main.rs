@@ -1,8 +1,9 @@
-//! Strong reads on an RO without some of their parts: what is each worth?
+//! Measures the benefit of each optimization of strong reads on an RO, by disabling it.
 //!
 //! scripts/ablations --quick
 //!
-//! In each round the contenders take turns, each with a cluster of its own that rests meanwhile; only ratios within one round are compared.
+//! The contenders alternate within each round. Each has its own cluster, which is idle while the others run. Ratios are
+//! computed only within a round.
 
 mod pair;
 mod results;

@@ -1,4 +1,4 @@
-//! What goes over the network between an RW and an RO: a short model, and bytes that the kernel has counted.
+//! Network traffic between an RW and an RO: a simple model, compared with the kernel's byte counts.
 
 use std::process::Command;
 use std::time::Duration;

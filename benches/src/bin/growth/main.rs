@@ -1,9 +1,8 @@
-//! Clusters of real nodes on this machine: what they do when more is asked than they can, how fast an RO is given the log, what they cost as they
-//! grow, and what that means for a network.
+//! Measures local clusters: behaviour under overload, log shipping throughput, scaling, and network traffic.
 //!
 //! scripts/growth --quick
 //!
-//! Every cluster is started anew, with the settings that users get who set none.
+//! Each measurement starts a new cluster, with default settings unless it needs others.
 
 mod cluster;
 mod links;

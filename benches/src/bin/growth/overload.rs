@@ -1,4 +1,4 @@
-//! More is asked than can be done, by clients who do not wait for each other (W6).
+//! Backpressure (W6): open-loop clients offer more writes than the cluster can commit.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

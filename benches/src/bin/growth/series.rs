@@ -1,4 +1,4 @@
-//! What a cluster does and costs as one thing about it grows and the others stay.
+//! Throughput, latency and resource use as one dimension grows and the others stay fixed.
 
 use std::time::{Duration, Instant};
 

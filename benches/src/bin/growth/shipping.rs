@@ -1,4 +1,4 @@
-//! How fast an RO is given a log that it does not have yet, beside what the network gives a program that only sends.
+//! Log shipping throughput to an RO that is catching up, compared with iperf3.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

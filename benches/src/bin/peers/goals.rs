@@ -1,4 +1,4 @@
-//! What is aimed at, as ratios within a round wherever machines differ.
+//! The performance goals. Those that depend on the machine are mostly ratios within a round.
 
 use benches::figures::{Aim, Judged, Spread};
 

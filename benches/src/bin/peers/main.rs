@@ -1,9 +1,9 @@
-//! Headwater beside what people would use instead: PostgreSQL, etcd, Redis, each as its package ships it, all on this machine.
+//! Compares Headwater with PostgreSQL, etcd and Redis, as packaged, all on this machine.
 //!
 //! cargo build --release --bins && cargo run --release -p benches --bin peers -- --quick
 //!
-//! In each round the systems take turns, each started anew, so that what the machine does beside falls on all of them; only ratios within one
-//! round are compared.
+//! The systems alternate within each round, so background load affects all of them. Each run starts its system afresh.
+//! Ratios are computed only within a round.
 
 mod goals;
 mod plot;

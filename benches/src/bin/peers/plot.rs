@@ -1,4 +1,4 @@
-//! A picture for each workload: a bar for each system.
+//! Draws a bar chart per workload, with one bar per system.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What each system is asked to do.
+//! The workloads.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Load: workers that do one operation after the other, and how long each took.
+//! The load generator: runs workers in a closed or open loop, and records each operation's latency.
 
 mod arrivals;
 
@@ -14,75 +14,75 @@ pub use arrivals::{Arrivals, Pace, Starts};
 /// How long a worker rests after an error, so that a cluster that is down is not asked in a tight loop.
 const REST_AFTER_ERROR: Duration = Duration::from_millis(20);
 
-/// What a worker does over and over. One operation is in flight for each worker.
+/// A worker's repeated operation. Each worker has one operation in flight.
 pub trait Work: Send + 'static {
-    /// Why it could not.
+    /// The error of a failed operation.
     type Error: std::fmt::Display + Send;
 
-    /// Does one operation, and says what it was.
+    /// Performs one operation, and returns its kind.
     fn step(&mut self) -> impl Future<Output = Result<Kind, Self::Error>> + Send;
 }
 
-/// What an operation was.
+/// The kind of a completed operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// It only looked.
+    /// A read.
     Read,
-    /// It changed something.
+    /// A write.
     Write,
-    /// It did what is only done beside: neither counted nor timed.
+    /// Housekeeping, which is neither counted nor timed.
     Chore,
 }
 
-/// When operations are started, and which are measured.
+/// When operations start, and which of them are measured.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    /// The first are not measured.
+    /// The duration of the warm-up, which is not measured.
     pub warmup: Duration,
-    /// How long it is measured.
+    /// The duration of the measurement.
     pub measured: Duration,
-    /// Operations a second for all workers together, whether earlier ones are done or not; each then counts from when it
-    /// should have started. None: a worker starts an operation when its last one is done.
+    /// Operations per second over all workers, in an open loop: latency counts from the scheduled start. `None` is a
+    /// closed loop, in which a worker starts an operation when its previous one completes.
     pub rate: Option<f64>,
 }
 
-/// How a load went. Operations that ended after the warm-up are counted.
+/// The results of a run. Latencies cover the operations that completed after the warm-up.
 pub struct Measured {
-    /// Times of reads, ns.
+    /// Read latencies, in ns.
     pub reads: Histogram<u64>,
-    /// Times of writes, ns.
+    /// Write latencies, in ns.
     pub writes: Histogram<u64>,
-    /// How long it was measured.
+    /// The duration of the measurement.
     pub measured: Duration,
-    /// Operations that failed.
+    /// The number of failed operations, including those in the warm-up.
     pub errors: u64,
-    /// The first failure.
+    /// The first error.
     pub first_error: Option<String>,
-    /// Operations that should have started by the rate, but no worker was free before the end.
+    /// The number of scheduled operations that no worker was free to start before the end.
     pub unstarted: u64,
 }
 
-/// A load's times in short.
+/// Throughput and latency percentiles.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Summary {
-    /// How many.
+    /// The number of operations.
     pub count: u64,
-    /// How many a second.
+    /// Operations per second.
     pub per_s: f64,
-    /// Half took at most this long, µs.
+    /// The median latency, in µs.
     pub p50_us: f64,
-    /// 90% did.
+    /// The 90th percentile, in µs.
     pub p90_us: f64,
-    /// 99% did.
+    /// The 99th percentile, in µs.
     pub p99_us: f64,
-    /// 99.9% did.
+    /// The 99.9th percentile, in µs.
     pub p999_us: f64,
-    /// All did.
+    /// The maximum, in µs.
     pub max_us: f64,
 }
 
 impl Summary {
-    /// Of times in ns that were measured for so long.
+    /// Summarizes latencies in ns that were recorded over the duration `measured`.
     pub fn of(times: &Histogram<u64>, measured: Duration) -> Summary {
         let micros = |ns: u64| (ns / 100) as f64 / 10.0;
         Summary {
@@ -98,12 +98,12 @@ impl Summary {
 }
 
 impl Measured {
-    /// Reads in short.
+    /// The summary of the reads.
     pub fn reads(&self) -> Summary {
         Summary::of(&self.reads, self.measured)
     }
 
-    /// Writes in short.
+    /// The summary of the writes.
     pub fn writes(&self) -> Summary {
         Summary::of(&self.writes, self.measured)
     }
@@ -126,12 +126,12 @@ impl Measured {
     }
 }
 
-/// No times yet.
+/// An empty latency histogram, with three significant digits.
 pub fn times() -> Histogram<u64> {
     Histogram::new(3).expect("three digits are a legal precision")
 }
 
-/// Lets the workers work as scheduled.
+/// Runs the workers according to `schedule`.
 pub async fn run<W: Work>(workers: Vec<W>, schedule: Schedule) -> Measured {
     let first = Instant::now();
     let begin = first + schedule.warmup;

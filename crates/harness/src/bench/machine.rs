@@ -1,4 +1,4 @@
-//! What the machine takes for what everybody pays: a flush, and a round trip.
+//! The machine's baseline latencies: a disk flush and a network round trip.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,13 +11,13 @@ const FLUSHES: usize = 200;
 const BLOCK_BYTES: usize = 4096;
 const ROUND_TRIPS: usize = 1000;
 
-/// Half of the times are at most the first, 99% at most the second.
+/// The p50 and p99 of `times`. Panics if it is empty.
 pub fn quantiles(mut times: Vec<Duration>) -> (Duration, Duration) {
     times.sort();
     (times[times.len() / 2], times[times.len() * 99 / 100])
 }
 
-/// Times of writing and flushing a block, one after the other, into a file that was written before: the least that this disk takes.
+/// Times sequential 4 KiB overwrites of a file in `dir`, each followed by `fdatasync`: the disk's lowest flush latency.
 pub fn flush_times(dir: &Path) -> io::Result<Vec<Duration>> {
     let file = tempfile::tempfile_in(dir)?;
     file.write_all_at(&vec![0; FLUSHES * BLOCK_BYTES], 0)?;
@@ -33,13 +33,13 @@ pub fn flush_times(dir: &Path) -> io::Result<Vec<Duration>> {
         .collect()
 }
 
-/// Times of a round trip of one byte over the loopback, between two threads.
+/// Times one-byte TCP round trips between two threads over loopback.
 pub fn round_trips() -> io::Result<Vec<Duration>> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     round_trips_via(&listener.local_addr()?.to_string(), &listener, ROUND_TRIPS)
 }
 
-/// Times of `count` round trips of one byte to `listener`, reached through `address`.
+/// Times `count` one-byte round trips to `listener`, reached through `address`.
 pub fn round_trips_via(address: &str, listener: &TcpListener, count: usize) -> io::Result<Vec<Duration>> {
     let mut near = TcpStream::connect(address)?;
     let (mut far, _) = listener.accept()?;

@@ -1,4 +1,4 @@
-//! What clients do over and over: write shards, read them.
+//! Workers that write and read shards.
 
 use std::time::Duration;
 
@@ -8,21 +8,21 @@ use headwater_protocol::{Consistency, Entry, Seqno, ShardName};
 
 use crate::bench::load::{Kind, Work};
 
-/// An entry's bytes: printable, and not all the same.
+/// Entry data of the given size: the lowercase alphabet, repeated.
 pub fn payload(bytes: usize) -> Bytes {
     (0..bytes).map(|i| b'a' + (i % 26) as u8).collect()
 }
 
 /// Where reads go.
 pub enum Target {
-    /// Wherever the client sends them.
+    /// The node that the client selects.
     Cluster(Client),
-    /// To one node.
+    /// One node.
     Node(Connection),
 }
 
 impl Target {
-    /// The same, with a position of its own.
+    /// The same target. A cluster client gets a new session, with its own position.
     pub fn session(&self) -> Target {
         match self {
             Target::Cluster(client) => Target::Cluster(client.session()),
@@ -31,7 +31,7 @@ impl Target {
     }
 }
 
-/// Writes some shards in turn, each entry built on the one before.
+/// Writes its shards round-robin, each with a compare-and-set on the last known head.
 pub struct Stream {
     client: Client,
     /// Each shard with its head, unless that is not known.
@@ -42,7 +42,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// A stream of entries of so many bytes, each to the next shard; with `truncate_every`, after so many of a shard those before are removed.
+    /// A writer of entries of `payload_bytes` bytes. With `truncate_every`, it truncates a shard to its head each time
+    /// that many entries have been written to it.
     pub fn new(
         client: Client,
         shards: Vec<ShardName>,
@@ -53,7 +54,7 @@ impl Stream {
         Stream { client, shards, turn: 0, payload: payload(payload_bytes), truncate_every }
     }
 
-    /// The same, knowing that nobody has written its shards.
+    /// Assumes that the shards do not exist yet, which saves the first read of each head.
     pub fn from_nothing(mut self) -> Stream {
         self.shards.iter_mut().for_each(|(_, known)| *known = Some(None));
         self
@@ -87,7 +88,7 @@ impl Work for Stream {
     }
 }
 
-/// Reads some shards in turn.
+/// Reads its shards round-robin.
 pub struct Reader {
     target: Target,
     /// Each shard with where its scan begins.
@@ -99,7 +100,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// The `index`th reader of these shards: of their heads, or of their last `scan` entries.
+    /// A reader of the shards' heads, or of their last `scan` entries. `index` selects the shard to start with.
     pub fn new(
         target: Target,
         shards: Vec<ShardName>,
@@ -143,7 +144,7 @@ fn next_scan(from: Seqno, entries: &[Entry], more: bool, limit: u32) -> Seqno {
     Seqno::new(last.seqno.get().saturating_sub(back)).unwrap_or(from)
 }
 
-/// Reads and writes by turns.
+/// Interleaves reads and writes.
 pub struct Mixed {
     stream: Stream,
     reader: Reader,
@@ -153,7 +154,7 @@ pub struct Mixed {
 }
 
 impl Mixed {
-    /// The `index`th client.
+    /// A worker whose operations are `reads` percent reads. `index` offsets its position in the pattern.
     pub fn new(stream: Stream, reader: Reader, reads: u32, index: usize) -> Mixed {
         Mixed { stream, reader, reads, turn: index as u32 }
     }

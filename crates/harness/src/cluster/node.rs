@@ -32,8 +32,8 @@ use crate::history::{Client, Connection, History};
 /// Lines of a node's log that a failed test shows.
 const LOG_LINES_SHOWN: usize = 60;
 
-/// The addresses of two RDMA devices, where the tests may use some: the RW's and the ROs'. `RDMA_ADDRESSES` names them, as
-/// `scripts/soft-roce` sets it.
+/// The addresses of the RW's and the ROs' RDMA devices, from `RDMA_ADDRESSES`, which `scripts/soft-roce` sets. Returns
+/// `None` if the variable is unset.
 pub fn rdma_addresses() -> Option<(String, String)> {
     let all = std::env::var("RDMA_ADDRESSES").ok()?;
     let (rw, ros) = all.split_once(',').expect("RDMA_ADDRESSES has two addresses, or more");
@@ -42,9 +42,9 @@ pub fn rdma_addresses() -> Option<(String, String)> {
 
 /// One node's process, running or not.
 ///
-/// - Its address stays the same whenever it is started.
-/// - Its clients and connections record what they do in a history: that of its cluster, or one of its own.
-/// - Dropped, it is killed; while a test fails, the end of its log is shown.
+/// - Its address stays the same across restarts.
+/// - Its clients and connections record their calls in its cluster's history, or else in the node's own.
+/// - Dropping it kills the process. During a panic, that also prints the end of its log.
 pub struct Node {
     name: String,
     program: &'static str,
@@ -84,7 +84,7 @@ impl Node {
         node
     }
 
-    /// Has it listen at `address` from the next start on.
+    /// Sets the listen address for the next start, and allows unauthenticated clients on it.
     pub fn listen_at(&mut self, address: &str) {
         // It may be one that other hosts reach: in a network of the test's own.
         self.set("listen", address).set("anonymous", "on");
@@ -146,7 +146,7 @@ impl Node {
         self
     }
 
-    /// With the settings that users get who set none: for measurements.
+    /// Restores the default sizes and lease, for measurements.
     pub fn as_shipped(mut self) -> Node {
         for flag in ["ring-bytes", "entry-bytes-max", "segment-bytes", "lease"] {
             self.flags.remove(flag);
@@ -154,24 +154,24 @@ impl Node {
         self
     }
 
-    /// Sets a variable of its environment, for the next start.
+    /// Sets an environment variable, for the next start.
     pub fn set_variable(&mut self, name: &'static str, value: impl Into<OsString>) -> &mut Node {
         self.variables.insert(name, value.into());
         self
     }
 
-    /// Lets it have so many open files at most, from the next start on.
+    /// Limits its open files, from the next start on.
     pub fn limit_open_files(&mut self, open_files: u32) {
         self.open_files = Some(open_files);
     }
 
-    /// Has what its clients do recorded there from now on: it serves the same log as the others that record there.
+    /// Records the calls of its future clients in `history`. All nodes that share a history must serve the same log.
     pub fn record_in(&mut self, history: &Arc<History>) -> &mut Node {
         self.history = history.clone();
         self
     }
 
-    /// What its clients asked and were told, and the others' of its cluster.
+    /// The history in which its clients, and those of the rest of its cluster, record their calls.
     pub fn history(&self) -> &Arc<History> {
         &self.history
     }
@@ -186,25 +186,25 @@ impl Node {
         &self.name
     }
 
-    /// Has it started as an RO from the next start on: should it have nothing on disk, it joins the cluster of that RW. What is on its disk
-    /// makes it the RW all the same.
+    /// Runs it as `ro-node` from the next start on. With an empty data directory, it joins the cluster of the RW at
+    /// `rw`. Its existing data may still make it the RW.
     pub fn join(&mut self, rw: &str) {
         self.program = "ro-node";
         self.set("rw", rw);
     }
 
-    /// Has it be that program from the next start on: one that takes what `rw-node` or `ro-node` does.
+    /// Sets the program for the next start. It must accept the flags of `rw-node` or `ro-node`.
     pub fn run(&mut self, program: &'static str) -> &mut Node {
         self.program = program;
         self
     }
 
-    /// The RW's log directory.
+    /// Its data directory.
     pub fn data_dir(&self) -> PathBuf {
         PathBuf::from(&self.flags["data-dir"])
     }
 
-    /// The file that is there from when it serves until it is started again.
+    /// The file that it creates once it serves. The next start removes the file.
     pub fn ready_file(&self) -> PathBuf {
         self.dir.join(format!("{}.ready", self.name))
     }
@@ -213,7 +213,7 @@ impl Node {
         self.dir.join(format!("{}.log", self.name))
     }
 
-    /// Everything that it has logged, in all its runs.
+    /// Its log output, from all its runs.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
@@ -224,7 +224,7 @@ impl Node {
         lines[lines.len().saturating_sub(lines_max)..].join("\n")
     }
 
-    /// Starts the process and waits for nothing.
+    /// Starts the process without waiting for it.
     pub fn spawn(&mut self) {
         self.try_spawn().unwrap_or_else(|error| panic!("{error}"));
     }
@@ -264,12 +264,12 @@ impl Node {
         self.ready().await;
     }
 
-    /// Waits until it serves. Panics if it ends instead.
+    /// Waits until it serves. Panics if it exits or times out.
     pub async fn ready(&mut self) {
         self.serves().await.unwrap_or_else(|why| panic!("{why}"));
     }
 
-    /// Waits until it serves. An error says what it does instead.
+    /// Waits until it serves. Fails if it exits first, or after [`PATIENCE`].
     pub async fn serves(&mut self) -> Result<(), String> {
         let began = Instant::now();
         while !self.ready_file().exists() {
@@ -288,7 +288,7 @@ impl Node {
         self.process.as_mut()?.try_wait().expect("the process is a child")
     }
 
-    /// Whether the process is there.
+    /// Whether the process has started and not exited.
     pub fn is_running(&mut self) -> bool {
         self.process.is_some() && self.ended().is_none()
     }
@@ -303,14 +303,14 @@ impl Node {
         kill_process(pid, signal).expect("a child can be signalled");
     }
 
-    /// Kills it as a crash would: nothing of it runs any more.
+    /// Kills it with `SIGKILL`, and waits until it has exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().and_then(|()| process.wait()).expect("a child can be killed");
         }
     }
 
-    /// Stops it at whatever instruction it is at. None of its threads runs any more when this returns.
+    /// Suspends it with `SIGSTOP`, and waits until all its threads have stopped.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
         let began = Instant::now();
@@ -330,12 +330,12 @@ impl Node {
         })
     }
 
-    /// Lets it go on.
+    /// Resumes it with `SIGCONT`.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Asks it to stop in order, and does not wait for it.
+    /// Requests a graceful shutdown with `SIGTERM`, without waiting for it.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
@@ -352,7 +352,7 @@ impl Node {
         self.kill();
     }
 
-    /// Waits until it has ended.
+    /// Waits until it has exited.
     pub async fn exited(&mut self) -> ExitStatus {
         let what = format!("{} exits", self.name);
         let status = eventually(&what, || std::future::ready(self.ended())).await;
@@ -360,14 +360,14 @@ impl Node {
         status
     }
 
-    /// A connection to it. Tries on while it cannot be reached: a node that changes its role, or begins anew, closes its
-    /// connections meanwhile.
+    /// Connects to it, and retries while it is unreachable. A node closes its connections when it changes roles or
+    /// resynchronizes.
     pub async fn connect(&self) -> Connection {
         let what = format!("{} is reachable", self.name);
         eventually(&what, || async { self.open(PATIENCE).await.ok() }).await
     }
 
-    /// One of the cluster's own, as far as its nodes want to know: by the secret and the authorities that this one is told.
+    /// The identity of a cluster node, from this node's `secret-file` and `tls-ca` flags.
     pub fn identity(&self) -> Identity {
         let (secret, authorities) = (self.flags.get("secret-file"), self.flags.get("tls-ca"));
         let identity = secret.map(|secret| Identity::default().node(Path::new(secret)));
@@ -380,14 +380,14 @@ impl Node {
         }
     }
 
-    /// A connection to it, tried once.
+    /// Connects to it, without retrying.
     pub async fn open(&self, timeout: Duration) -> Result<Connection, ClientError> {
         let identity = self.identity();
         let connection = headwater_client::Connection::open_as(&identity, &self.address, timeout).await?;
         Ok(self.history.connection(connection, &self.name))
     }
 
-    /// A client that asks this node, and for writes the RW that it knows of.
+    /// A client that reads from this node, and writes to the RW that this node reports.
     pub async fn client(&self, deadline: Duration) -> Client {
         let options = Options {
             nodes: vec![self.address.clone()],
@@ -399,8 +399,8 @@ impl Node {
         self.history.client(connect(options).await, &self.name)
     }
 
-    /// Has the RW stand down, while a client that takes none of its answers keeps it in its role: for as long as a node that stops waits for such a
-    /// client, a second. What this gives ends with that client.
+    /// Makes the RW step down, while a client that reads no responses keeps it in its role for the shutdown grace
+    /// period of one second. The returned task ends when that client is disconnected.
     pub async fn stands_down_slowly(&self) -> JoinHandle<()> {
         let mut deaf = TcpStream::connect(&self.address).await.expect("it serves");
         deaf.write_all(&opening(CLIENT)).await.expect("it serves");
@@ -416,12 +416,12 @@ impl Node {
         asks
     }
 
-    /// What it says of itself.
+    /// Its status. Retries until it responds.
     pub async fn status(&self) -> NodeStatus {
         self.until("it reports its status", |_| true).await
     }
 
-    /// Waits until what it says of itself meets `condition`.
+    /// Waits until its status meets `condition`.
     pub async fn until(&self, what: &str, condition: impl Fn(&NodeStatus) -> bool) -> NodeStatus {
         self.until_report(what, |report| condition(report)).await.status
     }
@@ -455,26 +455,26 @@ impl Node {
         .await
     }
 
-    /// Waits until an RO has its RW.
+    /// Waits until this RO is attached and can serve strong reads.
     pub async fn attached(&self) {
         let attached =
             |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
         self.until("it is attached and can serve strong reads", attached).await;
     }
 
-    /// Waits until one of its ROs has everything up to `lsn` on its disk: what an RO has only received is gone when it is killed.
+    /// Waits until one of this RW's ROs has flushed the log up to `lsn`. A killed RO loses what it has only received.
     pub async fn on_an_ros_disk(&self, lsn: Lsn) {
         let persisted = |status: &NodeStatus| status.replicas.iter().any(|ro| ro.persisted >= lsn);
         self.until("it is on an RO's disk", persisted).await;
     }
 
-    /// Waits until its log says `text`.
+    /// Waits until its log output contains `text`.
     pub async fn logged(&self, text: &str) {
         let what = format!("{} logs {text:?}", self.name);
         eventually(&what, || std::future::ready(self.log().contains(text).then_some(()))).await;
     }
 
-    /// Bytes of memory that the process holds.
+    /// The process's resident memory, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the node runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -482,7 +482,7 @@ impl Node {
         kib.expect("a process has a VmRSS") << 10
     }
 
-    /// Processor time that the process has taken, all its threads together.
+    /// The CPU time of all the process's threads, in user and kernel mode.
     pub fn processor_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the node runs");
         // Behind the name, which may hold anything: the 12th and 13th are times in user mode and in the kernel.

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use headwater_client::{ClientError, Options};
 use headwater_protocol::Error;
 
-/// How long a condition may take to come true before a test gives it up: far longer than it ever should.
+/// The timeout of a test's waits. It is far longer than any of them should take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// How often a condition is looked at.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Waits until `look` gives something. Panics, saying `what` did not happen, after [`PATIENCE`].
+/// Polls `look` until it returns a value. After [`PATIENCE`], panics with `what`, the description of the condition.
 pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
@@ -23,8 +23,8 @@ pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>)
     }
 }
 
-/// Asks until the node refuses because it is not far enough ([`Error::ReplicaBehind`]). Panics if it answers anything else:
-/// a read that cannot be as strong as asked is never served weaker. That its word comes too late on a busy machine is no fault.
+/// Asserts that the node rejects a read with [`Error::ReplicaBehind`], instead of serving it at a weaker level. Retries
+/// timeouts for up to [`PATIENCE`], because a busy machine can delay the rejection. Panics on any other result.
 pub async fn assert_behind<T: Debug, F: Future<Output = Result<T, ClientError>>>(mut ask: impl FnMut() -> F) {
     let began = Instant::now();
     loop {
@@ -36,7 +36,7 @@ pub async fn assert_behind<T: Debug, F: Future<Output = Result<T, ClientError>>>
     }
 }
 
-/// A client that has met its nodes. Tries on while none of them answers in time.
+/// Connects a client, and retries until one of its nodes responds. Panics after [`PATIENCE`].
 pub async fn connect(options: Options) -> headwater_client::Client {
     let connected = || async { headwater_client::Client::connect(options.clone()).await.ok() };
     eventually("a serving node is reachable", connected).await

@@ -1,7 +1,7 @@
-//! Of a history that is wrong, the few calls that show it.
+//! Shrinks an incorrect history to the few calls that prove a violation.
 //!
-//! Calls are left out as long as the checker finds the same rule broken by what remains. A fault mostly lies in what happened shortly before it, so
-//! the search begins there, and most of a long history is looked at only a few times.
+//! Calls are removed as long as the rest still violates the same rule. The cause is usually close in time to the
+//! violation, so the search starts there, and checks most of a long history only a few times.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,31 +16,31 @@ use super::{Event, Outcome, What};
 /// How wide the timeline is, in characters.
 const TIMELINE_WIDTH: usize = 32;
 
-/// A violation with the calls that show it, and no other: without any of them the rest would be right.
+/// A violation, with a minimal set of calls that prove it.
 #[derive(Serialize, Debug)]
 pub struct Case {
     /// The shard.
     pub shard: ShardName,
-    /// What should be.
+    /// The violated rule, as given by [`Rule::text`].
     pub rule: &'static str,
-    /// What is, by these calls alone.
+    /// The violation, as these calls alone show it.
     pub why: String,
-    /// In the order in which they were sent.
+    /// The calls, in the order in which they were sent.
     pub calls: Vec<Call>,
 }
 
 /// One call of a client.
 #[derive(Serialize, Debug)]
 pub struct Call {
-    /// The client's number, and whom it asks.
+    /// The client's number and label.
     pub who: String,
-    /// When it was sent, s since the history's start.
+    /// When the request was sent, in seconds since the start of the history.
     pub from: f64,
-    /// When the answer was there; none if there was none.
+    /// When the response arrived, or `None` if it never did.
     pub to: Option<f64>,
-    /// The question.
+    /// The request.
     pub asked: String,
-    /// The answer.
+    /// The response.
     pub told: String,
 }
 

@@ -1,17 +1,18 @@
-//! Is a history linearizable?
+//! The linearizability checker.
 //!
-//! In general that is a search over orders. Here the log gives most of the order away: every compare-and-set that committed has its seqno,
-//! and a shard's states form a chain in which neither end ever moves back. So every answer bounds the place in that chain
-//! at which its call took effect. For calls `a`, `b` of a shard, `a` answered before `b` was sent:
+//! In general, this check is a search over orders. Here the log fixes most of the order: every committed
+//! compare-and-set has a seqno, and a shard's states form a chain in which neither end moves back. Each response
+//! therefore bounds the position in that chain at which its call took effect. In each shard:
 //!
-//! - `b` took effect in no earlier state than `a` did ([`Rule::Stale`]);
-//! - nobody saw an entry, or its removal, that was not yet asked for ([`Rule::Unwritten`]);
-//! - an entry was written once, by one call, with the bytes that everybody reads ([`Rule::TwoWriters`], [`Rule::Bytes`]).
+//! - if call `a` returned before call `b` was sent, `b` took effect in no earlier state than `a` ([`Rule::Stale`]);
+//! - no call observed an entry, or its removal, before that was requested ([`Rule::Unwritten`]);
+//! - each entry was written once, by one call, with the data that every read returns ([`Rule::TwoWriters`],
+//!   [`Rule::Bytes`]).
 //!
-//! These compare two calls, and say well what is wrong. What is left open is only when entries were removed between writes. Where all else is
-//! right, [`order`](super::order) decides whether there is an order at all ([`Rule::NoOrder`]).
+//! These rules compare two calls, and so give precise messages. They leave open only how truncates are ordered between
+//! writes. If all of them hold, [`order`](super::order) decides whether a total order exists ([`Rule::NoOrder`]).
 //!
-//! A write without an answer may have taken effect at any time after it was sent, once, or never.
+//! A write without a response may have taken effect once, at any time after it was sent, or never.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -24,32 +25,32 @@ use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
 
 use super::{Cut, Event, Outcome, Sees, What, order};
 
-/// What must hold.
+/// A rule that a correct history satisfies, named after its violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
-    /// Nothing is seen that is older than what an earlier answer, of any node, was about.
+    /// No linearizable call observes an older state than one that returned before it was sent, on any node.
     Stale,
-    /// Nothing is seen that nobody had asked for yet, or that was refused.
+    /// No call observes a write that was not yet sent, or that was rejected.
     Unwritten,
-    /// A seqno is given to one write.
+    /// Each seqno is assigned to one write.
     TwoWriters,
-    /// An entry has the bytes that were written.
+    /// An entry has the data that was written.
     Bytes,
-    /// Entries of a scan follow one another, from no earlier than was asked.
+    /// A scan returns consecutive entries, and none before its requested start.
     Interval,
-    /// An answer agrees with its own question.
+    /// A response is consistent with its own request.
     Answer,
-    /// An entry is removed once.
+    /// An entry is removed at most once.
     RemovedTwice,
-    /// All calls can be put in one order that agrees with the clock.
+    /// All calls have a total order that is consistent with real time.
     NoOrder,
-    /// Positions in the log are given once, in the order of seqnos. A read shows all writes up to its own position, and no later one; and that is
-    /// not behind the position which it was asked for.
+    /// LSNs are unique, and increase with a shard's seqnos. A read reflects exactly the writes up to its LSN, which is
+    /// at least the requested one.
     Lsn,
 }
 
 impl Rule {
-    /// What would be right, in words.
+    /// The rule as a sentence, for reports.
     pub fn text(self) -> &'static str {
         match self {
             Rule::Stale => "an answer is no older than what was known, to anybody, before it was asked for",
@@ -67,16 +68,16 @@ impl Rule {
     }
 }
 
-/// A rule broken, where, and how.
+/// A violation of a rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// What does not hold.
+    /// The violated rule.
     pub rule: Rule,
     /// The shard.
     pub shard: ShardName,
-    /// What was seen.
+    /// What was observed.
     pub what: String,
-    /// When the answer was there that shows it, since the history's start.
+    /// When the violating response arrived, since the start of the history.
     pub at: Duration,
 }
 
@@ -86,20 +87,20 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a history holds: so that a test can say that it tested something.
+/// The number of calls by outcome, so that a test can assert that it exercised something.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     /// Compare-and-sets that committed.
     pub committed: usize,
     /// Compare-and-sets that expected another head.
     pub mismatched: usize,
-    /// Writes refused.
+    /// Rejected writes.
     pub refused: usize,
-    /// Writes of which nobody knows.
+    /// Writes with an unknown outcome.
     pub unknown: usize,
-    /// Strong reads answered.
+    /// Successful strong reads.
     pub strong_reads: usize,
-    /// Other reads answered.
+    /// Successful reads at other levels.
     pub weak_reads: usize,
 }
 

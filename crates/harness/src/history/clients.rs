@@ -1,4 +1,4 @@
-//! The clients of tests: those of Headwater, whose calls a [`History`](super::History) records.
+//! Wrappers of Headwater's clients that record their calls in a [`History`](super::History).
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use headwater_protocol::{CommitMode, Consistency, Lsn, Seqno, ShardName};
 
 use super::Recorder;
 
-/// A [`headwater_client::Client`] whose writes, heads and scans are recorded. Everything else is the client's own.
+/// A [`headwater_client::Client`] whose writes, heads and scans are recorded. Other calls pass through unrecorded.
 #[derive(Clone)]
 pub struct Client {
     pub(super) client: headwater_client::Client,
@@ -46,8 +46,8 @@ impl Client {
         self.recorder.compare_and_set(shard, expected, &data, call).await
     }
 
-    /// Appends after whatever is the head, as [`headwater_client::Client::append`] does, by recorded calls: of an append whose answer is lost
-    /// nobody could say what it expected.
+    /// Like [`headwater_client::Client::append`], but records each read and compare-and-set. Otherwise the history
+    /// would not know which head an append expected if its response is lost.
     pub async fn append(&self, shard: &ShardName, data: Bytes) -> Result<(Seqno, Lsn), ClientError> {
         let head = self.head(shard, Consistency::Eventual).await?;
         let mut expected = head.entry.map(|entry| entry.seqno);
@@ -97,7 +97,7 @@ impl Client {
     }
 }
 
-/// A [`headwater_client::Connection`] whose writes, heads and scans are recorded. Everything else is the connection's own.
+/// A [`headwater_client::Connection`] whose writes, heads and scans are recorded. Other calls pass through unrecorded.
 #[derive(Clone)]
 pub struct Connection {
     pub(super) connection: headwater_client::Connection,

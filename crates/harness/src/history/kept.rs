@@ -1,4 +1,4 @@
-//! Is everything there that was acknowledged?
+//! Finds lost writes, and the longest pause between acknowledgements.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Can all calls of a shard be put in one order?
+//! Decides whether the calls on a shard have a total order.
 //!
-//! What must come before what is a graph. Its nodes are the calls, the moments at which they were sent and answered, and what moved one of the
-//! shard's ends without an answer that says so. An order exists if and only if there is no cycle. (Of truncates without an answer only what
-//! others saw of them is taken into account: so a cycle is always a fault.)
+//! The ordering constraints form a graph. Its nodes are the calls, their send and response times, and the changes to
+//! either end of the shard that no response reported. An order exists if and only if the graph has no cycle. A truncate
+//! without a response counts only as far as other calls observed it, so a cycle is always a violation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A history for people: a line for each call, short enough to be searched.
+//! Formats a history as text, with one short, searchable line per call.
 
 use std::fmt::{self, Display};
 use std::time::Duration;

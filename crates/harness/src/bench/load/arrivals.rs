@@ -1,4 +1,4 @@
-//! When operations start that nobody waits with: an open loop.
+//! Schedules the operations of an open loop, which start regardless of earlier ones.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 
-/// So many operations a second, for so long.
+/// A constant rate for a duration.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Operations a second.
+    /// Operations per second.
     pub rate: f64,
-    /// How long.
+    /// The duration.
     pub lasts: Duration,
 }
 
@@ -21,13 +21,13 @@ impl Pace {
     }
 }
 
-/// Starts of operations at a pace that no operation can slow down, or at several, one after the other.
+/// Releases operations at a sequence of rates. Slow operations do not delay the schedule.
 pub struct Arrivals {
     starts: Arc<Starts>,
     pacer: tokio::task::JoinHandle<()>,
 }
 
-/// The same for those who take them.
+/// The workers' side of [`Arrivals`]: a queue of scheduled start times.
 pub struct Starts {
     first: Instant,
     paces: Vec<Pace>,
@@ -76,7 +76,7 @@ impl Starts {
         self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// When the next operation should have started, once that is past; none at the end.
+    /// Waits until the next operation is due, and returns its scheduled start. Returns `None` once the schedule ends.
     pub async fn next(&self) -> Option<Instant> {
         loop {
             self.permits.acquire().await.ok()?.forget();
@@ -111,8 +111,8 @@ impl Starts {
 }
 
 impl Arrivals {
-    /// The first pace begins at `first`. A start that nobody takes for longer than `patience` is given up: `gives_up` is told when it should have
-    /// been.
+    /// Starts the schedule at `first`. An operation that no worker takes within `patience` is dropped, and `gives_up`
+    /// is called with its scheduled start.
     pub fn start(
         first: Instant,
         paces: Vec<Pace>,
@@ -125,12 +125,12 @@ impl Arrivals {
         Arrivals { starts, pacer }
     }
 
-    /// Where to take them.
+    /// The queue from which workers take operations.
     pub fn starts(&self) -> Arc<Starts> {
         self.starts.clone()
     }
 
-    /// Waits for the end; operations that nobody took and that were not given up.
+    /// Waits for the end of the schedule. Returns the number of operations that were neither taken nor dropped.
     pub async fn stop(self) -> u64 {
         if let Err(e) = self.pacer.await {
             std::panic::resume_unwind(e.into_panic());
