@@ -7,6 +7,7 @@ mod namespace;
 mod node;
 mod ports;
 mod programs;
+mod skip;
 mod wait;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub use self::namespace::in_new_network;
 pub use self::node::{Node, rdma_addresses};
 pub use self::ports::free_port;
 pub use self::programs::{find_program, program};
+pub use self::skip::report_skipped;
 pub(crate) use self::wait::POLL_INTERVAL;
 pub use self::wait::{PATIENCE, assert_behind, connect, eventually};
 use crate::history::{Client, History};

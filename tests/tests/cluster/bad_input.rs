@@ -9,7 +9,7 @@ use headwater_protocol::frame::{CLIENT, OPENING_BYTES, REPLICATION, VERSIONS, op
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::{Consistency, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, report_skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -236,7 +236,7 @@ async fn ten_thousand_connections_are_served_at_once() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if limit.maximum.is_some_and(|most| most < CONNECTIONS as u64 + 500) {
-        eprintln!("SKIPPED: this process may open {:?} files", limit.maximum);
+        report_skipped(format_args!("this process may open {:?} files", limit.maximum));
         return;
     }
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use headwater_client::{Cas, ClientError, Promotion};
 use headwater_protocol::status::ProblemKind;
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, report_skipped};
 use headwater_tests::history::Connection;
 use headwater_tests::small_disk::SmallDisk;
 use headwater_tests::snapshot::snapshot;
@@ -28,8 +28,9 @@ async fn append(rw: &Connection, expected: Option<Seqno>) -> Result<Cas, ClientE
 /// A disk, and a file on it that takes half of its room. None where it cannot be had.
 fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
     let mounted = SmallDisk::mount(&dir.join("disk"), 2 << 20);
-    let disk =
-        mounted.map_err(|why| eprintln!("SKIPPED: a small disk cannot be mounted here: {why}")).ok()?;
+    let disk = mounted
+        .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))
+        .ok()?;
     let ballast = disk.path().join("ballast");
     fs::write(&ballast, vec![0; 1 << 20]).unwrap();
     Some((disk, ballast))
@@ -196,7 +197,7 @@ async fn a_directory_that_cannot_be_written_is_named() {
     fs::create_dir(&forbidden).unwrap();
     fs::set_permissions(&forbidden, Permissions::from_mode(0o500)).unwrap();
     if fs::write(forbidden.join("probe"), "").is_ok() {
-        eprintln!("SKIPPED: no mode keeps this user out of a directory");
+        report_skipped("no mode keeps this user out of a directory");
         return;
     }
     node.set("data-dir", forbidden.join("data").display());

@@ -54,7 +54,8 @@ async fn doctor_verdict(node: &Node, dir: &Path) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_roles_survive_a_full_btrfs() {
-    let Ok(disk) = Btrfs::mount().map_err(|why| eprintln!("SKIPPED: cannot mount btrfs: {why}")) else {
+    let Ok(disk) = Btrfs::mount().map_err(|why| report_skipped(format_args!("cannot mount btrfs: {why}")))
+    else {
         return;
     };
     // New files inherit the compression attribute, which conflicts with NOCOW.
