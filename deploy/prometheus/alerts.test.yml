@@ -177,3 +177,17 @@ tests:
           - { labels: '{alertname="HeadwaterTooFewReplicas", instance="old"}', value: 1 }
           - { labels: '{alertname="HeadwaterReplicaBehind", instance="never"}', value: 1 }
           - { labels: '{alertname="HeadwaterReplicaDoesNotCount", instance="new"}', value: 1 }
+
+  - interval: 1m
+    input_series:
+      - { series: 'headwater_node_info{instance="set", cluster="a"}', values: 1x20 }
+      - { series: 'headwater_archive_configured{instance="set"}', values: 1x20 }
+      - { series: 'headwater_node_info{instance="unset", cluster="a"}', values: 1x20 }
+      - { series: 'headwater_archive_configured{instance="unset"}', values: 0x20 }
+      - { series: 'headwater_node_info{instance="unarchived", cluster="b"}', values: 1x20 }
+      - { series: 'headwater_archive_configured{instance="unarchived"}', values: 0x20 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="HeadwaterArchiveUnset", alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{instance="unset"}', value: 1 }

@@ -113,6 +113,18 @@ groups:
           description: Check the archive's latency and bandwidth.
           runbook: docs/runbooks.md#repair-the-archive
 
+      - alert: HeadwaterArchiveUnset
+        expr: >-
+          (headwater_node_info and on (instance) headwater_archive_configured == 0)
+          and on (cluster) (headwater_node_info and on (instance) headwater_archive_configured == 1)
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          problem: archive-unset
+          summary: "{{ $labels.instance }}: A node lacks the cluster's archive"
+          description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
+          runbook: docs/runbooks.md#repair-the-archive
+
       - alert: HeadwaterCheckpointFailing
         expr: headwater_problem{problem="checkpoint-failing"} == 1
         for: 5m

@@ -199,13 +199,18 @@ pub fn follow(
 /// Writes checkpoints of what is applied, and keeps the log from the older of them on.
 fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<Checkpointer, OpenError> {
     let (place, whole, recycled) = (state.clone(), state.clone(), dir.clone());
-    let segment_bytes = state.clone();
+    let retaining = state.clone();
+    // After a promotion, this node uploads the log that the previous RW had not archived yet.
+    let keep = host.common.archive().map(|_| host.common.log_keep_bytes.as_u64());
     let sources = Sources {
         about: Box::new(move || about(&place)),
         // The first is behind for a moment when a link ends.
         whole: Box::new(move || whole.place().0.lsn.max(whole.positions.applied.get())),
-        recycle: Box::new(move |before| match &*segment_bytes.identity.lock() {
-            Some(identity) => recycled.recycle(identity.segment_bytes, before),
+        recycle: Box::new(move |before| match &*retaining.identity.lock() {
+            Some(identity) => {
+                let kept = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));
+                recycled.recycle(identity.segment_bytes, kept.map_or(before, |kept| kept.min(before)))
+            }
             None => Ok(()),
         }),
     };

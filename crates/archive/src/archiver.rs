@@ -105,7 +105,7 @@ impl Keeper {
             let is_due = committed.since(next) >= OBJECT_BYTES
                 || epoch.epoch < self.wal.epoch()
                 || uploaded.elapsed() >= self.every
-                || self.health.lock().is_failing(Task::Log);
+                || self.health.lock().needs_log_from(next);
             let is_due = *hurry.borrow_and_update() || is_due;
             if next < committed && is_due {
                 at = self.upload_log(at..committed).await?;
@@ -155,8 +155,10 @@ impl Keeper {
     async fn track_lag(&self) -> Infallible {
         loop {
             self.health.lock().sample(self.wal.published(), self.archived(), Instant::now());
-            let (oldest, (next, _)) = (self.wal.oldest(), self.place(self.archived()));
-            if Lsn::ZERO < next && next < oldest {
+            // Before the archive has been listed, only this epoch's log is known to be missing from it.
+            let archived = Some(self.archived()).filter(|lsn| *lsn > Lsn::ZERO).unwrap_or(self.epoch().start);
+            let (oldest, (next, _)) = (self.wal.oldest(), self.place(archived));
+            if next < oldest {
                 self.skip(next, oldest);
             }
             sleep(POLL_MAX).await;

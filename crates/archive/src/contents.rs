@@ -42,6 +42,8 @@ pub struct Checkpoint {
     pub time_ms: u64,
     /// Its size.
     pub bytes: u64,
+    /// Unix ms, on the store's clock.
+    pub(crate) uploaded_ms: u64,
 }
 
 /// The objects in one epoch's directory.
@@ -65,17 +67,17 @@ impl Contents {
         for object in listing {
             let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
             let objects = self.dirs.entry(dir).or_default();
+            let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
             match name {
                 ObjectName::History => objects.history = Some(object),
                 ObjectName::Log { from, bytes } => {
                     let to = from.advance(object.size - object.size % 8);
                     let written_to = to.max(from.advance(bytes));
-                    let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
                     objects.log.push(LogObject { path: object.location, from, to, written_to, uploaded_ms });
                 }
                 ObjectName::Checkpoint { from, whole, time_ms } => {
                     let ObjectMeta { location: path, size: bytes, .. } = object;
-                    objects.checkpoints.push(Checkpoint { path, from, whole, time_ms, bytes });
+                    objects.checkpoints.push(Checkpoint { path, from, whole, time_ms, bytes, uploaded_ms });
                 }
             }
         }

@@ -111,7 +111,12 @@ pub enum ArchiveError {
 impl ArchiveError {
     /// Whether an object was read, and its contents are wrong.
     pub(crate) fn is_corruption(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::Replay { .. } | Self::Open(OpenError::Checkpoint { .. }))
+        matches!(
+            self,
+            Self::Damaged { .. }
+                | Self::Replay { .. }
+                | Self::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })
+        )
     }
 
     /// For `map_err`: this was tried on that object.

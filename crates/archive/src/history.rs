@@ -9,6 +9,7 @@ use headwater_wal::checkpoint::{self, About};
 use headwater_wal::{LogReader, OpenError};
 use serde::de::Error;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 use uuid::Uuid;
 
 use crate::contents::{Checkpoint, Contents, EpochObjects};
@@ -99,6 +100,34 @@ impl Archive {
         Ok(None)
     }
 
+    /// Like [`Archive::newest_log`], but drops each corrupt `history.json` from `contents` and passes on its error.
+    /// Without a checkpoint it fails with that error, because nothing else holds the cluster's name.
+    pub(crate) async fn salvage_log(
+        &self,
+        contents: &mut Contents,
+        report: impl FnMut(ArchiveError),
+    ) -> Result<Option<Log>, ArchiveError> {
+        let mut skipped = Vec::new();
+        let log = loop {
+            let error = match self.newest_log(contents).await {
+                Ok(log) => break log,
+                Err(error) => error,
+            };
+            let ArchiveError::History { object, .. } = &error else { return Err(error) };
+            for objects in contents.dirs.values_mut() {
+                objects.history.take_if(|history| self.name(&history.location) == *object);
+            }
+            skipped.push(error);
+        };
+        let has_checkpoint =
+            log.as_ref().is_some_and(|log| contents.checkpoints_of(&log.history).next().is_some());
+        if !has_checkpoint && !skipped.is_empty() {
+            return Err(skipped.remove(0));
+        }
+        skipped.into_iter().for_each(report);
+        Ok(log)
+    }
+
     /// The error for an RW whose uploads to `dir` are not part of the history that a restore follows.
     pub(crate) fn diverged(&self, dir: EpochDir, followed: &History) -> ArchiveError {
         let why = format!(
@@ -106,13 +135,13 @@ impl Archive {
              unless that RW is stale, give the cluster a new archive",
             followed.epoch()
         );
-        ArchiveError::Place { place: format!("/{}", self.root), why }
+        ArchiveError::Place { place: self.name(&self.root), why }
     }
 
     /// The history up to an epoch, from its `history.json` or one of its checkpoints.
     async fn stored_log(&self, dir: EpochDir, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
         if let Some(object) = &objects.history {
-            let corrupt = |source| ArchiveError::History { object: object.location.to_string(), source };
+            let corrupt = |source| ArchiveError::History { object: self.name(&object.location), source };
             return Log::from_json(dir, &self.get(&object.location).await?).map(Some).map_err(corrupt);
         }
         for checkpoint in &objects.checkpoints {
@@ -132,7 +161,7 @@ impl Archive {
             let prefix = self.get_range(&checkpoint.path, 0..bytes.min(checkpoint.bytes)).await?;
             match checkpoint::inspect_prefix(checkpoint.path.to_string().as_ref(), &prefix) {
                 Ok(None) if bytes < checkpoint.bytes => bytes *= 4,
-                Err(OpenError::Checkpoint { .. }) => return Ok(None),
+                Err(OpenError::Checkpoint { .. } | OpenError::Version { .. }) => return Ok(None),
                 decoded => return Ok(decoded?),
             }
         }
@@ -165,4 +194,9 @@ impl Archive {
         }
         Ok(false)
     }
+}
+
+/// The `report` of [`Archive::salvage_log`] for operations that continue.
+pub(crate) fn warn_skipped(error: ArchiveError) {
+    warn!(%error, "skipping a corrupt history file in the archive");
 }

@@ -49,8 +49,10 @@ impl Archive {
 
     /// The archived log, how far it extends without a gap after the newest checkpoint, and its checkpoints, newest first.
     pub async fn list(&self) -> Result<Option<(Log, Lsn, Vec<Checkpoint>)>, ArchiveError> {
-        let contents = self.contents().await?;
-        let Some(log) = self.newest_log(&contents).await? else { return Ok(None) };
+        let mut contents = self.contents().await?;
+        let Some(log) = self.salvage_log(&mut contents, history::warn_skipped).await? else {
+            return Ok(None);
+        };
         let checkpoints: Vec<_> = contents.checkpoints_of(&log.history).cloned().collect();
         let (_, end) = contents.log_from(&log.history, contents.newest_base(&log.history));
         Ok(Some((log, end, checkpoints)))

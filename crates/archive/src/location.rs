@@ -21,6 +21,11 @@ impl Archive {
         opened.map_err(|why| ArchiveError::Place { place: without_password(place), why: why.to_string() })
     }
 
+    /// An object's name for messages: its key in a bucket, or its absolute path.
+    pub(crate) fn name(&self, object: &Path) -> String {
+        format!("{}{object}", if self.directory.is_some() { "/" } else { "" })
+    }
+
     /// Fails if the archive is a directory that does not exist.
     ///
     /// Every write checks this first: the store would create the directory, and fill the disk under a missing mount.
@@ -60,13 +65,42 @@ fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
     // The store also accepts unprefixed names such as `TOKEN`, which may be meant for another program.
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
-        Some((name.to_lowercase(), value.into_string().ok().filter(|value| !value.is_empty())?))
+        // A variable that was filled from a file often ends with its line break.
+        Some((name, value.into_string().ok()?.trim().to_owned())).filter(|(_, value)| !value.is_empty())
     });
-    let (store, root) = parse_url_opts(&url, variables)?;
+    let variables = Vec::from_iter(variables);
+    variables.iter().try_for_each(|(name, value)| check_variable(name, value))?;
+    let options = variables.into_iter().map(|(name, value)| (name.to_lowercase(), value));
+    let (store, root) = parse_url_opts(&url, options)?;
     Ok(Archive { store: store.into(), root, directory: None })
 }
 
+/// The store panics when it signs a request with such a value, which on an RO happens only after a promotion.
+///
+/// The error does not quote the value, which may be secret.
+fn check_variable(name: &str, value: &str) -> Result<(), String> {
+    let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic());
+    let (is_valid, expected) = match name {
+        "AWS_ENDPOINT" | "AWS_ENDPOINT_URL" | "AWS_ENDPOINT_URL_S3" => {
+            let is_web = |url: Url| value.contains("://") && ["http", "https"].contains(&url.scheme());
+            (is_plain && Url::parse(value).is_ok_and(is_web), "a URL that starts with https:// or http://")
+        }
+        "AWS_REGION" | "AWS_DEFAULT_REGION" => (
+            value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
+            "a region such as us-east-1",
+        ),
+        "AWS_ACCESS_KEY_ID" | "AWS_SESSION_TOKEN" | "AWS_TOKEN" => {
+            (!value.contains(char::is_control), "one line of text")
+        }
+        _ => return Ok(()),
+    };
+    if is_valid { Ok(()) } else { Err(format!("the variable {name} must be {expected}")) }
+}
+
 fn open_directory(path: PathBuf) -> Result<Archive, Box<dyn Error>> {
+    if path.as_os_str().is_empty() {
+        return Err("the location is empty; expected a directory or s3://BUCKET/PREFIX".into());
+    }
     let mut directory = PathBuf::new();
     for component in std::path::absolute(path)?.components() {
         directory.push(component);

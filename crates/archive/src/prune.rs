@@ -1,13 +1,17 @@
 //! Retention: deleting what no restore to a recent time needs.
 
 use std::ops::ControlFlow;
+use std::path::{Path as FilePath, PathBuf};
+use std::{fs, io};
 
 use futures_util::{StreamExt, stream};
 use headwater_protocol::LastRecord;
+use headwater_wal::FileError;
 use object_store::ObjectStore;
 use object_store::path::Path;
 
 use crate::contents::{Checkpoint, Contents};
+use crate::names::{EpochDir, ObjectName};
 use crate::{Archive, ArchiveError};
 
 /// What [`Archive::prune`] deletes.
@@ -20,12 +24,14 @@ pub struct PrunePlan {
     pub bytes: u64,
     /// Checkpoints first and then the log from its start, so an interrupted run leaves no checkpoint without its log.
     paths: Vec<Path>,
+    /// The remains of interrupted uploads to a directory, which the store neither lists nor deletes.
+    partial: Vec<PathBuf>,
 }
 
 impl PrunePlan {
     /// The number of objects.
     pub fn objects(&self) -> u64 {
-        self.paths.len() as u64
+        (self.paths.len() + self.partial.len()) as u64
     }
 
     /// Selects everything before the checkpoint whose replay starts after `base`.
@@ -45,7 +51,35 @@ impl PrunePlan {
         }
         let all = checkpoints.iter().chain(&rest);
         let bytes = all.clone().map(|(_, bytes)| bytes).sum();
-        PrunePlan { base: None, bytes, paths: all.map(|(path, _)| (*path).clone()).collect() }
+        PrunePlan { bytes, paths: all.map(|(path, _)| (*path).clone()).collect(), ..PrunePlan::default() }
+    }
+
+    /// Adds the files `OBJECT#N` below `root` that precede `base`.
+    fn add_partial_uploads(&mut self, root: &FilePath, base: &LastRecord) -> io::Result<()> {
+        for dir in fs::read_dir(root)? {
+            let dir = dir?;
+            let Some(EpochDir { epoch, .. }) = dir.file_name().to_str().and_then(EpochDir::parse) else {
+                continue;
+            };
+            for file in fs::read_dir(dir.path())? {
+                let file = file?;
+                let object = file.file_name().to_str().and_then(|name| {
+                    let (object, number) = name.rsplit_once('#')?;
+                    number.parse::<u64>().ok().and(ObjectName::parse(object))
+                });
+                let is_older = object.is_some_and(|object| match object {
+                    _ if epoch < base.epoch => true,
+                    ObjectName::Log { from, .. } | ObjectName::Checkpoint { from, .. } => from < base.lsn,
+                    ObjectName::History => false,
+                });
+                // A running upload may complete meanwhile.
+                if is_older && let Ok(metadata) = file.metadata() {
+                    self.bytes += metadata.len();
+                    self.partial.push(file.path());
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -53,6 +87,7 @@ impl Archive {
     /// Finds the objects that no restore to `keep_from_ms` (Unix ms) or later needs. The RW may be running.
     ///
     /// Fails if the checkpoint that would become the oldest is corrupt, or the log up to its consistency point is.
+    /// Unlike a restore, it also fails on a corrupt `history.json`: nothing is deleted on doubtful evidence.
     pub async fn plan_prune(&self, keep_from_ms: u64) -> Result<PrunePlan, ArchiveError> {
         self.check_directory().await?;
         let contents = self.contents().await?;
@@ -74,13 +109,25 @@ impl Archive {
             let _ = self
                 .read_log(&log.history, &extents, &mut last, drop, |_, _| Ok(ControlFlow::Continue(())))
                 .await?;
-            return Ok(PrunePlan { base: Some(checkpoint.clone()), ..PrunePlan::before(&contents, &base) });
+            let mut plan =
+                PrunePlan { base: Some(checkpoint.clone()), ..PrunePlan::before(&contents, &base) };
+            if let Some(root) = &self.directory {
+                plan.add_partial_uploads(root, &base).map_err(FileError::of("list", root))?;
+            }
+            return Ok(plan);
         }
         Ok(PrunePlan::default())
     }
 
     /// Deletes the objects in `plan`. An interrupted run can be repeated.
     pub async fn prune(&self, plan: &PrunePlan) -> Result<(), ArchiveError> {
+        // These go first, so that the store finds their directories empty and removes them.
+        for file in &plan.partial {
+            match fs::remove_file(file) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(FileError::of("delete", file))?,
+            }
+        }
         let mut deleted = self.store.delete_stream(stream::iter(plan.paths.clone()).map(Ok).boxed());
         while let Some(result) = deleted.next().await {
             match result {

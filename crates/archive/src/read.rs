@@ -93,11 +93,11 @@ impl Archive {
         self.copy_checkpoint(checkpoint, 0, &mut copy).await?;
         let mut read = read(format!("/proc/self/fd/{}", copy.as_raw_fd()).as_ref());
         if let Err(OpenError::Checkpoint { file, .. } | OpenError::Version { file, .. }) = &mut read {
-            *file = checkpoint.path.to_string().into();
+            *file = self.name(&checkpoint.path).into();
         }
         let About { cluster_id, from, .. } = read?.0;
         if (cluster_id, from.lsn) != (log.cluster_id, checkpoint.from) || log.history.excludes(&from) {
-            let what = format!("{} belongs to another log or position", checkpoint.path);
+            let what = format!("{} belongs to another log or position", self.name(&checkpoint.path));
             return Err(ArchiveError::Replay { lsn: checkpoint.from, what });
         }
         Ok(from)
@@ -123,7 +123,7 @@ impl Archive {
             }
             reader.push(&downloads.next().await.expect("every extent has a download")?);
             let corrupt =
-                |lsn, what| ArchiveError::Damaged { object: extent.object.path.to_string(), lsn, what };
+                |lsn, what| ArchiveError::Damaged { object: self.name(&extent.object.path), lsn, what };
             while let Some((info, record)) = reader.read_record().map_err(|what| corrupt(last.lsn, what))? {
                 if visit(&info, record)?.is_break() {
                     return Ok(ControlFlow::Break(()));

@@ -11,6 +11,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::contents::{Checkpoint, Extent};
+use crate::history::warn_skipped;
 use crate::{Archive, ArchiveError, Log};
 
 /// Which state is restored.
@@ -75,8 +76,8 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Restored, ArchiveError> {
-        let contents = self.stable_contents().await?;
-        let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
+        let mut contents = self.stable_contents().await?;
+        let log = self.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
         let dir = DataDir::open(dir)?;
         if dir.has_log()? {
             return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
@@ -99,8 +100,8 @@ impl Archive {
                 continue;
             }
             let replay = match self.replay(&dir, &log, begin, &extents, until, &progress).await {
-                Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. })) => {
-                    warn!(%error, "skipping a corrupt checkpoint in the archive");
+                Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })) => {
+                    warn!(%error, "skipping an unreadable checkpoint in the archive");
                     why = error;
                     continue;
                 }

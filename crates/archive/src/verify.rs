@@ -1,6 +1,7 @@
 //! Verifying an archive, and finding the points that can be restored.
 
 use std::ops::ControlFlow;
+use std::time::{Duration, UNIX_EPOCH};
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::checkpoint;
@@ -8,6 +9,9 @@ use serde::Serialize;
 
 use crate::contents::{Checkpoint, Contents};
 use crate::{Archive, ArchiveError, Log};
+
+/// The RW uploads the log right after a checkpoint. Log that is still missing after this long is a gap.
+const LOG_DELAY_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The result of [`Archive::verify`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -19,7 +23,7 @@ pub struct Verification {
     pub checkpoints: u64,
     /// The bytes read.
     pub bytes: u64,
-    /// Corrupt objects and gaps. A checkpoint that is ahead of the log is not one: the log may be on its way.
+    /// Corrupt objects and gaps. A recent checkpoint that is ahead of the log is not one: the log may be on its way.
     pub problems: Vec<String>,
 }
 
@@ -59,15 +63,19 @@ impl Archive {
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Verification, ArchiveError> {
         self.check_directory().await?;
-        let contents = self.stable_contents().await?;
+        let mut contents = self.stable_contents().await?;
         if contents.dirs.values().all(|objects| objects.log.is_empty() && objects.checkpoints.is_empty()) {
             return Err(ArchiveError::Nothing);
         }
         let mut found = Verification::default();
-        if let Some(log) = self.newest_log(&contents).await? {
+        let log = self.salvage_log(&mut contents, |error| found.problems.push(error.to_string())).await?;
+        if let Some(log) = log {
             self.find_ranges(&contents, &log, &mut found, progress).await?;
             // Retention leaves unusable objects before the oldest range. Those are not a problem.
-            let end = contents.log_end(&log.history);
+            let due_ms = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(LOG_DELAY_MAX).as_millis();
+            let is_due = |checkpoint: &&Checkpoint| u128::from(checkpoint.uploaded_ms) < due_ms;
+            let due = contents.checkpoints_of(&log.history).filter(is_due).map(|checkpoint| checkpoint.whole);
+            let end = due.fold(contents.log_end(&log.history), Lsn::max);
             for gap in
                 contents.gaps(&log.history, found.ranges.first().map_or(end, |first| first.from_lsn)..end)
             {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use headwater_archive::{Archive, ArchiveError, Restored, Until};
 use headwater_protocol::Lsn;
-use headwater_protocol::text::Name;
+use headwater_protocol::text::{Name, needs_escape};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -76,8 +76,8 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
             units::of(shards, "shard", "shards"),
             units::of(entries, "entry", "entries"),
             units::bytes(data_bytes),
-            Name(&to.to_string_lossy()),
-            Name(&cluster),
+            shell_word(&to.to_string_lossy()),
+            shell_word(&cluster),
         )
     }))
 }
@@ -101,10 +101,20 @@ async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failu
                 units::bytes(checkpoint.bytes),
             ]);
         }
-        let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, Name(place));
+        let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, shell_word(place));
         format!(
-            "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}. Restore with: headwater restore {place} --to DIR [--lsn LSN | --time TIME]"
+            "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}; `headwater archive verify` lists the restorable times.\n\
+             Restore with: headwater restore {place} --to DIR [--lsn LSN | --time TIME]"
         )
     })?;
     Ok(Exit::Done)
+}
+
+/// `text` as one argument of a command that the user can paste.
+fn shell_word(text: &str) -> String {
+    if text.contains(needs_escape) || text.chars().all(|c| c.is_alphanumeric() || "-_./:@%+=,".contains(c)) {
+        Name(text).to_string()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
 }

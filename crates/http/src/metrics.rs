@@ -318,8 +318,9 @@ impl From<bool> for Number {
 }
 
 fn label_set(labels: &[(&'static str, &str)]) -> LabelSet {
+    // The exporter takes a backslash for the start of an escape sequence.
     let labels: Vec<Label> =
-        labels.iter().map(|(name, value)| Label::new(*name, (*value).to_owned())).collect();
+        labels.iter().map(|(name, value)| Label::new(*name, value.replace('\\', r"\\"))).collect();
     LabelSet::from_key_and_global(&Key::from_parts("", labels), &Default::default())
 }
 

@@ -16,13 +16,19 @@ pub struct HealthProbe {
     /// The advertised address and the trusted authorities, if nodes verify each other's certificates.
     peer_tls: Option<(String, Identity)>,
     etcd: Option<EtcdProbe>,
+    has_archive: bool,
 }
 
 impl HealthProbe {
     /// A probe for the process that `host` describes.
     pub fn of(host: &Host) -> HealthProbe {
         let peer_tls = host.common.tls_ca.as_ref().map(|_| (host.address.clone(), host.identity.clone()));
-        HealthProbe { guard: host.guard.clone(), peer_tls, etcd: host.current.etcd_probe() }
+        HealthProbe {
+            guard: host.guard.clone(),
+            peer_tls,
+            etcd: host.current.etcd_probe(),
+            has_archive: host.common.archive().is_some(),
+        }
     }
 
     /// The current observations. The role adds those about its disk and replication.
@@ -31,6 +37,7 @@ impl HealthProbe {
         let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
         let mut health = HealthStatus::default();
         health.memory_bytes = resident_bytes();
+        health.has_archive = Some(self.has_archive);
         health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
         health.reload_errors = texts(self.guard.reload_errors());
         if let Some((address, identity)) = &self.peer_tls {

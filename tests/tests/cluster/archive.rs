@@ -1,6 +1,7 @@
 //! Checkpoints and log in an archive: what was restored is what there was, and ROs begin from there.
 
 mod locations;
+mod outages;
 mod retention;
 mod s3;
 mod support;
@@ -303,7 +304,7 @@ async fn a_checkpoint_that_was_quicker_than_the_log_leaves_no_gap() {
     writer.write(100).await;
     archived(&cluster.rw, writer.states[0].0).await;
     cluster.rw.kill();
-    // Less than an object's bytes is written from here on: the log does not get there by itself.
+    let earlier = support::objects(&archive, ".log");
     cluster.rw.set("archive-every", "1h");
     cluster.rw.start().await;
     writer.write(300).await;
@@ -322,6 +323,8 @@ async fn a_checkpoint_that_was_quicker_than_the_log_leaves_no_gap() {
         assert!(Instant::now() < patience, "no checkpoint from beyond the archived log");
     }
     cluster.rw.kill();
+    // As if the RW had crashed before it uploaded any log after its checkpoints.
+    support::delete(support::objects(&archive, ".log").iter().filter(|object| !earlier.contains(object)));
     let (to, time) = (dir.path().join("early"), support::rfc3339(writer.states[1].1));
     let (_, early) =
         restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap(), "--time", &time]).await;

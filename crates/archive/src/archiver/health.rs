@@ -18,6 +18,8 @@ pub(super) enum Task {
 pub(super) struct Health {
     /// The first byte of log that the newest archived checkpoint needs; zero without one.
     pub(super) base: Lsn,
+    /// The consistency point of the last checkpoint that this RW uploaded.
+    pub(super) consistent_at: Lsn,
     /// The end of the last range that neither the archive nor this node has.
     pub(super) gap_end: Lsn,
     /// Set while a restore would ignore this RW's uploads.
@@ -36,6 +38,11 @@ impl Health {
 
     pub(super) fn is_failing(&self, task: Task) -> bool {
         self.errors[task as usize].is_some()
+    }
+
+    /// Whether the log from `next` on is urgent: its upload failed, or an archived checkpoint is ahead of it.
+    pub(super) fn needs_log_from(&self, next: Lsn) -> bool {
+        self.is_failing(Task::Log) || next < self.consistent_at
     }
 
     pub(super) fn sample(&mut self, committed: Lsn, archived: Lsn, now: Instant) {

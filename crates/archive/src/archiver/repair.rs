@@ -108,7 +108,7 @@ impl Keeper {
         self.archive.path(EpochDir::of(self.epoch()), ObjectName::History)
     }
 
-    fn epoch(&self) -> &EpochStart {
+    pub(super) fn epoch(&self) -> &EpochStart {
         self.wal.history().current().expect("an open log has a current epoch")
     }
 }

@@ -12,6 +12,7 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt, WriteMultipart};
 use tracing::{info, warn};
 
+use super::health::Task;
 use super::{Keeper, OBJECT_BYTES};
 use crate::names::{EpochDir, ObjectName};
 use crate::{ArchiveError, blocking};
@@ -48,7 +49,7 @@ impl Keeper {
     pub(super) fn skip(&self, from: Lsn, to: Lsn) -> Lsn {
         let mut health = self.health.lock();
         // An archive that was added to an existing cluster starts late. That is no reason to warn.
-        if to > health.gap_end && from > Lsn::ZERO {
+        if to > health.gap_end && (from > Lsn::ZERO || health.is_failing(Task::Log)) {
             warn!(%from, %to, "the archive has a gap: this node no longer has the missing log");
         }
         health.gap_end = health.gap_end.max(to);
@@ -86,6 +87,7 @@ impl Keeper {
             return Err(error);
         }
         upload.finish().await.map_err(&failed)?;
+        self.health.lock().consistent_at = info.whole;
         info!(from = %info.from.lsn, bytes = info.bytes, took = ?began.elapsed(), "checkpoint archived");
         Ok(())
     }

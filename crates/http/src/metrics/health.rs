@@ -21,6 +21,9 @@ impl Text {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
             self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);
         }
+        if let Some(has_archive) = report.has_archive() {
+            self.gauge("headwater_archive_configured", "1 if the node has an archive set.", has_archive);
+        }
         if let Some(archive) = &report.archive {
             let help = "Age of the oldest committed change that is not archived.";
             self.gauge("headwater_archive_lag_seconds", help, archive.lag_ms as f64 / 1e3);

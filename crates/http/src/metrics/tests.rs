@@ -35,7 +35,7 @@ fn report(role: Role) -> NodeReport {
         Role::Ro => json!({
             "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
             "timings": { "read": timing, "fetch": timing },
-            "health": { "memory_bytes": 4096, "staleness_ms": 30 },
+            "keeps_log": true, "health": { "memory_bytes": 4096, "staleness_ms": 30, "has_archive": true },
             "read_lease": { "state": "held", "remaining_ms": 80 },
             "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
             "upstream": {
@@ -153,4 +153,12 @@ fn two_ros_of_one_name_are_told_apart() {
 #[test]
 fn a_node_without_a_role_says_only_that() {
     assert_eq!(text(None).lines().last(), Some("headwater_serving 0"));
+}
+
+#[test]
+fn a_label_keeps_every_backslash() {
+    let mut report = report(Role::Rw);
+    report.status.name = r#"a\\b\"c"#.into();
+    let text = text(Some(&report));
+    assert!(text.contains(r#"name="a\\\\b\\\"c""#), "{text}");
 }

@@ -35,6 +35,11 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
                 if let Some(rw) = successor.filter(|_| report.role == Role::Rw) {
                     found.add(StaleRw, format!("{} is the RW of the later epoch {}", rw.name, rw.epoch));
                 }
+                let archiver = reports()
+                    .find(|other| other.cluster_id == report.cluster_id && other.has_archive() == Some(true));
+                if let Some(other) = archiver.filter(|_| report.has_archive() == Some(false)) {
+                    found.add(ArchiveUnset, format!("{} has an archive, but this node has none", other.name));
+                }
             }
         }
     }
@@ -43,6 +48,11 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
 }
 
 impl NodeReport {
+    /// Whether the node would archive as the RW. `None` if that is unknown, or if it can never be the RW.
+    pub fn has_archive(&self) -> Option<bool> {
+        self.health.as_ref()?.has_archive.filter(|_| self.role == Role::Rw || self.keeps_log)
+    }
+
     /// This node's problems, the most urgent first. Reports of earlier versions show fewer kinds.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();

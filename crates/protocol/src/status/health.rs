@@ -15,6 +15,8 @@ pub struct HealthStatus {
     pub disk_wait_ms: u64,
     /// On the RW: too few ROs have confirmed it within one lease.
     pub quorum_lease_expired: bool,
+    /// Whether the setting `archive` is set; `None` from a version that does not report it.
+    pub has_archive: Option<bool>,
     /// Why the node cannot write a checkpoint or delete old files.
     pub checkpoint_error: Option<String>,
     /// Why requests to etcd fail.

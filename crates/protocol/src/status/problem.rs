@@ -62,6 +62,8 @@ problem_kinds! {
         "Check the archive's mount, credentials and free space.";
     ArchiveLate, "archive-late", Warning, "The archive is late",
         "Check the archive's latency and bandwidth.";
+    ArchiveUnset, "archive-unset", Warning, "A node lacks the cluster's archive",
+        "Set the same `archive` on all nodes; nothing is archived while this node is the RW.";
     CheckpointFailing, "checkpoint-failing", Warning, "Checkpoints fail",
         "Check the data directory's free space and permissions; the WAL grows meanwhile.";
     EtcdUnavailable, "etcd-unavailable", Warning, "Requests to etcd fail",
@@ -91,7 +93,10 @@ problem_kinds! {
 impl ProblemKind {
     /// Whether one node's report shows this state. The others need a view of the whole cluster.
     pub const fn is_local(self) -> bool {
-        !matches!(self, ProblemKind::NoRw | ProblemKind::StaleRw | ProblemKind::Unreachable)
+        !matches!(
+            self,
+            ProblemKind::NoRw | ProblemKind::StaleRw | ProblemKind::Unreachable | ProblemKind::ArchiveUnset
+        )
     }
 }
 

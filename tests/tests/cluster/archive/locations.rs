@@ -58,3 +58,35 @@ async fn a_nested_archive_is_separate_and_a_shared_one_is_refused() {
     delete(objects(&inner, "history.json"));
     rw(dir.path(), "third", inner.display()).await.logged("give each cluster its own").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_refuses_s3_variables_that_would_crash_it_as_the_rw() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = rw(dir.path(), "rw", "none").await;
+    let endpoint = format!("http://{}", rw.address());
+    for (name, value) in
+        [("AWS_ENDPOINT", rw.address()), ("AWS_REGION", "US East"), ("AWS_ACCESS_KEY_ID", "dummy\nkey")]
+    {
+        let mut ro = Node::ro(dir.path(), name, rw.address(), "tcp");
+        ro.set("archive", "s3://bucket/prefix").set_variable("AWS_ENDPOINT", &endpoint);
+        ro.set_variable("AWS_ACCESS_KEY_ID", "dummy").set_variable("AWS_SECRET_ACCESS_KEY", "dummy");
+        ro.set_variable(name, value).spawn();
+        assert_eq!(ro.exited().await.code(), Some(1));
+        assert!(ro.log().contains(&format!("the variable {name} must be")), "{}", ro.log());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_archive_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = rw(dir.path(), "rw", dir.path().display()).await;
+    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
+    ro.start().await;
+    ro.attached().await;
+    let (_, status) = headwater(&[], &["--nodes", rw.address(), "--deadline", "60s", "status"]).await;
+    let mut problems = status["problems"].as_array().unwrap().iter();
+    assert!(
+        problems.any(|found| found["problem"] == "archive-unset" && found["address"] == ro.address()),
+        "{status}"
+    );
+}

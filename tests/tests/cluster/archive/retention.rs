@@ -115,6 +115,8 @@ async fn prune_keeps_the_retention_period_restorable() {
     let checkpoints = objects(&archive, ".checkpoint");
     let notes = checkpoints[0].with_file_name("notes.txt");
     fs::write(&notes, "not an object").unwrap();
+    let interrupted = [0, 2].map(|i| checkpoints[i].with_extension("checkpoint#9"));
+    interrupted.iter().for_each(|upload| fs::write(upload, "part").unwrap());
     let before = objects(&archive, "");
 
     assert_eq!(prune(&archive, &["--keep", "30 days"]).await.1["objects"], 0);
@@ -127,6 +129,7 @@ async fn prune_keeps_the_retention_period_restorable() {
     let (_, pruned) = prune(&archive, &["--keep", "3d"]).await;
     assert_eq!(pruned["objects"], before.len() - objects(&archive, "").len());
     assert_eq!(pruned["bytes"], planned["bytes"]);
+    assert_eq!(interrupted.map(|upload| upload.exists()), [false, true]);
     assert_eq!(objects(&archive, ".checkpoint"), checkpoints[1..]);
     assert!(end_of(&objects(&archive, ".log")[0]) >= start_of(&checkpoints[1]) && notes.exists());
     let (code, report) = verify(&archive).await;

@@ -1,5 +1,9 @@
 //! `archive verify` finds corruption and gaps, and `restore` agrees with it.
 
+use std::process::Command;
+
+use headwater_tests::cluster::program;
+
 use super::support::*;
 use super::*;
 
@@ -56,7 +60,8 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
     );
     let (before, after) = json.rsplit_once(node.trim()).unwrap();
     fs::write(&history, format!("{before}ffffffff-ffff-ffff-ffff-ffffffffffff{after}")).unwrap();
-    assert_eq!((verify(&archive).await.0, restore_anywhere(&archive, &[]).await.0), (6, 6));
+    assert_problem(&archive, &format!("{} is corrupt", history.display()), 1).await;
+    assert_eq!(restore_anywhere(&archive, &[]).await.1["lsn"], writer.end.get());
     delete([history]);
 
     fs::write(last, &fs::read(last).unwrap()[..8]).unwrap();
@@ -77,4 +82,48 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
     .await;
     delete(checkpoints.iter().chain([&log[0]]));
     assert_problem(&archive, "nothing can be restored", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoints_without_their_log_are_a_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64MiB", &[]).await;
+    write_checkpoints(&mut Writer::new(&cluster).await, &cluster.rw, &archive, 2).await;
+    cluster.rw.kill();
+    delete(objects(&archive, ".log").into_iter().skip(1));
+    for checkpoint in objects(&archive, ".checkpoint") {
+        fs::File::open(checkpoint)
+            .unwrap()
+            .set_modified(SystemTime::now() - Duration::from_secs(3600))
+            .unwrap();
+    }
+    let (code, report) = verify(&archive).await;
+    assert!(code == 6 && report["problems"].to_string().contains("is missing"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_names_a_skipped_checkpoint_and_prints_a_usable_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    let mut cluster = start(&archive, "64MiB", &[]).await;
+    let mut writer = Writer::new(&cluster).await;
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
+    cluster.rw.kill();
+    let checkpoints = objects(&archive, ".checkpoint");
+    for checkpoint in &checkpoints {
+        let mut bytes = fs::read(checkpoint).unwrap();
+        // The format version.
+        bytes[8] ^= 2;
+        fs::write(checkpoint, bytes).unwrap();
+    }
+    let oldest = checkpoints[0].to_str().unwrap();
+    assert_problem(&archive, oldest, 1).await;
+    let mut command = Command::new(program("headwater"));
+    let output =
+        command.args(["restore", "archive", "--to", "ann's dir"]).current_dir(&dir).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    for expected in [oldest, &format!("up to LSN {}", writer.end), r"--data-dir 'ann'\''s dir' "] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
 }

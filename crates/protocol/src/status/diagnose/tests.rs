@@ -90,3 +90,21 @@ fn a_cluster_needs_exactly_one_rw() {
     let split = cluster_problems(&[up("rw", 2), up("rw", 1)]);
     assert_eq!((kinds(&split), split[0].address.as_deref()), (vec![StaleRw], Some("rw1")));
 }
+
+#[test]
+fn every_node_that_can_be_the_rw_needs_the_archive() {
+    let lacking = |rw: bool, ro: Option<bool>, keeps_log: bool| {
+        let nodes = [("rw", Some(rw)), ("ro", ro)].map(|(role, has_archive)| {
+            let mut report = node(role, &json!({}));
+            report.health.as_mut().unwrap().has_archive = has_archive;
+            report.status.keeps_log = keeps_log;
+            (role.to_owned(), Ok::<_, String>(report))
+        });
+        let problems = cluster_problems(&nodes);
+        assert!(problems.iter().all(|problem| problem.kind == ArchiveUnset));
+        String::from_iter(problems.into_iter().filter_map(|problem| problem.address))
+    };
+    assert_eq!([lacking(true, Some(false), true), lacking(false, Some(true), true)], ["ro", "rw"]);
+    assert_eq!([lacking(true, Some(true), true), lacking(false, Some(false), true)], ["", ""]);
+    assert_eq!([lacking(true, None, true), lacking(true, Some(false), false)], ["", ""]);
+}
