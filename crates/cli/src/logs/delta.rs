@@ -32,6 +32,12 @@ pub(super) fn has_actions(log: &Listing) -> bool {
         .is_ok_and(|line| ACTIONS.iter().any(|action| line.contains_key(*action)))
 }
 
+/// The newest commit of a `_delta_log`, if it has no bytes.
+pub(super) fn empty_last_commit(log: &Listing) -> Option<&Path> {
+    let (_, last) = log.versions().max_by_key(|(digits, _)| digits.parse::<u64>().ok())?;
+    (log.path.ends_with(LOG_DIR) && last.metadata().ok()?.len() == 0).then_some(last)
+}
+
 /// Describes what a Delta reader needs beyond `versions`. Empty for other kinds of log.
 pub(super) fn warnings(log: &Listing, versions: &Versions) -> Vec<String> {
     let (first, last) = (versions.first.get(), versions.last().get());

@@ -21,11 +21,16 @@ pub(super) fn all(root: &Listing) -> Result<Logs, Failure> {
         Root::Table | Root::TableOrExport => search.add_table(&name, root),
         Root::Collection => {
             search.collection(root);
-            if search.found.logs.is_empty() && root.padded_versions() > 0 {
-                search.found.ignored = 0;
-                search.add_log(&name, root);
+            if root.padded_versions() > 0 {
+                search.own_versions(&name, root);
             }
         }
+    }
+    if search.found.logs.iter().any(|log| log.name == LOG_DIR) {
+        search.found.warnings.push(format!(
+            "importing {LOG_DIR} as a shard of that name; to name it after its table, import {}",
+            root.path.join(LOG_DIR).display()
+        ));
     }
     if kind == Root::TableOrExport {
         search.found.warnings.push(format!(
@@ -69,6 +74,22 @@ impl Search {
                 Ok(listing) => self.top_level(name, &listing),
                 Err(failure) => self.found.logs.push(Log::failed(name, failure)),
             }
+        }
+    }
+
+    /// A directory with versions of its own is one log, unless its visible subdirectories are logs.
+    fn own_versions(&mut self, name: &Path, root: &Listing) {
+        if self.found.logs.iter().all(|log| is_hidden(Path::new(&log.name))) {
+            for hidden in std::mem::take(&mut self.found.logs) {
+                self.skip(
+                    &root.path.join(hidden.name),
+                    "it is hidden; to import it as a shard, pass --plain",
+                );
+            }
+            self.found.ignored = 0;
+            self.add_log(name, root);
+        } else {
+            self.skip(&root.path.join("*.json"), "the directory has logs in subdirectories too");
         }
     }
 
@@ -147,7 +168,13 @@ impl Search {
     }
 
     fn add_log(&mut self, name: &Path, dir: &Listing) {
-        let log = Log::new(name, dir);
+        // Its writer may not have finished, and an imported entry cannot be replaced.
+        let log = match delta::empty_last_commit(dir).filter(|_| self.finds_tables && name != LOG_DIR) {
+            Some(file) => {
+                Log::failed(name, format!("{} is empty; import again once it is complete", file.display()))
+            }
+            None => Log::new(name, dir),
+        };
         for warning in log.versions.iter().flat_map(|versions| delta::warnings(dir, versions)) {
             self.found.warnings.push(format!("{}: {warning}", Name(&log.name)));
         }

@@ -27,6 +27,9 @@ impl Root {
             return Ok(Root::Collection);
         }
         let Some(log) = exported_shard(&root.path.join(LOG_DIR)) else { return Ok(Root::Table) };
+        if root.files.iter().any(|file| file.extension().is_some_and(|extension| extension == "parquet")) {
+            return Ok(Root::Table);
+        }
         let mut has_data = !root.files.is_empty();
         for dir in root.dirs.iter().filter(|dir| !dir.ends_with(LOG_DIR)) {
             match exported_shard(dir) {

@@ -187,3 +187,40 @@ fn warnings_name_the_files_that_readers_need() {
     }
     assert!(read(folder(&["not-delta/5.json"]).path()).unwrap().warnings.is_empty());
 }
+
+/// Like [`folder`], with each `#` replaced by the file name of version 0.
+fn padded(files: &[&str]) -> tempfile::TempDir {
+    let files = Vec::from_iter(files.iter().map(|file| file.replace('#', &file_name(Seqno::ZERO))));
+    folder(&Vec::from_iter(files.iter().map(String::as_str)))
+}
+
+#[test]
+fn a_copy_of_the_log_does_not_hide_the_table() {
+    let dir = padded(&["orders/_delta_log/#", "orders/_delta_log.bak/#"]);
+    let found = read(&dir.path().join("orders")).unwrap();
+    assert!(found.warnings.concat().contains("importing _delta_log as a shard"), "{found:?}");
+    fs::write(dir.path().join("orders/part-0.parquet"), "").unwrap();
+    assert_eq!(names(&read(&dir.path().join("orders")).unwrap()), ["orders"]);
+}
+
+#[test]
+fn a_directorys_own_versions_are_imported_or_reported() {
+    let dir = padded(&["orders/#", "orders/.tmp/#", "mixed/#", "mixed/a/#"]);
+    let found = read(&dir.path().join("orders")).unwrap();
+    assert_eq!(names(&found), ["orders"]);
+    assert!(found.warnings.concat().contains("orders/.tmp"), "{found:?}");
+    let found = read(&dir.path().join("mixed")).unwrap();
+    assert_eq!(names(&found), ["a"]);
+    assert!(found.warnings.concat().contains("mixed/*.json"), "{found:?}");
+}
+
+#[test]
+fn an_unfinished_delta_commit_is_not_imported() {
+    let dir = padded(&["table/_delta_log/#", "plain/#"]);
+    for log in ["table/_delta_log", "plain"] {
+        fs::write(dir.path().join(log).join(file_name(seqno(1))), "").unwrap();
+    }
+    let found = read(dir.path()).unwrap();
+    assert_eq!(found.logs[0].versions.as_ref().unwrap().last(), seqno(1));
+    assert!(found.logs[1].versions.as_ref().unwrap_err().contains("01.json is empty"), "{found:?}");
+}
