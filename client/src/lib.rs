@@ -15,6 +15,7 @@ mod client;
 mod connection;
 mod error;
 mod forget;
+mod member_address;
 mod nodes;
 mod operation;
 mod promotion;

@@ -9,7 +9,7 @@ use headwater_failover::promotion::{Mode, Request};
 use headwater_protocol::{Epoch, Lsn};
 use serde::Serialize;
 
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, member_address};
 pub use command::run_promotion;
 pub use control_plane::ControlPlane;
 pub use error::PromotionError;
@@ -88,7 +88,15 @@ impl Client {
         &self,
         promotion: &Promotion,
     ) -> Result<PromotionReport, PromotionError> {
-        let (report, address) = match run_promotion(self, &promotion.request()).await {
+        let mut result = run_promotion(self, &promotion.request()).await;
+        // Only after a refusal, because the extra status requests would delay every promotion.
+        if let (Err(PromotionError::NoSuchNode(_)), Some(target)) = (&result, &promotion.to) {
+            let nodes = Vec::from_iter(self.status().await.into_iter().filter_map(|(_, status)| status.ok()));
+            if let to @ Some(_) = member_address::advertised(target, &nodes).await {
+                result = run_promotion(self, &Promotion { to, ..promotion.clone() }.request()).await;
+            }
+        }
+        let (report, address) = match result {
             Err(PromotionError::Client(ClientError::NoRw { .. })) => return Err(self.no_rw().into()),
             result => result?,
         };

@@ -1,5 +1,8 @@
 //! Command-line checks that apply to every command.
 
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
@@ -17,6 +20,24 @@ pub(crate) fn limit(text: &str) -> Result<u64, InvalidValue> {
         .ok_or_else(|| InvalidValue::expected("a positive integer", text))
 }
 
+/// A parser for an integer within `range`.
+pub(crate) fn number_in<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, InvalidValue> + Clone
+where
+    T: TryFrom<u64> + PartialOrd + Clone + Display,
+{
+    move |text| {
+        let parsed = number(text).ok().and_then(|number| T::try_from(number).ok());
+        parsed.filter(|number| range.contains(number)).ok_or_else(|| {
+            InvalidValue::expected(&format!("an integer from {} to {}", range.start(), range.end()), text)
+        })
+    }
+}
+
+/// Whether the command connects to an existing cluster.
+pub(crate) fn is_online(matches: &ArgMatches) -> bool {
+    matches.subcommand_name().is_some_and(|command| !OFFLINE.contains(&command))
+}
+
 /// Warnings for global flags that the command does not use. They are not errors, because wrapper scripts pass them to every command.
 pub(crate) fn unused_flags(cli: &Command, matches: &ArgMatches) -> Vec<String> {
     let Some((command, args)) = matches.subcommand() else { return Vec::new() };
@@ -26,7 +47,7 @@ pub(crate) fn unused_flags(cli: &Command, matches: &ArgMatches) -> Vec<String> {
         .filter(|flag| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine));
     let unused = given.filter_map(|flag| flag.get_long()).filter(|flag| match *flag {
         "json" => raw || ["completions", "man"].contains(&command),
-        _ => OFFLINE.contains(&command),
+        _ => !is_online(matches),
     });
     let mode = if raw { " --raw" } else { "" };
     unused.map(|flag| format!("warning: --{flag} has no effect on `{command}{mode}`")).collect()

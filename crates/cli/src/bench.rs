@@ -7,8 +7,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::{Client, Connection, ReadFrom};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, ShardName};
-use headwater_settings::{InvalidValue, address, bytes, duration};
+use headwater_settings::{InvalidValue, address, bytes, duration, number};
 
+use crate::arguments::number_in;
 use crate::cluster::{self, ClusterArgs, CommitArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -38,10 +39,10 @@ struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = seconds.try_map(in_range))]
     warmup: f64,
     /// Operations per second, in an open loop; latency counts from the scheduled start [default: closed loop]
-    #[arg(long, value_name = "N", value_parser = str::parse::<f64>.try_map(positive))]
+    #[arg(long, value_name = "N", value_parser = rate.try_map(positive))]
     rate: Option<f64>,
     /// Connections to each node
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = number_in(1..=u16::MAX))]
     connections: u16,
     /// Size of each entry
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = bytes.try_map(usize::try_from))]
@@ -55,10 +56,10 @@ pub(crate) struct CasBench {
     #[command(flatten)]
     load: LoadArgs,
     /// Number of shards to write: bench/cas/0, 1, 2, …
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = number_in(1..=u32::MAX))]
     shards: u32,
     /// Truncate each shard after every N writes
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = number_in(1..=u64::MAX))]
     truncate_every: Option<u64>,
 }
 
@@ -67,20 +68,20 @@ pub(crate) struct ReadBench {
     #[command(flatten)]
     load: LoadArgs,
     /// Number of shards to read: bench/read/0, 1, 2, …
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = number_in(1..=u32::MAX))]
     shards: u32,
     /// The read operation
     #[arg(long, value_enum, ignore_case = true, default_value_t = Op::Head)]
     op: Op,
     /// Number of newest entries that each scan reads
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = number_in(1..=u32::MAX))]
     scan_limit: u32,
     /// Clients, each with one read in flight
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = number_in(1..=u32::MAX))]
     clients: u32,
-    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME
-    #[arg(long, default_value = "strong")]
-    consistency: Consistency,
+    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME [default: strong]
+    #[arg(long)]
+    consistency: Option<Consistency>,
     /// Read on this node only
     #[arg(long, value_name = "HOST[:PORT]", value_parser = address)]
     node: Option<String>,
@@ -94,14 +95,14 @@ pub(crate) struct MixedBench {
     #[command(flatten)]
     load: LoadArgs,
     /// Clients, each with one operation in flight; each writes a shard of its own and reads any
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = number_in(1..=u32::MAX))]
     clients: u32,
     /// Percentage of operations that are reads
-    #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = clap::value_parser!(u32).range(0..=100))]
+    #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = number_in(0..=100_u32))]
     reads: u32,
-    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME
-    #[arg(long, default_value = "strong")]
-    consistency: Consistency,
+    /// Consistency level: strong, eventual, at-least:LSN, or bounded:TIME [default: strong]
+    #[arg(long)]
+    consistency: Option<Consistency>,
 }
 
 /// What a read asks.
@@ -125,6 +126,11 @@ enum Beside {
 /// A number of seconds, or a duration with a unit.
 fn seconds(text: &str) -> Result<f64, InvalidValue> {
     text.trim().parse().or_else(|_| duration(text).map(|time| time.as_secs_f64()))
+}
+
+/// An integer or a decimal number.
+fn rate(text: &str) -> Result<f64, InvalidValue> {
+    text.trim().parse().or_else(|_| number(text).map(|rate| rate as f64))
 }
 
 fn positive(number: f64) -> Result<f64, &'static str> {
@@ -191,26 +197,28 @@ async fn cas(out: Output, cluster: &ClusterArgs, args: &CasBench) -> Result<Repo
 }
 
 async fn mixed(out: Output, cluster: &ClusterArgs, args: &MixedBench) -> Result<Report, Failure> {
+    let consistency = cluster.consistency(args.consistency)?;
     let clients = args.load.clients(cluster, None).await?;
     let own = shard_names("mixed", args.clients)?;
     fill(&clients[0], &own, 1, args.load.payload).await?;
     let streams = streams(&clients, own.clone(), args.load.payload, None);
     let workers = streams.into_iter().enumerate().map(|(i, stream)| {
         let target = Target::Cluster(clients[i % clients.len()].session());
-        let reader = Reader::new(target, own.clone(), i, None, args.consistency, Duration::ZERO);
+        let reader = Reader::new(target, own.clone(), i, None, consistency, Duration::ZERO);
         Mixed::new(stream, reader, args.reads, i)
     });
     let before = statuses(&clients[0], None).await;
     let measured = shown(out, load::run(workers.collect(), args.load.schedule()), &args.load).await;
     let after = statuses(&clients[0], None).await;
     let mut report = Report::new("mixed", &args.load, args.clients, args.clients);
-    report.consistency = Some(args.consistency.to_string());
+    report.consistency = Some(consistency.to_string());
     report.measured(&measured);
     report.counters(&before, &after);
     Ok(report)
 }
 
 async fn read(out: Output, cluster: &ClusterArgs, args: &ReadBench) -> Result<Report, Failure> {
+    let consistency = cluster.consistency(args.consistency)?;
     let deadline = cluster.deadline()?;
     let identity = cluster.identity()?;
     let clients = args.load.clients(cluster, args.node.as_deref()).await?;
@@ -231,7 +239,7 @@ async fn read(out: Output, cluster: &ClusterArgs, args: &ReadBench) -> Result<Re
     let readers: Vec<Reader> = (0..args.clients as usize)
         .map(|i| {
             let target = targets[i % targets.len()].session();
-            Reader::new(target, shards.clone(), i, scan, args.consistency, deadline)
+            Reader::new(target, shards.clone(), i, scan, consistency, deadline)
         })
         .collect();
     let before = statuses(&clients[0], args.node.as_deref()).await;
@@ -249,7 +257,7 @@ async fn read(out: Output, cluster: &ClusterArgs, args: &ReadBench) -> Result<Re
     let (measured, beside) = shown(out, loads, &args.load).await;
     let after = statuses(&clients[0], args.node.as_deref()).await;
     let mut report = Report::new("read", &args.load, args.clients, args.shards);
-    report.consistency = Some(args.consistency.to_string());
+    report.consistency = Some(consistency.to_string());
     report.node = args.node.clone();
     report.measured(&measured);
     if args.while_writing.is_some() {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
-use clap::{Arg, ArgAction, Args, Command, value_parser};
+use clap::{Arg, ArgAction, Args, Command};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use headwater_harness::accidents::Recovery;
@@ -16,8 +16,10 @@ use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::Snapshot;
 use headwater_protocol::{CommitMode, Consistency};
+use headwater_settings::number;
 use std::sync::Arc;
 
+use crate::arguments::number_in;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -48,16 +50,16 @@ const JUDGING_PART: u32 = 30;
 #[derive(Args, Debug)]
 pub(crate) struct ChaosArgs {
     /// Duration of the run, in seconds
-    #[arg(long, value_name = "N", default_value_t = 60)]
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = number)]
     seconds: u64,
     /// How many times to inject each fault, instead of running for --seconds
-    #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = number_in(1..=u64::MAX))]
     rounds: Option<u64>,
     /// Each client's pause between operations, in ms; a longer one saves CPU time and memory
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u64).range(1..=1000))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = number_in(1..=1000_u64))]
     pace_ms: u64,
     /// Seed of the fault schedule [default: random]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = number)]
     seed: Option<u64>,
     /// Commit mode; local skips the promotions that would lose writes
     #[arg(long, value_name = "MODE", default_value_t = CommitMode::Received(2))]

@@ -87,6 +87,13 @@ impl ClusterArgs {
         Ok(if nodes.is_empty() { vec![format!("127.0.0.1:{DEFAULT_PORT}")] } else { nodes })
     }
 
+    /// Warnings for variables that the user may expect to replace the local node.
+    pub(crate) fn ineffective_variables(&self) -> Vec<String> {
+        let is_local = self.nodes_if_any().is_ok_and(|nodes| nodes.is_empty());
+        let set = std::env::vars_os().filter(|(_, value)| is_local && !value.is_empty());
+        set.filter_map(|(name, _)| settings::ineffective(name.to_str()?)).collect()
+    }
+
     /// The configured nodes; may be empty.
     pub(crate) fn nodes_if_any(&self) -> Result<Vec<String>, Failure> {
         Ok(self.settings()?.nodes()?)
@@ -102,10 +109,15 @@ impl ClusterArgs {
         self.deadline.map_or_else(|| Ok(self.settings()?.deadline()?), Ok)
     }
 
+    /// The read level: `flag`, or else the configured one.
+    pub(crate) fn consistency(&self, flag: Option<Consistency>) -> Result<Consistency, Failure> {
+        flag.map_or_else(|| Ok(self.settings()?.consistency()?), Ok)
+    }
+
     /// A client, and the consistency of its reads.
     pub(crate) async fn connect(&self, read: &ReadArgs) -> Result<(Client, Consistency), Failure> {
         let settings = self.settings()?;
-        let consistency = read.consistency.map_or_else(|| settings.consistency(), Ok)?;
+        let consistency = self.consistency(read.consistency)?;
         let read_from = match read.readers.map_or_else(|| settings.readers(), Ok)? {
             Readers::Replicas => ReadFrom::Replicas,
             Readers::Rw => ReadFrom::Rw,

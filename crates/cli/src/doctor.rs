@@ -57,7 +57,7 @@ struct Report {
     checks: Vec<Check>,
 }
 
-/// Checks this machine, and the cluster if any nodes are named.
+/// Checks this machine, and the cluster of the named nodes or of the local node.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: DoctorArgs) -> Result<Exit, Failure> {
     let (nodes, identity, deadline) = (cluster.nodes_if_any()?, cluster.identity()?, cluster.deadline()?);
     let mut checks = machine::checks();
@@ -67,7 +67,11 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: DoctorArgs) ->
     let measured =
         tokio::task::spawn_blocking(move || [measure::fdatasync(&args.data_dir), measure::loopback()]);
     checks.extend(measured.await.map_err(|e| Failure::Failed(format!("a measurement failed: {e}")))?);
-    checks.extend(nodes::checks(nodes, identity, deadline).await?);
+    checks.extend(if nodes.is_empty() {
+        nodes::local_checks(cluster.nodes()?, identity, deadline).await?
+    } else {
+        nodes::checks(nodes, identity, deadline).await?
+    });
     let worst = checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Ok);
     let report = Report { worst, checks };
     out.emit(&report, || report.people(out))?;

@@ -19,6 +19,7 @@ mod shards;
 mod cas;
 mod append;
 mod truncate;
+mod warnings;
 mod watch;
 mod logs;
 mod import;
@@ -117,7 +118,11 @@ fn main() -> ExitCode {
         Cli::command().try_get_matches().unwrap_or_else(|error| arguments::escape_error(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let out = Output::new(cli.json);
+    warnings::print_as_notes(out);
     arguments::unused_flags(&Cli::command(), &matches).iter().for_each(|warning| out.note(warning));
+    if arguments::is_online(&matches) {
+        cli.cluster.ineffective_variables().iter().for_each(|warning| out.note(warning));
+    }
     let ended = match tokio::runtime::Runtime::new() {
         Ok(runtime) => {
             let ended = runtime.block_on(dispatch(out, &cli.cluster, cli.command));

@@ -2,7 +2,6 @@
 //!
 //! Invariant: no error quotes an endpoint as configured, because it may contain a password.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
@@ -125,7 +124,7 @@ fn merge(known: &mut Option<String>, encoded: &str) -> Result<(), &'static str> 
 }
 
 fn read(setting: &str, file: &Path) -> Result<String, String> {
-    match fs::read_to_string(file).as_ref().map(|text| text.trim_end_matches(['\r', '\n'])) {
+    match headwater_settings::file::read_text(file).as_ref().map(|text| text.trim_end_matches(['\r', '\n'])) {
         Ok("") => Err(format!("{setting}: {} is empty", file.display())),
         Ok(text) => Ok(text.into()),
         Err(error) => Err(format!("{setting}: cannot read {}: {error}", file.display())),
@@ -166,7 +165,7 @@ mod tests {
     fn errors_name_the_mistake_but_not_the_password() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
-        fs::write(&file, "sesame\n").unwrap();
+        std::fs::write(&file, "sesame\n").unwrap();
         let none = Security::default();
         let ca = Security { ca: Some(file.clone()), ..none.clone() };
         let cert = Security { cert: Some(file.clone()), ..none.clone() };

@@ -93,7 +93,7 @@ impl Coordinator {
         }
         if cluster.is_empty() || cluster.contains('/') {
             return Err(Error::Invalid(format!(
-                "invalid cluster name {cluster:?}: it must not be empty or contain a slash"
+                "invalid cluster name \"{cluster}\": it must not be empty or contain a slash"
             )));
         }
         let access = Access::new(endpoints, security).map_err(Error::Invalid)?;

@@ -1,4 +1,5 @@
 use headwater_protocol::Error;
+use headwater_protocol::text::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
 /// The codes by which PostgreSQL's clients know what went wrong.
@@ -94,8 +95,8 @@ impl SqlError {
             vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', code.into()), (b'M', message)];
         let more = [(b'D', detail), (b'H', hint), (b'P', position.map(|position| position.to_string()))];
         fields.extend(more.into_iter().filter_map(|(field, text)| Some((field, text?))));
-        // A zero ends a field.
-        fields.iter_mut().for_each(|(_, text)| text.retain(|character| character != '\0'));
+        // Clients print these fields to terminals and logs. Escaping also removes NUL, which would end a field.
+        fields.iter_mut().for_each(|(_, text)| *text = Message(&*text).to_string());
         fields
     }
 }

@@ -248,6 +248,9 @@ impl Session {
                     }
                 };
                 let name = self.settings.set(name, to)?;
+                if let Some(warning) = self.settings.warning(name) {
+                    self.note(warning, "WARNING");
+                }
                 self.report(name);
                 Ok(Outcome::Done(tag.into()))
             }

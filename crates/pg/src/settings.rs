@@ -131,11 +131,42 @@ impl Settings {
                 self.reads_only = switch(value).ok_or_else(invalid)?;
                 shown = on_off(self.reads_only).into();
             }
+            "synchronous_commit" if switch(value).is_none() => {
+                keyword(value, &["on", "off", "local", "remote_write", "remote_apply"])
+                    .map_err(|error| invalid().hint(error.to_string()))?;
+            }
+            "default_transaction_isolation" | "transaction_isolation" => {
+                keyword(value, &["read uncommitted", "read committed", "repeatable read", "serializable"])
+                    .map_err(|error| invalid().hint(error.to_string()))?;
+            }
+            "idle_in_transaction_session_timeout" | "idle_session_timeout" | "lock_timeout" => {
+                time(value).ok_or_else(invalid)?;
+            }
             SEARCH_PATH => self.search_path = schemas(value),
             _ => {}
         }
         self.changed.insert(name, shown);
         Ok(name)
+    }
+
+    /// A warning if the setting's value requests something that the node does not do.
+    pub(crate) fn warning(&self, name: &str) -> Option<SqlError> {
+        let (name, value) = self.get(name)?;
+        let hint = match name {
+            "synchronous_commit" if keyword(value, &["remote_write", "remote_apply"]).is_ok() => {
+                "The node setting `commit` decides which replicas a write waits for."
+            }
+            "idle_in_transaction_session_timeout" | "idle_session_timeout" if !time(value)?.is_zero() => {
+                "Idle sessions are not closed."
+            }
+            _ => return None,
+        };
+        Some(SqlError::new("01000", format!("parameter \"{name}\" has no effect")).hint(hint))
+    }
+
+    /// The [warnings](Settings::warning) of all settings.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = SqlError> {
+        self.changed.keys().filter_map(|name| self.warning(name))
     }
 
     /// Takes the settings among a client's first words: those of their own, and what `options` has (`-c name=value`, `--name=value`).
@@ -193,7 +224,11 @@ fn switch(text: &str) -> Option<bool> {
 
 /// Milliseconds, or a number with a unit.
 fn time(text: &str) -> Option<Duration> {
-    text.trim().parse().map(Duration::from_millis).ok().or_else(|| duration(text).ok())
+    text.trim().parse().map(Duration::from_millis).ok().or_else(|| {
+        let fractional =
+            text.trim().parse().ok().and_then(|ms: f64| Duration::try_from_secs_f64(ms / 1e3).ok());
+        fractional.or_else(|| duration(text).ok())
+    })
 }
 
 /// Settings as on a server's command line; a backslash keeps a space from ending one.
@@ -216,7 +251,7 @@ fn options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
             None => word,
         };
         let (name, value) = option.split_once('=').ok_or_else(|| {
-            SqlError::new(sqlstate::SYNTAX, format!("options: expected -c name=value, not {option:?}"))
+            SqlError::new(sqlstate::SYNTAX, format!("options: expected -c name=value, not \"{option}\""))
         })?;
         options.push((name.replace('-', "_"), value.to_owned()));
     }
@@ -258,10 +293,19 @@ mod tests {
             ("statement_timeout", "soon", sqlstate::BAD_PARAMETER),
             ("standard_conforming_strings", "off", sqlstate::NOT_SUPPORTED),
             ("default_transaction_read_only", "perhaps", sqlstate::BAD_PARAMETER),
+            ("synchronous_commit", "remote", sqlstate::BAD_PARAMETER),
+            ("transaction_isolation", "snapshot", sqlstate::BAD_PARAMETER),
+            ("lock_timeout", "soon", sqlstate::BAD_PARAMETER),
             ("work_memory", "1", sqlstate::NO_SETTING),
         ] {
             assert_eq!(settings.set(name, value).unwrap_err().code, code, "{name}");
         }
+    }
+
+    #[test]
+    fn a_time_without_a_unit_is_in_milliseconds() {
+        let times = ["5000", "5000.0", "5 S", "-1", "inf"].map(|text| time(text).map(|time| time.as_secs()));
+        assert_eq!(times, [Some(5), Some(5), Some(5), None, None]);
     }
 
     /// asyncpg has quotes around it.

@@ -109,6 +109,9 @@ pub(crate) async fn welcome(
     ] {
         tell(name, value);
     }
+    for warning in session.settings.warnings() {
+        wire.put(PgWireBackendMessage::NoticeResponse(warning.notice("WARNING")));
+    }
     wire.put(PgWireBackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret))));
     wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(TransactionStatus::Idle)));
     Ok(Ok(Arrival::Session(Box::new(session), cancellable)))

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
+use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 
 use crate::error::{SqlError, sqlstate};
@@ -173,12 +174,12 @@ fn duplicate(append: &Append, shard: &[u8], seqno: i64) -> SqlError {
     )
     .detail(format!(
         "Key (shard, sequence_number)=({}, {seqno}) already exists.",
-        String::from_utf8_lossy(shard)
+        Name(&String::from_utf8_lossy(shard))
     ))
 }
 
 fn hole(shard: &[u8], seqno: i64, why: &str) -> SqlError {
-    let shard = String::from_utf8_lossy(shard);
+    let shard = Name(&String::from_utf8_lossy(shard)).to_string();
     SqlError::new(sqlstate::CHECK, format!("entry {seqno} of {shard} would leave a gap: {why}"))
         .detail("A shard's sequence numbers are consecutive; each write must add the next one.")
 }

@@ -32,7 +32,7 @@ pub enum InvalidCommitMode {
     Replicas(u8),
     /// The text is not a commit mode.
     #[error(
-        "expected local, received N, flushed N or applied N, with N from 1 to {COMMIT_REPLICAS_MAX}, not {0:?}"
+        "expected local, received N, flushed N or applied N, with N from 1 to {COMMIT_REPLICAS_MAX}, not \"{0}\""
     )]
     Text(String),
 }

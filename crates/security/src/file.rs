@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use headwater_protocol::text::{Message, Name};
+use headwater_settings::file;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use thiserror::Error;
@@ -32,19 +33,8 @@ impl SecurityError {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, SecurityError> {
-    let bytes = std::fs::read(path).map_err(|error| SecurityError::new(path, error))?;
-    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes[..] {
-        return Err(SecurityError::new(path, "the file is UTF-16; save it as UTF-8"));
-    }
-    Ok(bytes)
-}
-
 pub(crate) fn read_text(path: &Path) -> Result<String, SecurityError> {
-    String::from_utf8(read(path)?).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        SecurityError::after(path, before, "invalid UTF-8; save the file as UTF-8 text")
-    })
+    file::read_text(path).map_err(|error| SecurityError::new(path, error))
 }
 
 /// The certificates in a PEM file; at least one.
@@ -54,8 +44,9 @@ pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
 
 /// The sections of type `T` in a PEM file; at least one. `expected` names the type in errors.
 pub(crate) fn read_pem<T: PemObject>(path: &Path, expected: &str) -> Result<Vec<T>, SecurityError> {
+    let bytes = file::read(path).map_err(|error| SecurityError::new(path, error))?;
     // Concatenated files may each start with a BOM.
-    let text = String::from_utf8_lossy(&read(path)?).replace(BOM, "");
+    let text = String::from_utf8_lossy(&bytes).replace(BOM, "");
     // The parser's own errors quote the file, which may hold a key.
     let found = match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
         Ok(sections) if !sections.is_empty() => return Ok(sections),

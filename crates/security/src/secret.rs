@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use tracing::warn;
+
 use crate::SecurityError;
 use crate::file::{BOM, read_text};
 
@@ -15,8 +17,10 @@ const ALSO_ACCEPT: &str = "also-accept:";
 /// A BOM stays in the secret: SCRAM's normalization (RFC 4013) removes it.
 fn read_secrets(path: &Path, check: fn(&str) -> Result<(), String>) -> Result<Vec<String>, SecurityError> {
     let text = read_text(path)?;
+    // ASCII case folding keeps every offset.
+    let folded = text.to_ascii_lowercase();
     // Otherwise a secret that is commented out would silently stay valid.
-    for (at, _) in text.match_indices(ALSO_ACCEPT) {
+    for (at, _) in folded.match_indices(ALSO_ACCEPT) {
         if !text[..at].trim_end_matches([' ', '\t']).ends_with('\n') {
             let why = format!(
                 "`{ALSO_ACCEPT}` must start a line after the first secret; to revoke a secret, delete it"
@@ -25,10 +29,18 @@ fn read_secrets(path: &Path, check: fn(&str) -> Result<(), String>) -> Result<Ve
         }
     }
     let mut start = 0;
-    let secrets = text.split(ALSO_ACCEPT).map(|part| {
-        check(part.trim()).map_err(|why| SecurityError::after(path, &text.as_bytes()[..start], &why))?;
+    let secrets = folded.split(ALSO_ACCEPT).map(|part| {
+        let secret = text[start..start + part.len()].trim();
+        check(secret).map_err(|why| SecurityError::after(path, &text.as_bytes()[..start], &why))?;
+        // Only a warning, because release 0.1.0 accepts such a secret.
+        if secret.contains('\n') || secret.starts_with('#') {
+            warn!(
+                file = %path.display(),
+                "all text in the secret file is part of the secret, including comments and further lines"
+            );
+        }
         start += part.len() + ALSO_ACCEPT.len();
-        Ok(part.trim().to_owned())
+        Ok(secret.to_owned())
     });
     secrets.collect()
 }

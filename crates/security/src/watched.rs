@@ -78,7 +78,8 @@ impl<T> Watched<T> {
         }
         match (self.read)() {
             Ok(value) => {
-                info!(files = ?self.files, "credentials reloaded");
+                let files = Vec::from_iter(self.files.iter().map(|file| file.to_string_lossy())).join(", ");
+                info!(%files, "credentials reloaded");
                 seen.generation += 1;
                 (seen.value, seen.stamps) = (Arc::new(value), stamps);
                 seen.error = None;

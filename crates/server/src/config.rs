@@ -1,15 +1,16 @@
 //! All settings of a node.
 
+mod warnings;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
-use headwater_settings::{Given, de, is_off};
+use headwater_settings::{Given, de, switch};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
-use tracing::warn;
 
 use crate::Program;
 
@@ -89,23 +90,8 @@ impl Config {
         let about = format!("A Headwater node. With an empty data directory, it {action}.");
         let command = clap::Command::new(program.name()).about(about);
         let (config, given) = load_with_sources(command, args, variables, ALL_SETTINGS, &defaults)?;
-        config.validate().map_err(|error| ConfigError(given.annotate(&error.0)))?;
+        config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
-    }
-
-    /// Logs each word for off that [`headwater_settings::path`] has kept as a path.
-    pub(crate) fn warn_of_ambiguous_paths(&self) {
-        let values = serde_json::to_value(self).unwrap_or_default();
-        for &Setting(setting, placeholder, _) in ALL_SETTINGS.iter().copied().flatten() {
-            if let Some(path) = values[setting].as_str().filter(|path| is_off(path))
-                && (placeholder == "FILE" || placeholder.starts_with("DIR") && path != "none")
-            {
-                warn!(
-                    setting,
-                    path, "setting not disabled, because this path exists; prefix it with ./ or move it away"
-                );
-            }
-        }
     }
 
     fn new(name: &str, listen: &str) -> Config {
@@ -141,8 +127,13 @@ impl Config {
         security
     }
 
-    fn validate(&self) -> Result<(), ConfigError> {
+    fn validate(&self, given: &Given) -> Result<(), ConfigError> {
         self.common.validate()?;
+        // `Anonymous` reads off as `local`, which is the same only with a secret.
+        let anonymous = given.get("anonymous", |value| de::parsed(value, switch));
+        if matches!(anonymous, Ok(Some(false))) && self.common.secret_file.is_none() {
+            return Err(ConfigError("anonymous: off needs secret_file, to authenticate clients".into()));
+        }
         if self.etcd_endpoints().next().is_none() && self.etcd_security() != Security::default() {
             return Err(ConfigError(
                 "etcd_user, etcd_password_file, etcd_tls_ca, etcd_tls_cert and etcd_tls_key need `etcd`"

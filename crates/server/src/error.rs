@@ -41,9 +41,15 @@ impl RunError {
     pub(crate) fn explain(self, given: &Given) -> String {
         let message = match self {
             RunError::Config(error) | RunError::Server(ServerError::Config(error)) => error.0,
-            RunError::Server(ServerError::Listen { .. }) => format!("listen: {self}"),
+            RunError::Server(ServerError::Listen { .. })
+            | RunError::Reign(ReignError::Server(ServerError::Listen { .. }))
+            | RunError::Ro(RoError::Server(ServerError::Listen { .. })) => format!("listen: {self}"),
+            RunError::Log(OpenError::OtherCluster { .. })
+            | RunError::Reign(ReignError::Log(OpenError::OtherCluster { .. }))
+            | RunError::Ro(RoError::Open(OpenError::OtherCluster { .. })) => format!("cluster: {self}"),
             RunError::Server(ServerError::ReadyFile { .. }) => format!("ready_file: {self}"),
             RunError::Archive(_) => format!("archive: {self}"),
+            RunError::Etcd(headwater_coordination::Error::Invalid(why)) if why.starts_with("etcd_") => why,
             RunError::Etcd(headwater_coordination::Error::Invalid(_)) => self.to_string(),
             _ => return self.to_string(),
         };

@@ -85,7 +85,9 @@ enum Role {
 }
 
 fn run(program: Program, config: Config) -> Result<(), RunError> {
-    config.warn_of_ambiguous_paths();
+    for (setting, why) in config.warnings() {
+        warn!(setting, why, "suspicious setting");
+    }
     exit_on_panic();
     raise_open_files();
     if config.common.fsync == Fsync::Off {

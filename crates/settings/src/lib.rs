@@ -13,6 +13,7 @@
 mod address;
 #[cfg(feature = "sources")]
 pub mod de;
+pub mod file;
 #[cfg(feature = "sources")]
 mod given;
 pub mod path;

@@ -29,9 +29,16 @@ impl From<String> for InvalidValue {
 
 /// Parses a duration with a unit: `500ms`, `1.5 s`, `1h 30m`. `1M` is a month and `1m` a minute.
 pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
-    humantime::parse_duration(text.trim())
-        .or_else(|_| humantime::parse_duration(&text.trim().to_ascii_lowercase()))
-        .map_err(|_| InvalidValue::expected("a duration with a unit, such as 500ms, 10s or 1h", text))
+    if let Ok(duration) = humantime::parse_duration(text.trim()) {
+        return Ok(duration);
+    }
+    let folded = humantime::parse_duration(&text.trim().to_ascii_lowercase())
+        .map_err(|_| InvalidValue::expected("a duration with a unit, such as 500ms, 10s or 1h", text))?;
+    // Among other capitals, `M` may be either: compare `1Y 6M` with `1H 30M`.
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(InvalidValue::expected("min or months in place of the ambiguous M", text));
+    }
+    Ok(folded)
 }
 
 /// Parses a size: `4096`, `64KiB`, `1.5 GB`, `256Mi`. Units with an `i` are powers of 1024, the others of 1000.
@@ -102,6 +109,15 @@ mod tests {
             assert!(duration(text).is_err() && bytes(text).is_err() && number(text).is_err(), "{text}");
         }
         assert!(duration("500").unwrap_err().to_string().contains("unit"));
+    }
+
+    #[test]
+    fn months_never_become_minutes() {
+        assert_eq!(duration("6M 15d"), Ok(Duration::from_secs(6 * 2_630_016 + 15 * 86_400)));
+        assert_eq!(duration("6 MONTHS 15D"), duration("6M 15d"));
+        for text in ["6M 15D", "1Y6M", "1H 30M"] {
+            assert!(duration(text).unwrap_err().to_string().contains("ambiguous"), "{text}");
+        }
     }
 
     #[test]

@@ -208,3 +208,36 @@ async fn a_listing_can_be_longer_than_one_response() {
         assert!(listing["shards"] == serde_json::json!(names[1..end]), "--limit {limit}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_takes_the_read_level_from_the_file_and_export_takes_a_prefix() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (config, export) = (cluster.dir.path().join("cli.toml"), cluster.dir.path().join("export"));
+    fs::write(&config, "consistency = 'eventual'\ndeadline = '60s'").unwrap();
+    let run = async |line: &str| {
+        let (code, report) = headwater(
+            &cluster,
+            &Vec::from_iter(["--config", config.to_str().unwrap()].into_iter().chain(line.split(' '))),
+        )
+        .await;
+        assert_eq!(code, 0, "{line}: {report}");
+        report
+    };
+    let brief = "--seconds 0.2 --warmup 0 --shards 2";
+    run(&format!("bench cas {brief} --truncate-every 2")).await;
+    let read = run(&format!("bench read {brief} --op scan --scan-limit 3")).await;
+    assert_eq!(read["consistency"], "eventual");
+    let exported = run(&format!("export {} --prefix bench/read/", export.display())).await;
+    let names = exported["shards"].as_array().unwrap().iter().map(|shard| shard["shard"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(names), ["bench/read/0", "bench/read/1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_promotion_needs_no_quorum() {
+    let mut cluster = Cluster::start_of_equals(&[("commit", "flushed 1")], &["tcp", "tcp"]).await;
+    cluster.rw.kill();
+    cluster.ros[1].kill();
+    assert_eq!(headwater(&cluster, &["promote", "--to", "ro0"]).await.0, 1);
+    let (code, report) = headwater(&cluster, &["promote", "--force", "--to", "ro0"]).await;
+    assert_eq!((code, &report["name"], &report["fenced"]), (0, &"ro0".into(), &false.into()), "{report}");
+}

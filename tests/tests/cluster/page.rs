@@ -141,3 +141,13 @@ async fn the_page_shows_read_leases() {
     assert_eq!(browser.complaints(), [""; 0]);
     load.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_escapes_names() {
+    let cluster =
+        Cluster::start(&[("http-listen", "127.0.0.1:0"), ("cluster", "<b>\n\x1b\u{202e}")], &[]).await;
+    let mut browser = page(&cluster.rw).await;
+    until_headline(&mut browser, "All is well").await;
+    assert_eq!(browser.eval("byId('cluster').textContent"), r"Headwater: <b>\n\x1b\xe2\x80\xae");
+}

@@ -165,3 +165,86 @@ async fn sql_set_accepts_the_same_spellings() {
         client.batch_execute(&format!("SET {setting}")).await.expect(setting);
     }
 }
+
+#[test]
+fn the_default_node_is_checked_and_misleading_variables_are_named() {
+    let Some(shell) = in_new_network("sh") else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let script = r#"HEADWATER_NODE=other "$CLI" --deadline 60s append s text
+        HEADWATER_CONFIG=node.toml "$CLI" --deadline 60s --nodes 127.0.0.1 head s
+        "$CLI" --deadline 60s --json doctor"#;
+    let output = with_node(shell, dir.path(), "", script);
+    assert!(
+        output.contains("ignores HEADWATER_NODE ") && !output.contains("ignores HEADWATER_CONFIG"),
+        "{output}"
+    );
+    assert!(output.contains("node 127.0.0.1:7600"), "{output}");
+}
+
+#[test]
+fn secrets_are_read_as_people_store_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let secret = "0123456789abcdef";
+    fs::write(dir.path().join("secret"), format!("# the cluster secret\n{secret}\nAlso-Accept: {secret}\n"))
+        .unwrap();
+    let script = format!(
+        r#"HEADWATER_SECRET=$'{secret}\r\n' "$CLI" --deadline 60s --nodes "$(cat ready)" --user node append s text"#
+    );
+    let output =
+        with_node(Command::new("bash"), dir.path(), "--listen 127.0.0.1:0 --secret-file secret", &script);
+    assert!(output.contains("including comments and further lines"), "{output}");
+}
+
+#[tokio::test]
+async fn later_start_up_errors_name_the_setting_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::rw(dir.path(), "rw");
+    node.start().await;
+    node.kill();
+    let address = node.address().to_owned();
+    node.set("etcd", &address).set("etcd-ttl", "100ms").spawn();
+    node.exited().await;
+    node.unset("etcd").set("cluster", "other").spawn();
+    node.exited().await;
+    for expected in [": etcd_ttl (flag --etcd-ttl) must be", "cluster (flag --cluster)"] {
+        assert!(node.log().contains(expected), "{expected}: {}", node.log());
+    }
+    assert!(!node.log().contains("(flag --etcd)"), "{}", node.log());
+}
+
+/// Release 0.1.0 advertised IP addresses, so scripts may use them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_found_by_any_spelling_of_its_address() {
+    let mut cluster = Cluster::start_of_equals(&[], &["tcp", "tcp"]).await;
+    let [promoted_ip, removed] = [0, 1].map(|i| cluster.ros[i].address().to_owned());
+    for ro in &mut cluster.ros {
+        ro.kill();
+        ro.set("advertise", "localhost").start().await;
+    }
+    cluster.all_attached().await;
+    let client = cluster.client().await;
+    let promoted = hand_over(&client, &promoted_ip).await;
+    assert_eq!(promoted.result().name, "ro0");
+    cluster.settled(promoted.epoch).await;
+    cluster.ros[1].kill();
+    cluster.ros[0]
+        .until("ro1 has detached", |status| status.replicas.iter().all(|ro| ro.name != "ro1"))
+        .await;
+    client.forget(&removed.replace("127.0.0.1", "LOCALHOST")).await.unwrap();
+    assert_eq!(cluster.ros[0].status().await.members.nodes.len(), 2);
+}
+
+#[tokio::test]
+async fn sql_settings_without_an_effect_cause_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::rw(dir.path(), "rw");
+    node.set("pg-listen", "127.0.0.1:0").start().await;
+    let url = format!("postgres://ann@{}/headwater", node.status().await.doors.pg.unwrap());
+    let mut psql = Command::new("psql");
+    psql.env("PGOPTIONS", "-c idle_session_timeout=5min -c synchronous_commit=local");
+    let output = psql.args([&url, "-Xc", "SET synchronous_commit = remote_apply"]).output().unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    for name in ["idle_session_timeout", "synchronous_commit"] {
+        assert_eq!(text.matches(&format!("\"{name}\" has no effect")).count(), 1, "{text}");
+    }
+}

@@ -140,3 +140,29 @@ async fn user_names() {
     rw.logged("FORGED").await;
     assert_escaped(&rw.log());
 }
+
+#[test]
+fn a_nodes_argument_errors() {
+    let output = Command::new(program("rw-node")).arg(format!("--{ODD}")).output().unwrap();
+    assert!(printed(output, 2).contains("FORGED"));
+}
+
+#[tokio::test]
+async fn sql_errors() {
+    let cluster = Cluster::start(&[("pg-listen", "127.0.0.1:0")], &[]).await;
+    printed(run(cluster.dir.path(), &cluster.rw, "append @ x"), 0);
+    let url = format!("postgres://ann@{}/headwater", cluster.rw.status().await.doors.pg.unwrap());
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let literal = ODD.replace('\'', "''");
+    for (statement, expected) in [
+        (format!("INSERT INTO consensus VALUES ('{literal}', 0, 'x')"), PRINTED),
+        (format!("INSERT INTO consensus VALUES ('{literal}', 5, 'x')"), PRINTED),
+        (format!("SET statement_timeout = '{literal}'"), "FORGED"),
+    ] {
+        let error = client.batch_execute(&statement).await.unwrap_err();
+        let text = error.as_db_error().unwrap().to_string();
+        assert_escaped(&text);
+        assert!(text.contains(expected), "{text}");
+    }
+}

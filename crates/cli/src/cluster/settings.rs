@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_protocol::Consistency;
 use headwater_security::Identity;
-use headwater_settings::{Given, SettingError, Source, de};
+use headwater_settings::{Given, SettingError, Source, de, file};
 
 use super::{ClusterArgs, Readers};
 use crate::failure::Failure;
@@ -22,6 +22,14 @@ impl From<SettingError> for Failure {
     }
 }
 
+/// A warning if `variable` looks like an attempt to select a cluster, which it does not.
+pub(super) fn ineffective(variable: &str) -> Option<String> {
+    let key = variable.strip_prefix("HEADWATER_")?;
+    ["CONFIG", "NODE", "HOST", "HOSTS", "ENDPOINT", "ENDPOINTS", "ADDRESS", "URL"].contains(&key).then(|| {
+        format!("warning: this command ignores {variable} and uses the local node; set HEADWATER_NODES")
+    })
+}
+
 /// Each value is parsed when a command needs it.
 #[derive(Debug)]
 pub(super) struct Settings(Given);
@@ -33,7 +41,7 @@ impl Settings {
     ) -> Result<Settings, Failure> {
         let mut given = Given::new(KEYS);
         if let Some(path) = &args.config {
-            given.add_file(path, &std::fs::read_to_string(path).map_err(Failure::file("read", path))?)?;
+            given.add_file(path, &file::read_text(path).map_err(Failure::file("read", path))?)?;
         }
         given.add_variables(variables, |key| !VARIABLES.contains(&key), |key| key == "user")?;
         given.add_flag("nodes", (!args.nodes.is_empty()).then(|| args.nodes.join(",")));
@@ -70,10 +78,13 @@ impl Settings {
             (given.get("user", de::optional_text)?.flatten(), given.file("secret_file")?);
         let file_wins =
             secret_file.is_some() && !matches!(given.source("secret_file"), Some(Source::File(..)));
-        let secret = std::env::var(SECRET_VARIABLE).ok().filter(|secret| !secret.is_empty() && !file_wins);
+        let secret = std::env::var(SECRET_VARIABLE).unwrap_or_default();
+        // A variable that was filled from a file often ends with its line break.
+        let secret =
+            Some(secret.trim_end_matches(['\r', '\n'])).filter(|text| !text.is_empty() && !file_wins);
         let identity = Identity::default();
         let identity = match (user, secret, secret_file) {
-            (Some(user), Some(secret), _) => identity.user(&user, &secret),
+            (Some(user), Some(secret), _) => identity.user(&user, secret),
             (Some(user), None, Some(path)) => identity.user_from_file(&user, &path).map_err(|error| {
                 Failure::file("read", &path)(std::io::Error::other(given.invalid("secret_file", error.why)))
             })?,

@@ -45,6 +45,8 @@ fn files_and_flags_accept_ordinary_spellings() {
     for line in [
         "head|s|--from=RW|--consistency=at_least 4,096",
         "bench|read|--op=Scan|--payload=1KiB|--seconds=1m|--commit=Received:1|--node=a",
+        "bench|cas|--shards=1,000|--rate=10_000|--truncate-every=1_000|--connections= 2",
+        "chaos|--pace-ms=1,000|--seconds=1,800|--seed=1_000",
         "chaos|--only=Kill-RW, storm|--read-lease=true",
     ] {
         let flags = Vec::from_iter(line.split('|').chain(["--deadline=2S"]));

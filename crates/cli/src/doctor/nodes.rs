@@ -6,14 +6,30 @@ use headwater_client::{Client, ClientError, Connection, Options};
 use headwater_protocol::status::{NodeStatus, Problem, ProblemKind, Role, cluster_problems};
 use headwater_protocol::text::Name;
 use headwater_security::Identity;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-use super::{Check, rdma};
+use super::{Check, Verdict, rdma};
 use crate::failure::Failure;
 use crate::status::role;
 use crate::units;
 
 /// Round trips that are timed to each node.
 const ROUND_TRIPS: usize = 20;
+
+/// Nothing if no local node listens, and never a failure: `doctor` also checks hosts before a node is set up.
+pub(super) async fn local_checks(
+    local: Vec<String>,
+    identity: Identity,
+    deadline: Duration,
+) -> Result<Vec<Check>, Failure> {
+    if !matches!(timeout(deadline, TcpStream::connect(&local[0])).await, Ok(Ok(_))) {
+        return Ok(Vec::new());
+    }
+    let mut checks = checks(local, identity, deadline).await?;
+    checks.iter_mut().for_each(|check| check.verdict = check.verdict.min(Verdict::Warn));
+    Ok(checks)
+}
 
 pub(super) async fn checks(
     named: Vec<String>,

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use clap::{Arg, ArgAction, Command};
+use headwater_protocol::text::Message;
 use headwater_settings::{Given, de};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,7 +45,12 @@ pub fn load_with_sources<C: Serialize + DeserializeOwned>(
 ) -> Result<(C, Given), ConfigError> {
     let shown = serde_json::to_value(defaults).map_err(|error| ConfigError(error.to_string()))?;
     let command = with_flags(command, settings, &shown);
-    let flags = command.clone().get_matches_from(args);
+    let args = Vec::from_iter(args);
+    let flags = command.clone().try_get_matches_from(&args).unwrap_or_else(|error| {
+        // The error quotes an argument, so reproduce it with escaped ones.
+        let escaped = args.iter().map(|arg| Message(arg.to_string_lossy()).to_string());
+        command.clone().try_get_matches_from(escaped).err().unwrap_or(error).exit()
+    });
     if flags.get_flag(MAN) {
         let mut page = Vec::new();
         let printed =
@@ -76,7 +82,7 @@ fn read(path: &Path) -> io::Result<String> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    std::fs::read_to_string(path)
+    headwater_settings::file::read_text(path)
 }
 
 fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Command {

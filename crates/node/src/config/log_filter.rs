@@ -26,6 +26,8 @@ impl LogFilter {
         let expected = "off, error, warn, info, debug, trace, or a filter such as warn,headwater_wal=debug";
         let invalid = || InvalidValue::expected(expected, text);
         let (mut directives, mut unknown, mut selects) = (Vec::new(), Vec::new(), false);
+        // Whether the filter selects only libraries or partial names, which may never log.
+        let mut selects_other = false;
         for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
             if directive.contains('[') {
                 // Selects by span or field.
@@ -40,15 +42,16 @@ impl LogFilter {
                 let level = level(word).ok_or_else(invalid)?;
                 directives.push(format!("{target}={level}"));
                 match is_known(&target) {
-                    true => selects |= level != LevelFilter::OFF,
+                    true if is_own(&target) => selects |= level != LevelFilter::OFF,
+                    true => selects_other |= level != LevelFilter::OFF,
                     false => unknown.push(target),
                 }
             }
         }
-        if !selects && !unknown.is_empty() {
+        if !selects && !selects_other && !unknown.is_empty() {
             return Err(invalid());
         }
-        // A filter such as `h2=off` only makes exceptions to the default level.
+        // A filter such as `h2=off` or `h2=debug` only makes exceptions to the default level.
         if !selects && !directives.iter().any(|directive| directive == "off") {
             directives.insert(0, "info".into());
         }
@@ -66,6 +69,12 @@ fn level(word: &str) -> Option<LevelFilter> {
         word if is_off(word) => Some(LevelFilter::OFF),
         word => word.parse().ok(),
     }
+}
+
+/// Whether `target` is all of Headwater, one of its crates or a module of one.
+fn is_own(target: &str) -> bool {
+    let name = target.split("::").next().unwrap_or(target);
+    name == "headwater" || CRATES.split(' ').any(|own| name.strip_prefix("headwater_") == Some(own))
 }
 
 /// A target matches every module path that starts with it.

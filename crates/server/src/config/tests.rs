@@ -44,7 +44,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
-    ("anonymous", &["Local => local", "toml:true => on", "no => local"], &["all"]),
+    ("anonymous", &["Local => local", "toml:true => on"], &["all", "no", "toml:false"]),
     ("rdma", &["AUTO => auto", "toml:false => off", "None => off", " Rxe0 => Rxe0"], &["toml:[]"]),
     ("transport", &["TCP => tcp", " Shm => shm"], &["udp"]),
     ("commit_when_short", &["Refuse => refuse"], &["drop"]),
@@ -82,6 +82,9 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
             "headwater => headwater=trace",
             "headwater_wal::flush=debug => headwater_wal::flush=debug",
             "h2=off => info,h2=off",
+            "tracing => info,tracing=trace",
+            "headwater_cli=debug => info,headwater_cli=debug",
+            "off,h2=debug => off,h2=debug",
             "info,other=off => info,other=off",
             "[request]=debug => [request]=debug",
         ],
@@ -172,4 +175,30 @@ fn flags_override_variables_which_override_the_file() {
     assert_eq!([&common.name, &common.cluster, &common.archive], ["7", "variable", "file"]);
     assert_eq!(common.data_dir(), Some("headwater-7".into()));
     assert_eq!(Common { data_dir: Some("none".into()), ..common }.data_dir(), None);
+}
+
+#[test]
+fn anonymous_access_can_be_off_with_a_secret() {
+    assert_eq!(load("anonymous = false\nsecret_file = 'secret'", &[], &[]).unwrap()["anonymous"], "local");
+}
+
+#[test]
+fn values_that_are_probably_mistakes_cause_a_warning() {
+    let warned = |file: &str| {
+        let config = Config::deserialize(load(file, &[], &[]).unwrap()).unwrap();
+        Vec::from_iter(config.warnings().into_iter().map(|(setting, _)| setting)).join(" ")
+    };
+    for (file, setting) in [
+        ("", ""),
+        ("data_dir = '~/data'", "data_dir"),
+        ("archive = \"backup\\r\"", "archive"),
+        ("users = ' users.toml'", "users"),
+        ("connections_max = 0", "connections_max"),
+        ("tls_ca = 'ca'", "tls_ca"),
+        ("tls_cert = 'cert'", ""),
+        ("tls_cert = 'cert'\npeers = 'a'", "tls_cert"),
+        ("tls_cert = 'cert'\npeers = 'a'\ntls_ca = 'ca'", ""),
+    ] {
+        assert_eq!(warned(file), setting, "{file}");
+    }
 }

@@ -1,0 +1,49 @@
+//! Values that are probably mistakes. They are not errors, because release 0.1.0 accepts them.
+
+use headwater_node::config::Setting;
+use headwater_settings::is_off;
+
+use super::{ALL_SETTINGS, Config};
+
+impl Config {
+    /// Each doubtful setting, and why.
+    pub(crate) fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        let values = serde_json::to_value(self).unwrap_or_default();
+        let paths = ALL_SETTINGS.iter().copied().flatten().filter_map(|&Setting(setting, placeholder, _)| {
+            let path = values[setting].as_str()?;
+            let is_path = placeholder == "FILE" || placeholder.starts_with("DIR") && path != "none";
+            Some((setting, path_warning(path).filter(|_| is_path)?))
+        });
+        let common = &self.common;
+        let has_peers = self.ro.peers().chain(self.ro.rw()).next().is_some();
+        let others = [
+            (common.connections_max == 0, "connections_max", "0 rejects all clients; it is not unlimited"),
+            (
+                common.tls_ca.is_some() && common.tls_cert.is_none(),
+                "tls_ca",
+                "nodes that use TLS cannot connect to this one; also set tls_cert and tls_key",
+            ),
+            (
+                common.tls_cert.is_some() && common.tls_ca.is_none() && has_peers,
+                "tls_cert",
+                "this node cannot connect to remote nodes that require TLS; also set tls_ca",
+            ),
+        ];
+        let others =
+            others.into_iter().filter_map(|(applies, setting, why)| applies.then_some((setting, why)));
+        paths.chain(others).collect()
+    }
+}
+
+fn path_warning(path: &str) -> Option<&'static str> {
+    if is_off(path) {
+        // `headwater_settings::path` has kept it as a path.
+        Some("setting not disabled, because this path exists; prefix it with ./ or move it away")
+    } else if path.starts_with('~') {
+        Some("~ is not expanded to a home directory; use an absolute path")
+    } else if path.trim() != path {
+        Some("the path starts or ends with whitespace, which is part of its name")
+    } else {
+        None
+    }
+}
