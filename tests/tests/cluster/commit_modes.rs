@@ -205,7 +205,7 @@ async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
     let began = Instant::now();
     let strong = tokio::spawn({
         let client = client.with_commit(CommitMode::Flushed(1));
-        async move { unknown(&client, "strong", 0, "by one RO").await }
+        async move { unknown(&client, "strong", 0, "on the RW and on one RO").await }
     });
     cluster.rw.until("it is in the log", |s| s.positions.appended > before).await;
     write(&long, "weak", 0).await.unwrap();

@@ -3,6 +3,7 @@
 mod commands;
 mod examples;
 mod links;
+mod log_lines;
 mod page;
 mod reference;
 mod syntax;

@@ -1,5 +1,8 @@
 //! Every command in a shell block runs, or is exempt for a stated reason. A scenario supplies the steps that its page gives in prose.
 
+use headwater_tests::cluster::eventually;
+use serde_json::Value;
+
 use super::page::{Page, runnable};
 use super::{manual, read};
 
@@ -21,6 +24,7 @@ scenarios! {
     quickstart: "docs/quickstart.md",
     backup: "docs/backup.md",
     deploy: "docs/deploy.md",
+    etcd: "docs/etcd.md",
     postgres: "docs/postgres.md",
     read_leases: "docs/read-leases.md",
     runbooks: "docs/runbooks.md",
@@ -91,6 +95,24 @@ async fn deploy(page: &mut Page) {
         "ro-node --config node.toml --data-dir 3 --name node-3 --listen 10.0.0.3:7600",
     ];
     page.terminal.start(&nodes).await;
+}
+
+/// Fills etcd's quota with old revisions of one key, and expects the page's commands to make it writable again.
+async fn etcd(page: &mut Page) {
+    let put = "head -c 200000 /dev/zero | etcdctl put key";
+    let terminal = &mut page.terminal;
+    terminal.succeed("export ETCDCTL_COMMAND_TIMEOUT=60s").await;
+    let urls = "--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379";
+    terminal.succeed(&format!("etcd {urls} --quota-backend-bytes 2000000 &>>~/.log &")).await;
+    eventually("etcd serves", async || (terminal.run("etcdctl get key", "").await.0 == 0).then_some(()))
+        .await;
+    terminal.succeed(&format!("for i in $(seq 200); do {put} || break; done")).await;
+    assert!(terminal.succeed("etcdctl alarm list").await.contains("NOSPACE"));
+    let status: Value = serde_json::from_str(&terminal.succeed("etcdctl get other -w json").await).unwrap();
+    page.replace("REVISION", &status["header"]["revision"].to_string());
+    page.run_until("alarm disarm").await;
+    page.run_next().await;
+    page.terminal.succeed(put).await;
 }
 
 async fn postgres(page: &mut Page) {

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use headwater_tests::cluster::report_skipped;
+
 use super::commands::{Example, blocks, examples, program_of};
 use super::read;
 use super::terminal::Terminal;
@@ -16,7 +18,6 @@ const NOT_RUN: &[(&[&str], &str)] = &[
     (&["scripts/install-deps", "apt install", "systemctl"], "changes the host"),
     (&["docker", "scripts/soft-roce"], "needs a container runtime or a virtual machine"),
     (&["scripts/measure", "scripts/peers", "scripts/ablations", "scripts/growth"], "is a benchmark"),
-    (&["etcdctl"], "administers etcd, with a client that the tests do not install"),
 ];
 
 /// The commands of a page that must run.
@@ -43,7 +44,7 @@ impl Page {
     /// Runs `scenario`, and then the commands that it has not run.
     pub(super) async fn follow(path: &str, scenario: impl AsyncFnOnce(&mut Page)) {
         let Some(terminal) = Terminal::open().await else {
-            return eprintln!("skipped: this user cannot create namespaces");
+            return report_skipped("this user cannot create namespaces");
         };
         let markdown = read(path);
         let mut page = Page { terminal, remaining: runnable(&markdown), markdown };
