@@ -13,7 +13,9 @@ fn pictures() -> PathBuf {
 }
 
 async fn page(node: &Node) -> Browser {
-    Browser::open(&format!("http://{}/", node.status().await.doors.http.unwrap()))
+    let mut browser = Browser::open(&format!("http://{}/", node.status().await.doors.http.unwrap()));
+    browser.until("typeof byId === 'function'").await;
+    browser
 }
 
 /// Waits until the page says so in its largest letters.
