@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use headwater_harness::cluster::{Cluster, Node, in_new_network, program};
+use headwater_harness::cluster::{Cluster, Node, PATIENCE, in_new_network, program};
 use headwater_harness::promotion::hand_over;
 use tokio_postgres::NoTls;
 
@@ -222,7 +222,8 @@ async fn a_member_is_found_by_any_spelling_of_its_address() {
         ro.set("advertise", "localhost").start().await;
     }
     cluster.all_attached().await;
-    let client = cluster.client().await;
+    // It knows the ROs only by their advertised names.
+    let client = cluster.rw.client(PATIENCE).await;
     let promoted = hand_over(&client, &promoted_ip).await;
     assert_eq!(promoted.result().name, "ro0");
     cluster.settled(promoted.epoch).await;

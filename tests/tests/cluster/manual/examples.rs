@@ -112,6 +112,9 @@ async fn etcd(page: &mut Page) {
     page.replace("REVISION", &status["header"]["revision"].to_string());
     page.run_until("alarm disarm").await;
     page.run_next().await;
+    let status: Value =
+        serde_json::from_str(&page.terminal.succeed("etcdctl endpoint status -w json").await).unwrap();
+    assert!(status[0]["Status"]["dbSize"].as_u64().unwrap() < 500_000, "{status}");
     page.terminal.succeed(put).await;
 }
 
