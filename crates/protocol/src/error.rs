@@ -1,6 +1,9 @@
+use std::fmt::Display;
+
 use thiserror::Error;
 
-use crate::{Lsn, Seqno};
+use crate::text::Name;
+use crate::{Lsn, Seqno, ShardName};
 
 /// Whether a failed operation may have happened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,7 +91,45 @@ fn not_writable(rw: &str) -> String {
     }
 }
 
+// `Error` is exhaustive and version 1 clients must decode it, so these texts mark the newer kinds of error.
+const SHARD_DELETED: &str = "the shard was deleted";
+const MEMORY_QUOTA: &str = "the memory quota is exhausted";
+const UPGRADE_NEEDED: &str = "this write needs log format 2";
+
 impl Error {
+    /// The [`Error::InvalidArgument`] for a write to, or a watch of, a shard that was deleted with this head.
+    pub fn shard_deleted(shard: &ShardName, head: Seqno) -> Error {
+        let shard = Name(shard.as_str());
+        Error::InvalidArgument(format!(
+            "{SHARD_DELETED}: {shard} ended at seqno {head}; to reuse the name, recreate it at a higher seqno"
+        ))
+    }
+
+    /// Whether this is an [`Error::shard_deleted`].
+    pub fn is_shard_deleted(&self) -> bool {
+        matches!(self, Error::InvalidArgument(text) if text.starts_with(SHARD_DELETED))
+    }
+
+    /// The [`Error::Overloaded`] for an append past the memory quota. It persists until data is removed.
+    pub fn memory_quota(detail: impl Display) -> Error {
+        Error::Overloaded(format!("{MEMORY_QUOTA}: {detail}"))
+    }
+
+    /// Whether this is an [`Error::memory_quota`].
+    pub fn is_memory_quota(&self) -> bool {
+        matches!(self, Error::Overloaded(text) if text.starts_with(MEMORY_QUOTA))
+    }
+
+    /// The [`Error::InvalidArgument`] for a write whose record some member could not read. `detail` names it.
+    pub fn upgrade_needed(detail: impl Display) -> Error {
+        Error::InvalidArgument(format!("{UPGRADE_NEEDED}: {detail}"))
+    }
+
+    /// Whether this is an [`Error::upgrade_needed`].
+    pub fn is_upgrade_needed(&self) -> bool {
+        matches!(self, Error::InvalidArgument(text) if text.starts_with(UPGRADE_NEEDED))
+    }
+
     /// Whether the operation may have happened.
     pub fn kind(&self) -> ErrorKind {
         match self {

@@ -29,6 +29,20 @@ pub const SCAN_BYTES_MAX: u32 = 8 << 20;
 /// The maximum number of names in a shard listing.
 pub const SHARDS_NAMES_MAX: u32 = 10_000;
 
+/// The maximum number of operations in an atomic commit.
+pub const COMMIT_OPERATIONS_MAX: usize = 10_000;
+
+/// The maximum number of conditions in an atomic commit.
+pub const COMMIT_CONDITIONS_MAX: usize = 10_000;
+
+/// The maximum number of shards in one read of heads.
+pub const HEADS_MAX: usize = 10_000;
+
+/// The maximum data size of one read of heads.
+pub const HEADS_BYTES_MAX: usize = ENTRY_BYTES_MAX;
+
+const _: () = assert!(HEADS_MAX * (SHARD_NAME_BYTES_MAX + 64) + HEADS_BYTES_MAX < FRAME_BYTES_MAX);
+
 // A frame carries one entry of the largest size beside a name and a few words, or a scan's worth of entries whose
 // last one may exceed the byte cap.
 const _: () = assert!(ENTRY_BYTES_MAX + SCAN_BYTES_MAX as usize + 4096 < FRAME_BYTES_MAX);

@@ -230,18 +230,18 @@ impl RequestFrame {
 }
 
 /// An allocation of its own: an entry lives long and must not pin the connection's read buffer.
-fn own(data: &Bytes) -> Bytes {
+pub(crate) fn own(data: &Bytes) -> Bytes {
     Bytes::copy_from_slice(data)
 }
 
-fn put_data(out: &mut BytesMut, data: &Bytes) {
+pub(crate) fn put_data(out: &mut BytesMut, data: &Bytes) {
     out.put_u32_le(
         u32::try_from(data.len()).expect("an entry is checked against its bound before it is sent"),
     );
     out.put_slice(data);
 }
 
-fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
+pub(crate) fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
     let (code, number) = match consistency {
         Consistency::Strong => (0, 0),
         Consistency::AtLeast(lsn) => (1, lsn.get()),
@@ -252,7 +252,7 @@ fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
     out.put_u64_le(number);
 }
 
-fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
+pub(crate) fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
     let (code, number) = (f.u8()?, f.u64()?);
     Ok(match code {
         0 if number == 0 => Consistency::Strong,
@@ -263,7 +263,7 @@ fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
     })
 }
 
-fn put_commit_mode(out: &mut BytesMut, commit: Option<CommitMode>) {
+pub(crate) fn put_commit_mode(out: &mut BytesMut, commit: Option<CommitMode>) {
     let kind = match commit {
         None => 0,
         Some(CommitMode::Local) => 1,
@@ -275,7 +275,7 @@ fn put_commit_mode(out: &mut BytesMut, commit: Option<CommitMode>) {
     out.put_u8(commit.unwrap_or_default().replicas());
 }
 
-fn commit_mode(f: &mut Fields) -> Result<Option<CommitMode>, Malformed> {
+pub(crate) fn commit_mode(f: &mut Fields) -> Result<Option<CommitMode>, Malformed> {
     let mode = match (f.u8()?, f.u8()?) {
         (0, 0) => return Ok(None),
         (1, 0) => CommitMode::Local,

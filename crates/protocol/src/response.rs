@@ -200,14 +200,14 @@ impl Response {
     }
 }
 
-const REFLECTS_BYTES: usize = 9;
+pub(crate) const REFLECTS_BYTES: usize = 9;
 
-fn put_reflects(out: &mut Outgoing, reflects: Reflects) {
+pub(crate) fn put_reflects(out: &mut Outgoing, reflects: Reflects) {
     out.buffer().put_u64_le(reflects.lsn.get());
     out.buffer().put_u8(reflects.served as u8);
 }
 
-fn reflects(f: &mut Fields) -> Result<Reflects, Malformed> {
+pub(crate) fn reflects(f: &mut Fields) -> Result<Reflects, Malformed> {
     let (lsn, code) = (f.lsn()?, f.u8()?);
     let served =
         Served::from_code(code).ok_or(Malformed::Unknown { what: "read path", code: code.into() })?;
@@ -226,12 +226,12 @@ fn put_entries(out: &mut Outgoing, entries: &[Entry]) {
     }
 }
 
-fn put_data(out: &mut Outgoing, data: &Bytes) {
+pub(crate) fn put_data(out: &mut Outgoing, data: &Bytes) {
     out.buffer().put_u32_le(count(data.len()));
     out.data(data);
 }
 
-fn count(items: usize) -> u32 {
+pub(crate) fn count(items: usize) -> u32 {
     u32::try_from(items).expect("a response is bounded by FRAME_BYTES_MAX")
 }
 

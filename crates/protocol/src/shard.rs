@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::Lsn;
 use crate::limits::SHARD_NAME_BYTES_MAX;
 
 /// A shard's name: 1 to 1,024 bytes of UTF-8. Cheap to clone.
@@ -114,4 +115,41 @@ pub struct Entry {
     pub seqno: Seqno,
     /// The entry's bytes; 0 bytes is legal.
     pub data: Bytes,
+}
+
+/// A shard's bounds and size at one instant, or its tombstone.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ShardInfo {
+    /// The shard.
+    pub name: ShardName,
+    /// The lowest seqno. In a tombstone it equals `head`.
+    pub lo: Seqno,
+    /// The largest seqno; in a tombstone, the head at the deletion.
+    pub head: Seqno,
+    /// The LSN of the last append, truncate or deletion.
+    pub lsn: Lsn,
+    /// The total size of the entries' data.
+    pub data_bytes: u64,
+    /// Whether this is a tombstone, which has no entries.
+    pub deleted: bool,
+    /// The data of the entry at `head`, if the request returns it.
+    pub head_data: Option<Bytes>,
+}
+
+impl ShardInfo {
+    /// Describes a shard that holds the entries `[lo, head]`.
+    pub fn new(name: ShardName, lo: Seqno, head: Seqno, lsn: Lsn, data_bytes: u64) -> ShardInfo {
+        ShardInfo { name, lo, head, lsn, data_bytes, deleted: false, head_data: None }
+    }
+
+    /// Describes a shard that was deleted at `lsn`.
+    pub fn tombstone(name: ShardName, head: Seqno, lsn: Lsn) -> ShardInfo {
+        ShardInfo { deleted: true, ..ShardInfo::new(name, head, head, lsn, 0) }
+    }
+
+    /// The number of entries.
+    pub fn entries(&self) -> u64 {
+        if self.deleted { 0 } else { self.head.0.saturating_sub(self.lo.0) + 1 }
+    }
 }

@@ -1,0 +1,11 @@
+//! Version 2 of the client protocol: every message of version 1, and the messages for atomic commits,
+//! multi-shard reads and prefix watches. Send the latter only on a connection that negotiated version 2.
+
+mod request;
+mod response;
+
+pub use request::{Request, RequestFrame};
+pub use response::Response;
+
+/// The protocol version that has these messages.
+pub const VERSION: u16 = 2;

@@ -1,0 +1,261 @@
+//! Requests of protocol version 2.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::commit::{Commit, Condition, Operation};
+use crate::frame::put_frame_start;
+use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
+use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
+use crate::response::count;
+use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
+use crate::{CommitMode, Consistency, Malformed, ShardName};
+
+/// A request with its id and deadline.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct RequestFrame {
+    /// Chosen by the client and echoed in the response; unique among a connection's requests in flight.
+    pub id: u64,
+    /// The timeout in ms from the request's arrival at the node; 0 selects the node's default.
+    pub deadline_ms: u32,
+    /// The operation.
+    pub request: Request,
+}
+
+/// Any request. Each can also get a version 1 error as its response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Request {
+    /// A request of version 1, with the same encoding.
+    V1(v1::Request),
+    /// An atomic commit. The response is [`Response::Commit`](super::Response::Commit).
+    Commit {
+        /// The conditions and operations.
+        commit: Commit,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// The state of several shards at one LSN. The response is [`Response::Heads`](super::Response::Heads).
+    Heads {
+        /// Up to [`HEADS_MAX`] shards.
+        shards: Vec<ShardName>,
+        /// Whether to return each head's data. The request then fails if their total
+        /// size exceeds [`HEADS_BYTES_MAX`](crate::limits::HEADS_BYTES_MAX).
+        with_data: bool,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// A shard's last entries, ascending. The response is a version 1 scan, whose `more` says that a limit
+    /// left out earlier entries.
+    Tail {
+        /// The shard.
+        shard: ShardName,
+        /// The maximum number of entries.
+        limit: u32,
+        /// The maximum data size. The head is returned whatever its size.
+        bytes_max: u32,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// Bounds and sizes of shards, in name order. The response is [`Response::List`](super::Response::List).
+    List {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Names after this one; empty for the first page.
+        after: String,
+        /// The maximum number of shards.
+        limit: u32,
+        /// Whether to include tombstones.
+        with_deleted: bool,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// The state of every shard with a prefix, and then of each that changes, as a stream of
+    /// [`Response::Changed`](super::Response::Changed). It ends like a version 1 watch.
+    WatchPrefix {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+    },
+}
+
+const COMMIT: u8 = 11;
+const HEADS: u8 = 12;
+const TAIL: u8 = 13;
+const LIST: u8 = 14;
+const WATCH_PREFIX: u8 = 15;
+
+impl From<v1::Request> for Request {
+    fn from(request: v1::Request) -> Request {
+        Request::V1(request)
+    }
+}
+
+impl RequestFrame {
+    /// Creates a frame.
+    pub fn new(id: u64, deadline_ms: u32, request: Request) -> RequestFrame {
+        RequestFrame { id, deadline_ms, request }
+    }
+
+    /// Whether frames of this kind are new in version 2.
+    pub const fn is_new(kind: u8) -> bool {
+        matches!(kind, COMMIT..=WATCH_PREFIX)
+    }
+
+    /// Appends the frame to `out`. The caller must have checked the request's limits.
+    pub fn encode(self, out: &mut BytesMut) {
+        let RequestFrame { id, deadline_ms, request } = self;
+        let start = out.len();
+        let begin = |out: &mut BytesMut, kind: u8| {
+            put_frame_start(out, kind, id, 0);
+            out.put_u32_le(deadline_ms);
+        };
+        match request {
+            Request::V1(request) => return v1::RequestFrame { id, deadline_ms, request }.encode(out),
+            Request::Commit { commit, mode } => {
+                begin(out, COMMIT);
+                put_commit_mode(out, mode);
+                out.reserve(commit.bytes());
+                out.put_u32_le(count(commit.conditions.len()));
+                commit.conditions.iter().for_each(|condition| put_condition(out, condition));
+                out.put_u32_le(count(commit.operations.len()));
+                commit.operations.iter().for_each(|operation| put_operation(out, operation));
+            }
+            Request::Heads { shards, with_data, consistency } => {
+                begin(out, HEADS);
+                put_consistency(out, consistency);
+                out.put_u8(with_data.into());
+                out.put_u32_le(count(shards.len()));
+                shards.iter().for_each(|shard| put_name(out, shard));
+            }
+            Request::Tail { shard, limit, bytes_max, consistency } => {
+                begin(out, TAIL);
+                put_consistency(out, consistency);
+                put_name(out, &shard);
+                out.put_u32_le(limit);
+                out.put_u32_le(bytes_max);
+            }
+            Request::List { prefix, after, limit, with_deleted, consistency } => {
+                begin(out, LIST);
+                put_consistency(out, consistency);
+                put_text(out, &prefix);
+                put_text(out, &after);
+                out.put_u32_le(limit);
+                out.put_u8(with_deleted.into());
+            }
+            Request::WatchPrefix { prefix } => {
+                begin(out, WATCH_PREFIX);
+                put_text(out, &prefix);
+            }
+        }
+        let length = count(out.len() - start - 4);
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// Reads the frame of that kind, id and body (see [`frame::split`](crate::frame::split)).
+    ///
+    /// It stops one item past a limit on conditions, operations or shards, so that an oversized request costs
+    /// little and is still recognizably oversized. The receiver must check those limits.
+    pub fn decode(kind: u8, id: u64, body: Bytes) -> Result<RequestFrame, Malformed> {
+        if !RequestFrame::is_new(kind) {
+            let v1::RequestFrame { id, deadline_ms, request } = v1::RequestFrame::decode(kind, id, body)?;
+            return Ok(RequestFrame { id, deadline_ms, request: Request::V1(request) });
+        }
+        let mut f = Fields(body);
+        let deadline_ms = f.u32()?;
+        let request = match kind {
+            COMMIT => {
+                let mode = commit_mode(&mut f)?;
+                let conditions = items(&mut f, COMMIT_CONDITIONS_MAX, condition)?;
+                let operations = if conditions.len() > COMMIT_CONDITIONS_MAX {
+                    Vec::new()
+                } else {
+                    items(&mut f, COMMIT_OPERATIONS_MAX, operation)?
+                };
+                Request::Commit { commit: Commit { conditions, operations }, mode }
+            }
+            HEADS => {
+                let (consistency, with_data) = (consistency(&mut f)?, f.flag()?);
+                Request::Heads { shards: items(&mut f, HEADS_MAX, Fields::name)?, with_data, consistency }
+            }
+            TAIL => {
+                let consistency = consistency(&mut f)?;
+                Request::Tail { shard: f.name()?, limit: f.u32()?, bytes_max: f.u32()?, consistency }
+            }
+            LIST => {
+                let consistency = consistency(&mut f)?;
+                let (prefix, after) = (f.text()?, f.text()?);
+                Request::List { prefix, after, limit: f.u32()?, with_deleted: f.flag()?, consistency }
+            }
+            _ => Request::WatchPrefix { prefix: f.text()? },
+        };
+        f.end()?;
+        Ok(RequestFrame { id, deadline_ms, request })
+    }
+}
+
+/// Reads a counted list. If it has more than `max` items, reads `max + 1` and discards the rest of the frame.
+fn items<T>(
+    f: &mut Fields,
+    max: usize,
+    item: impl Fn(&mut Fields) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    let count = (f.u32()? as usize).min(max + 1);
+    let items: Vec<T> = (0..count).map(|_| item(f)).collect::<Result<_, _>>()?;
+    if count > max {
+        f.0.clear();
+    }
+    Ok(items)
+}
+
+fn put_condition(out: &mut BytesMut, condition: &Condition) {
+    out.put_u8(match condition {
+        Condition::Head { .. } => 1,
+        Condition::Version { .. } => 2,
+        Condition::PrefixUnchanged { .. } => 3,
+    });
+    put_text(out, condition.name());
+    match condition {
+        Condition::Head { expected, .. } => put_optional_seqno(out, *expected),
+        Condition::Version { lsn, .. } | Condition::PrefixUnchanged { since: lsn, .. } => {
+            out.put_u64_le(lsn.get());
+        }
+    }
+}
+
+fn condition(f: &mut Fields) -> Result<Condition, Malformed> {
+    Ok(match f.u8()? {
+        1 => Condition::Head { shard: f.name()?, expected: f.optional_seqno()? },
+        2 => Condition::Version { shard: f.name()?, lsn: f.lsn()? },
+        3 => Condition::PrefixUnchanged { prefix: f.text()?, since: f.lsn()? },
+        code => return Err(Malformed::Unknown { what: "condition", code: code.into() }),
+    })
+}
+
+fn put_operation(out: &mut BytesMut, operation: &Operation) {
+    let (code, seqno, data) = match operation {
+        Operation::Append { data, .. } => (1, None, Some(data)),
+        Operation::Begin { seqno, data, .. } => (2, Some(seqno), Some(data)),
+        Operation::Truncate { cut, .. } => (3, Some(cut), None),
+        Operation::Delete { .. } => (4, None, None),
+        Operation::Recreate { seqno, data, .. } => (5, Some(seqno), Some(data)),
+    };
+    out.put_u8(code);
+    put_name(out, operation.shard());
+    if let Some(seqno) = seqno {
+        out.put_u64_le(seqno.get());
+    }
+    if let Some(data) = data {
+        put_data(out, data);
+    }
+}
+
+fn operation(f: &mut Fields) -> Result<Operation, Malformed> {
+    Ok(match f.u8()? {
+        1 => Operation::Append { shard: f.name()?, data: own(&f.data()?) },
+        2 => Operation::Begin { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?) },
+        3 => Operation::Truncate { shard: f.name()?, cut: f.seqno()? },
+        4 => Operation::Delete { shard: f.name()? },
+        5 => Operation::Recreate { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?) },
+        code => return Err(Malformed::Unknown { what: "operation", code: code.into() }),
+    })
+}

@@ -1,0 +1,219 @@
+//! Responses of protocol version 2.
+
+use bytes::{BufMut, Bytes};
+
+use crate::commit::{Effect, Outcome};
+use crate::frame::Outgoing;
+use crate::response::{self as v1, REFLECTS_BYTES, Reflects, count, put_data, put_reflects, reflects};
+use crate::wire::{Fields, put_name, put_optional_seqno};
+use crate::{Error, Lsn, Malformed, ShardInfo};
+
+/// Any response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Response {
+    /// A response of version 1, with the same encoding. This includes all errors.
+    V1(v1::Response),
+    /// The result of an atomic commit.
+    Commit(Outcome),
+    /// The state of several shards.
+    Heads {
+        /// One per requested shard, in order; none for a shard that was never written.
+        shards: Vec<Option<ShardInfo>>,
+        /// The shards have exactly these states at this LSN.
+        reflects: Reflects,
+    },
+    /// One page of a listing.
+    List {
+        /// The shards in name order, without data.
+        shards: Vec<ShardInfo>,
+        /// Whether more shards follow.
+        more: bool,
+        /// The shards of this page have exactly these states at this LSN.
+        reflects: Reflects,
+    },
+    /// The next states of a prefix watch, tombstones included. A shard's later state replaces its earlier one.
+    Changed {
+        /// The shards. Small heads come with their data.
+        shards: Vec<ShardInfo>,
+        /// If false, the states received so far are those of the whole prefix at `lsn`.
+        more: bool,
+        /// No state received so far is later than this LSN.
+        lsn: Lsn,
+    },
+}
+
+const COMMITTED: u8 = 139;
+const CONFLICT: u8 = 140;
+const HEADS: u8 = 141;
+const LIST: u8 = 142;
+const CHANGED: u8 = 143;
+
+// The states of an encoded shard.
+const UNWRITTEN: u8 = 0;
+const TOMBSTONE: u8 = 1;
+const BOUNDS: u8 = 2;
+const BOUNDS_AND_DATA: u8 = 3;
+
+impl From<v1::Response> for Response {
+    fn from(response: v1::Response) -> Response {
+        Response::V1(response)
+    }
+}
+
+impl From<Error> for Response {
+    fn from(error: Error) -> Response {
+        Response::V1(v1::Response::Error(error))
+    }
+}
+
+impl Response {
+    /// The error, if this is one.
+    pub fn error(&self) -> Option<&Error> {
+        match self {
+            Response::V1(v1::Response::Error(error)) => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Appends the frame to `out`. Large entries are shared, not copied.
+    pub fn encode(&self, id: u64, out: &mut Outgoing) {
+        match self {
+            Response::V1(response) => response.encode(id, out),
+            Response::Commit(Outcome::Committed { lsn, effects }) => {
+                out.frame(COMMITTED, id, 8 + 4 + 9 * effects.len());
+                let buffer = out.buffer();
+                buffer.put_u64_le(lsn.get());
+                buffer.put_u32_le(count(effects.len()));
+                for effect in effects {
+                    let (code, number) = match effect {
+                        Effect::Appended(seqno) => (1, seqno.get()),
+                        Effect::Removed(entries) => (2, *entries),
+                    };
+                    buffer.put_u8(code);
+                    buffer.put_u64_le(number);
+                }
+            }
+            Response::Commit(Outcome::Conflict { condition, head, deleted, lsn }) => {
+                out.frame(CONFLICT, id, 4 + 8 + 1 + 8);
+                let buffer = out.buffer();
+                buffer.put_u32_le(*condition);
+                put_optional_seqno(buffer, *head);
+                buffer.put_u8(u8::from(*deleted));
+                buffer.put_u64_le(lsn.get());
+            }
+            Response::Heads { shards, reflects } => {
+                let shards = shards.iter().map(Option::as_ref);
+                out.frame(HEADS, id, REFLECTS_BYTES + shards_bytes(shards.clone()));
+                put_reflects(out, *reflects);
+                put_shards(out, shards);
+            }
+            Response::List { shards, more, reflects } => {
+                out.frame(LIST, id, REFLECTS_BYTES + 1 + shards_bytes(shards.iter().map(Some)));
+                put_reflects(out, *reflects);
+                out.buffer().put_u8(u8::from(*more));
+                put_shards(out, shards.iter().map(Some));
+            }
+            Response::Changed { shards, more, lsn } => {
+                out.frame(CHANGED, id, 8 + 1 + shards_bytes(shards.iter().map(Some)));
+                out.buffer().put_u64_le(lsn.get());
+                out.buffer().put_u8(u8::from(*more));
+                put_shards(out, shards.iter().map(Some));
+            }
+        }
+    }
+
+    /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
+    pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
+        if !matches!(kind, COMMITTED..=CHANGED) {
+            return v1::Response::decode(kind, body).map(Response::V1);
+        }
+        let mut f = Fields(body);
+        let response = match kind {
+            COMMITTED => {
+                Response::Commit(Outcome::Committed { lsn: f.lsn()?, effects: list(&mut f, effect)? })
+            }
+            CONFLICT => Response::Commit(Outcome::Conflict {
+                condition: f.u32()?,
+                head: f.optional_seqno()?,
+                deleted: f.flag()?,
+                lsn: f.lsn()?,
+            }),
+            HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: list(&mut f, shard)? },
+            LIST => Response::List {
+                reflects: reflects(&mut f)?,
+                more: f.flag()?,
+                shards: list(&mut f, written_shard)?,
+            },
+            _ => Response::Changed { lsn: f.lsn()?, more: f.flag()?, shards: list(&mut f, written_shard)? },
+        };
+        f.end()?;
+        Ok(response)
+    }
+}
+
+/// Reads a counted list without trusting the count before the bytes have arrived.
+fn list<T>(f: &mut Fields, item: fn(&mut Fields) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+    (0..f.u32()?).map(|_| item(f)).collect()
+}
+
+fn effect(f: &mut Fields) -> Result<Effect, Malformed> {
+    match f.u8()? {
+        1 => Ok(Effect::Appended(f.seqno()?)),
+        2 => Ok(Effect::Removed(f.u64()?)),
+        code => Err(Malformed::Unknown { what: "effect", code: code.into() }),
+    }
+}
+
+fn shards_bytes<'a>(shards: impl Iterator<Item = Option<&'a ShardInfo>>) -> usize {
+    let written = |shard: &ShardInfo| {
+        let live = 16 + shard.head_data.as_ref().map_or(0, |data| 4 + data.len());
+        2 + shard.name.as_str().len() + 16 + if shard.deleted { 0 } else { live }
+    };
+    4 + shards.map(|shard| 1 + shard.map_or(0, written)).sum::<usize>()
+}
+
+fn put_shards<'a>(out: &mut Outgoing, shards: impl ExactSizeIterator<Item = Option<&'a ShardInfo>>) {
+    out.buffer().put_u32_le(count(shards.len()));
+    for shard in shards {
+        let buffer = out.buffer();
+        let Some(shard) = shard else {
+            buffer.put_u8(UNWRITTEN);
+            continue;
+        };
+        buffer.put_u8(match (shard.deleted, &shard.head_data) {
+            (true, _) => TOMBSTONE,
+            (false, None) => BOUNDS,
+            (false, Some(_)) => BOUNDS_AND_DATA,
+        });
+        put_name(buffer, &shard.name);
+        buffer.put_u64_le(shard.head.get());
+        buffer.put_u64_le(shard.lsn.get());
+        if !shard.deleted {
+            buffer.put_u64_le(shard.lo.get());
+            buffer.put_u64_le(shard.data_bytes);
+            shard.head_data.iter().for_each(|data| put_data(out, data));
+        }
+    }
+}
+
+fn shard(f: &mut Fields) -> Result<Option<ShardInfo>, Malformed> {
+    let state = match f.u8()? {
+        UNWRITTEN => return Ok(None),
+        state @ TOMBSTONE..=BOUNDS_AND_DATA => state,
+        code => return Err(Malformed::Unknown { what: "shard state", code: code.into() }),
+    };
+    let (name, head, lsn) = (f.name()?, f.seqno()?, f.lsn()?);
+    if state == TOMBSTONE {
+        return Ok(Some(ShardInfo::tombstone(name, head, lsn)));
+    }
+    let mut shard = ShardInfo::new(name, f.seqno()?, head, lsn, f.u64()?);
+    if state == BOUNDS_AND_DATA {
+        shard.head_data = Some(f.data()?);
+    }
+    Ok(Some(shard))
+}
+
+fn written_shard(f: &mut Fields) -> Result<ShardInfo, Malformed> {
+    shard(f)?.ok_or(Malformed::Unknown { what: "shard state", code: UNWRITTEN.into() })
+}
