@@ -6,16 +6,16 @@ use std::sync::Arc;
 use headwater_archive::Archive;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
-use headwater_wal::{DataDir, LogIdentity, Received};
+use headwater_wal::{DataDir, LogIdentity, Received, Record, RecordV2};
 
 /// The initial state of an RO.
-pub struct Beginning {
+pub struct Beginning<R = Record> {
     /// The shards.
     pub log: Arc<ShardLog>,
     /// The last applied record.
     pub applied: LastRecord,
     /// The later records in the local log. They are applied only after the RW has committed them (S3).
-    pub tail: VecDeque<Received>,
+    pub tail: VecDeque<Received<R>>,
     /// The consistency point of the checkpoint that the state was loaded from.
     pub whole: Lsn,
     /// The local log; `None` without a data directory.
@@ -35,6 +35,12 @@ impl Beginning {
             kept,
             archive,
         }
+    }
+}
+
+impl From<Beginning> for Beginning<RecordV2> {
+    fn from(Beginning { log, applied, tail, whole, kept, archive }: Beginning) -> Beginning<RecordV2> {
+        Beginning { log, applied, tail: tail.into_iter().map(Received::from).collect(), whole, kept, archive }
     }
 }
 

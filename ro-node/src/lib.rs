@@ -35,7 +35,7 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
-use headwater_wal::{DataDir, OpenError, Standing};
+use headwater_wal::{DataDir, OpenError, RecordV2, Standing};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -96,6 +96,17 @@ pub fn follow(
     config: &Config,
     entry_bytes_max: usize,
     beginning: Beginning,
+) -> Result<Ended, RoError> {
+    follow_v2(host, server, config, entry_bytes_max, beginning.into())
+}
+
+/// Like [`follow`], from a local log of any format.
+pub fn follow_v2(
+    host: &Host,
+    server: Server,
+    config: &Config,
+    entry_bytes_max: usize,
+    beginning: Beginning<RecordV2>,
 ) -> Result<Ended, RoError> {
     let kept = beginning.kept.clone();
     let node = kept.as_ref().map_or_else(Uuid::new_v4, |kept| kept.dir.node());

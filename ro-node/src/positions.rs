@@ -30,6 +30,11 @@ impl Positions {
         }
     }
 
+    /// The applied LSN, unless the state is still between a checkpoint and its consistency point.
+    pub(crate) fn consistent(&self) -> Option<Lsn> {
+        Some(self.applied.get()).filter(|applied| self.is_whole(*applied))
+    }
+
     /// Whether `applied` has reached the consistency point.
     pub(crate) fn is_whole(&self, applied: Lsn) -> bool {
         applied.get() >= self.whole.load(Ordering::Acquire)

@@ -5,7 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, StreamExt};
-use headwater_node::{Answer, Call, Counters, HealthProbe, Query, Service, watch};
+use headwater_node::{
+    Answer, AnswerV2, Call, Counters, HealthProbe, Query, Service, SnapshotQuery, unsupported, watch,
+    watch_prefix,
+};
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
@@ -13,7 +16,7 @@ use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
     SERVED_BY_LEASE, UpstreamStatus,
 };
-use headwater_protocol::{Consistency, Error, Lsn, Served};
+use headwater_protocol::{Consistency, Error, Lsn, Served, v2};
 use headwater_security::Wire;
 use headwater_timestamp::Nanos;
 use headwater_wal::flushing_is_off;
@@ -45,8 +48,7 @@ impl Service for Ro {
         };
         match request {
             Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. } => {
-                let rw = self.state.about.lock().rw_address.clone();
-                Answer::Now(Response::Error(Error::NotWritable { rw }))
+                Answer::Now(Response::Error(self.not_writable()))
             }
             Request::Watch { shard, from } => {
                 let entries = watch(self.state.log.clone(), shard, from);
@@ -58,6 +60,22 @@ impl Service for Ro {
                 unreachable!("reads are handled above")
             }
             Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
+        }
+    }
+
+    fn call_v2(self: &Arc<Self>, request: v2::Request, arrival: Instant, deadline: Instant) -> AnswerV2 {
+        let log = &self.state.log;
+        match SnapshotQuery::of(request) {
+            Ok((query, consistency)) => {
+                query.answer(log, |barrier| self.read(barrier, consistency, arrival, deadline))
+            }
+            Err(v2::Request::Commit { .. }) => AnswerV2::Now(self.not_writable().into()),
+            Err(v2::Request::WatchPrefix { prefix }) => {
+                let state = self.state.clone();
+                let changes = watch_prefix(log.clone(), prefix, move || state.positions.consistent());
+                AnswerV2::Many(changes.take_until(self.state.clone().is_left_alone()).boxed())
+            }
+            Err(_) => unsupported(),
         }
     }
 
@@ -75,6 +93,10 @@ impl Service for Ro {
 }
 
 impl Ro {
+    fn not_writable(&self) -> Error {
+        Error::NotWritable { rw: self.state.about.lock().rw_address.clone() }
+    }
+
     fn read(
         self: &Arc<Self>,
         query: Query,
@@ -91,6 +113,11 @@ impl Ro {
             Consistency::Eventual => true,
         };
         if has_it {
+            // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).
+            if state.positions.consistent().is_none() && (state.log.format() > 1 || query.is_barrier()) {
+                let whole = Lsn::new(state.positions.whole.load(Ordering::Acquire));
+                return self.at_least(query, whole, deadline);
+            }
             return Answer::Now(state.answer(&query, Served::Local));
         }
         match consistency {

@@ -75,10 +75,10 @@ pub(crate) struct About {
 
 impl State {
     /// Of a node that stands there.
-    pub(crate) fn new(
+    pub(crate) fn new<R>(
         rw_address: String,
         timer: Timer,
-        beginning: &Beginning,
+        beginning: &Beginning<R>,
         cluster_id: Option<Uuid>,
         seeds: SeedAddresses,
         pledge: Pledge,

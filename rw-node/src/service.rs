@@ -8,12 +8,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_archive::Keeper;
-use headwater_node::{Answer, Call, Counters, HealthProbe, Query, Service, Stop, Timer, watch};
+use headwater_node::{
+    Answer, AnswerV2, Call, Counters, HealthProbe, Query, Service, SnapshotQuery, Stop, Timer, unsupported,
+    watch, watch_prefix,
+};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
-use headwater_protocol::{CommitMode, Consistency, Error, Served};
+use headwater_protocol::{CommitMode, Consistency, Error, Served, v2};
 use headwater_security::{Identity, Wire};
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
@@ -65,8 +68,7 @@ impl Service for Rw {
                 let Ok((query, consistency)) = Query::of(request) else {
                     unreachable!("every read is a query")
                 };
-                let answer = self.read(query, consistency, deadline);
-                if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
+                self.guarded_read(query, consistency, deadline)
             }
             Request::Watch { shard, from } => match self.unconfirmed() {
                 Some(refused) => Answer::Now(refused),
@@ -75,6 +77,32 @@ impl Service for Rw {
             Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
             Request::Status => Answer::Now(self.status()),
             Request::Order(json) => self.order(&json, deadline),
+        }
+    }
+
+    fn call_v2(self: &Arc<Self>, request: v2::Request, _arrival: Instant, deadline: Instant) -> AnswerV2 {
+        let log = &self.commit.log;
+        match SnapshotQuery::of(request) {
+            Ok((query, consistency)) => {
+                query.answer(log, |barrier| self.guarded_read(barrier, consistency, deadline))
+            }
+            Err(v2::Request::Commit { commit, mode }) => {
+                let mut result = None;
+                let answer = self.write(mode, deadline, |writer, condition| {
+                    let (decided, response) = writer.commit(commit, condition);
+                    result = response;
+                    decided
+                });
+                AnswerV2::after(answer, move |_| result.expect("a commit without an error has a result"))
+            }
+            Err(v2::Request::WatchPrefix { prefix }) => {
+                if let Some(refused) = self.unconfirmed() {
+                    return AnswerV2::Now(refused.into());
+                }
+                let commit = self.commit.clone();
+                AnswerV2::Many(watch_prefix(log.clone(), prefix, move || Some(commit.visible().get())))
+            }
+            Err(_) => unsupported(),
         }
     }
 
@@ -112,6 +140,11 @@ impl Rw {
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
     ) -> Answer {
         self.guarded(self.commit.answer(mode, deadline, decide))
+    }
+
+    fn guarded_read(self: &Arc<Self>, query: Query, consistency: Consistency, deadline: Instant) -> Answer {
+        let answer = self.read(query, consistency, deadline);
+        if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
     }
 
     fn read(self: &Arc<Self>, query: Query, consistency: Consistency, deadline: Instant) -> Answer {

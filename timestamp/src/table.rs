@@ -1,4 +1,4 @@
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use headwater_protocol::{Epoch, Lsn, Seqno};
@@ -62,6 +62,14 @@ impl Table {
             let pages = self.layout.page_of(removed.start)..=self.layout.page_of(last);
             self.layout.page_words(shard, pages).for_each(|word| self.stamp(word, lsn));
         }
+        self.stamp(self.layout.shard(shard), lsn);
+    }
+
+    /// Stamps the shard, and the pages of `seqnos`, for a step of a commit whose record ends at `lsn`. Call it
+    /// for every step before any of them is visible (W3).
+    pub fn stamp_range(&self, shard: &str, seqnos: RangeInclusive<Seqno>, lsn: Lsn) {
+        let pages = self.layout.page_of(*seqnos.start())..=self.layout.page_of(*seqnos.end());
+        self.layout.page_words(shard, pages).for_each(|word| self.stamp(word, lsn));
         self.stamp(self.layout.shard(shard), lsn);
     }
 

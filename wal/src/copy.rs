@@ -23,6 +23,7 @@ use crate::data_dir::{DataDir, write_durably};
 use crate::error::{FileError, FlushError};
 use crate::health::DiskHealth;
 use crate::receive::Received;
+use crate::record::RecordV2;
 use crate::record::{Record, WORD_BYTES};
 use crate::recovered::LogIdentity;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
@@ -138,12 +139,22 @@ impl LogCopy {
 
     /// Queues the next record, with its words as they appear in the log.
     pub fn push(&self, received: &Received, header: &[u64], body: &[u64]) {
+        self.queue(received, Some(&received.record), header, body);
+    }
+
+    /// Like [`LogCopy::push`], for a record of any format.
+    pub fn push_v2(&self, received: &Received<RecordV2>, header: &[u64], body: &[u64]) {
+        let record = if let RecordV2::V1(record) = &received.record { Some(record) } else { None };
+        self.queue(received, record, header, body);
+    }
+
+    fn queue<R>(&self, received: &Received<R>, record: Option<&Record>, header: &[u64], body: &[u64]) {
         let mut waiting = self.shared.waiting.lock();
         let before = waiting.bytes;
         waiting.bytes += size_of_val(header) + size_of_val(body);
         let wakes = before == 0 || (before < GATHERED_BYTES_MAX && waiting.bytes >= GATHERED_BYTES_MAX);
-        let starts = match &received.record {
-            Record::EpochStart(_, _, ring_bytes) => Some(*ring_bytes),
+        let starts = match record {
+            Some(Record::EpochStart(_, _, ring_bytes)) => Some(*ring_bytes),
             _ => None,
         };
         let follows = waiting.stretches.back().is_some_and(|last| last.last.lsn == received.start);

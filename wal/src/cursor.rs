@@ -5,7 +5,7 @@
 use headwater_protocol::{History, Lsn};
 
 use crate::error::Flaw;
-use crate::record::{HEADER_WORDS, Header, Record};
+use crate::record::{HEADER_WORDS, Header, Record, RecordV2};
 
 /// A place between two records of a log with a known history.
 ///
@@ -49,12 +49,12 @@ impl Cursor {
     }
 
     /// Checks the body that belongs to a header from [`Cursor::header`] and steps past the record.
-    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<Record, Flaw> {
+    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<RecordV2, Flaw> {
         let start = self.next_start();
-        let record = header.record(body)?;
+        let record = header.record_v2(body)?;
         let begins = self.history.epoch_at(start).filter(|epoch| epoch.start == start);
         let said = match &record {
-            Record::EpochStart(said, ..) => Some(said),
+            RecordV2::V1(Record::EpochStart(said, ..)) => Some(said),
             _ => None,
         };
         if begins != said

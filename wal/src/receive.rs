@@ -4,14 +4,17 @@ use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 
 use crate::cursor::Cursor;
 use crate::error::{Flaw, Unverified};
-use crate::record::{HEADER_BYTES, HEADER_WORDS, Record, RecordInfo, body_words, record_bytes};
+use crate::record::{
+    COMMIT_KIND, HEADER_BYTES, HEADER_WORDS, Record, RecordInfo, RecordInfoV2, RecordV2, body_words,
+    record_bytes,
+};
 use crate::ring::{RingMemory, Words};
 
 /// A record that was received and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Received {
+pub struct Received<R = Record> {
     /// Its contents.
-    pub record: Record,
+    pub record: R,
     /// Its start.
     pub start: Lsn,
     /// Its end, which is its LSN.
@@ -24,8 +27,22 @@ pub struct Received {
     pub time_ms: u64,
 }
 
-impl Received {
-    pub(crate) fn new(record: Record, info: &RecordInfo) -> Received {
+impl From<Received> for Received<RecordV2> {
+    fn from(received: Received) -> Received<RecordV2> {
+        let Received { record, start, end, epoch, chain, time_ms } = received;
+        Received { record: RecordV2::V1(record), start, end, epoch, chain, time_ms }
+    }
+}
+
+impl Received<RecordV2> {
+    pub(crate) fn into_v1(self) -> Option<Received> {
+        let Received { record, start, end, epoch, chain, time_ms } = self;
+        Some(Received { record: record.into_v1()?, start, end, epoch, chain, time_ms })
+    }
+}
+
+impl<R> Received<R> {
+    pub(crate) fn new(record: R, info: &RecordInfoV2) -> Received<R> {
         let RecordInfo { start, end, epoch, chain, time_ms, .. } = *info;
         Received { record, start, end, epoch, chain, time_ms }
     }
@@ -76,6 +93,15 @@ impl Receiver {
     /// [`Unverified`] means that the bytes below `tail` are torn, stale, overwritten or from another epoch.
     /// Nothing was consumed: retry later, or have the log shipped again from [`Receiver::received`].
     pub fn next(&mut self, tail: Lsn) -> Result<Option<Received>, Unverified> {
+        Ok(self.read(tail, false)?.and_then(Received::into_v1))
+    }
+
+    /// Like [`Receiver::next`], for a log of any format.
+    pub fn next_v2(&mut self, tail: Lsn) -> Result<Option<Received<RecordV2>>, Unverified> {
+        self.read(tail, true)
+    }
+
+    fn read(&mut self, tail: Lsn, takes_commits: bool) -> Result<Option<Received<RecordV2>>, Unverified> {
         let start = self.cursor.next_start();
         if tail.since(start) < HEADER_BYTES as u64 {
             return Ok(None);
@@ -83,6 +109,9 @@ impl Receiver {
         let unverified = |what| Unverified { at: start, what };
         self.memory.load(start, &mut self.header);
         let header = self.cursor.header(&self.header).map_err(unverified)?;
+        if header.kind.is_none() && !takes_commits {
+            return Err(unverified(Flaw::Kind(COMMIT_KIND)));
+        }
         if record_bytes(header.body_bytes) > self.memory.bytes() {
             return Err(unverified(Flaw::Length(header.body_bytes as u64)));
         }

@@ -23,21 +23,27 @@
 //! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes, u64 lease in ms, 16 bytes node id |
 //! | 4 | close: the log was closed gracefully, and all before it was flushed | empty |
 //! | 5 | reserved for checkpoint marks | |
+//! | 6 | atomic commit (format 2) | see `record/commit.rs` |
 //!
 //! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
 //! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
 //! recovery how far the log was visible.
+
+mod commit;
+mod v2;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Epoch, EpochStart, Lsn, Seqno, ShardName};
-use headwater_shard_log::Change;
+use headwater_shard_log::{Change, Step};
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
+pub(crate) use v2::COMMIT_KIND;
+pub use v2::{RecordInfoV2, RecordV2};
 
 /// Bytes of the log's words: everything in it is a multiple of this.
 pub(crate) const WORD_BYTES: usize = size_of::<u64>();
@@ -62,8 +68,11 @@ const _: () = assert!(HEADER_BYTES == 56);
 const EPOCH_START_WORDS: usize = 9;
 pub(crate) const EPOCH_START_BYTES: usize = EPOCH_START_WORDS * WORD_BYTES;
 
-/// Bytes of the largest body: an append of the largest entry to the shard with the longest name.
-pub(crate) const BODY_BYTES_MAX: usize = WORD_BYTES + SHARD_NAME_BYTES_MAX + ENTRY_BYTES_MAX;
+/// Bytes of the body of an append of the largest entry to the shard with the longest name.
+const APPEND_BYTES_MAX: usize = WORD_BYTES + SHARD_NAME_BYTES_MAX + ENTRY_BYTES_MAX;
+/// Bytes of the largest body.
+pub(crate) const BODY_BYTES_MAX: usize = commit::BYTES_MAX;
+const _: () = assert!(APPEND_BYTES_MAX <= BODY_BYTES_MAX);
 const _: () = assert!(BODY_BYTES_MAX < u32::MAX as usize && SHARD_NAME_BYTES_MAX <= u16::MAX as usize);
 
 /// Now, ms since 1970.
@@ -101,23 +110,25 @@ impl Kind {
             .into_iter()
             .find(|kind| *kind as u8 == code)
     }
+}
 
-    /// Whether a body of this kind can have these lengths.
-    fn allows(self, body_bytes: usize, name_bytes: usize) -> bool {
-        let named = (1..=SHARD_NAME_BYTES_MAX).contains(&name_bytes);
-        match self {
-            Kind::Append => named && (WORD_BYTES + name_bytes..=BODY_BYTES_MAX).contains(&body_bytes),
-            Kind::Truncate => named && body_bytes == WORD_BYTES + name_bytes,
-            Kind::EpochStart => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
-            Kind::Close => name_bytes == 0 && body_bytes == 0,
-        }
+/// Whether the body of a record of this kind, or of a commit, can have these lengths.
+fn allows(kind: Option<Kind>, body_bytes: usize, name_bytes: usize) -> bool {
+    let named = (1..=SHARD_NAME_BYTES_MAX).contains(&name_bytes);
+    match kind {
+        Some(Kind::Append) => named && (WORD_BYTES + name_bytes..=APPEND_BYTES_MAX).contains(&body_bytes),
+        Some(Kind::Truncate) => named && body_bytes == WORD_BYTES + name_bytes,
+        Some(Kind::EpochStart) => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
+        Some(Kind::Close) => name_bytes == 0 && body_bytes == 0,
+        None => name_bytes == 0 && (1..=BODY_BYTES_MAX).contains(&body_bytes),
     }
 }
 
 /// A record whose body is encoded and hashed, which is done before any lock is taken.
 #[derive(Debug)]
 pub struct Prepared {
-    kind: Kind,
+    /// `None` for a commit.
+    kind: Option<Kind>,
     name_bytes: usize,
     body_bytes: usize,
     body_hash: u64,
@@ -135,6 +146,16 @@ impl Prepared {
         }
     }
 
+    /// Encodes an atomic commit of at least one step, which makes the log one of format 2.
+    ///
+    /// The caller must check the [limits](headwater_protocol::commit::Commit::check).
+    pub fn commit(steps: &[Step]) -> Prepared {
+        let body_bytes = commit::bytes(steps);
+        let mut body = vec![0; body_words(body_bytes)];
+        commit::encode(steps, bytemuck::cast_slice_mut(&mut body));
+        Prepared::of(None, 0, body_bytes, body)
+    }
+
     pub(crate) fn epoch_start(start: &EpochStart, cluster_id: Uuid, ring_bytes: u64) -> Prepared {
         let [id_low, id_high] = bytemuck::cast::<[u8; 16], [u64; 2]>(cluster_id.into_bytes());
         let [node_low, node_high] = bytemuck::cast::<[u8; 16], [u64; 2]>(start.node.into_bytes());
@@ -149,11 +170,11 @@ impl Prepared {
             node_low,
             node_high,
         ];
-        Prepared::of(Kind::EpochStart, 0, EPOCH_START_BYTES, body)
+        Prepared::of(Some(Kind::EpochStart), 0, EPOCH_START_BYTES, body)
     }
 
     pub(crate) fn close() -> Prepared {
-        Prepared::of(Kind::Close, 0, 0, Vec::new())
+        Prepared::of(Some(Kind::Close), 0, 0, Vec::new())
     }
 
     fn named(kind: Kind, seqno: Seqno, shard: &ShardName, data: &[u8]) -> Prepared {
@@ -165,12 +186,12 @@ impl Prepared {
             bytemuck::cast_slice_mut(&mut body[1..])[..name.len() + data.len()].split_at_mut(name.len());
         name_part.copy_from_slice(name);
         data_part.copy_from_slice(data);
-        Prepared::of(kind, name.len(), body_bytes, body)
+        Prepared::of(Some(kind), name.len(), body_bytes, body)
     }
 
-    fn of(kind: Kind, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
+    fn of(kind: Option<Kind>, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
         debug_assert!(
-            kind.allows(body_bytes, name_bytes),
+            allows(kind, body_bytes, name_bytes),
             "{kind:?} of {body_bytes} bytes, name {name_bytes}"
         );
         let body_hash = xxh3_64(&bytemuck::cast_slice(&body)[..body_bytes]);
@@ -219,7 +240,8 @@ fn chain_after(words: &[u64; HEADER_WORDS], previous_chain: u64) -> u64 {
 /// A record's header, decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
-    pub(crate) kind: Kind,
+    /// `None` for a commit.
+    pub(crate) kind: Option<Kind>,
     pub(crate) body_bytes: usize,
     pub(crate) name_bytes: usize,
     pub(crate) lsn: Lsn,
@@ -233,7 +255,8 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) fn encode(&self) -> [u64; HEADER_WORDS] {
         let mut words = [0; HEADER_WORDS];
-        words[LENGTHS] = self.body_bytes as u64 | (self.kind as u64) << 32 | (self.name_bytes as u64) << 48;
+        let kind = self.kind.map_or(COMMIT_KIND, |kind| kind as u8);
+        words[LENGTHS] = self.body_bytes as u64 | u64::from(kind) << 32 | (self.name_bytes as u64) << 48;
         words[LSN] = self.lsn.get();
         words[EPOCH] = self.epoch.get();
         words[FLUSHED] = self.flushed.get();
@@ -252,11 +275,14 @@ impl Header {
         let [b0, b1, b2, b3, kind, zero, n0, n1] = words[LENGTHS].to_le_bytes();
         let body_bytes = u32::from_le_bytes([b0, b1, b2, b3]) as usize;
         let name_bytes = usize::from(u16::from_le_bytes([n0, n1]));
-        let kind = Kind::from_code(kind).ok_or(Flaw::Kind(kind))?;
+        let kind = match kind {
+            COMMIT_KIND => None,
+            code => Some(Kind::from_code(code).ok_or(Flaw::Kind(code))?),
+        };
         if zero != 0 {
             return Err(Flaw::NotZero);
         }
-        if !kind.allows(body_bytes, name_bytes) {
+        if !allows(kind, body_bytes, name_bytes) {
             return Err(Flaw::Length(body_bytes as u64));
         }
         let header = Header {
@@ -300,9 +326,18 @@ impl Header {
     }
 
     /// Verifies the body and reads what it says. The data is a copy of exactly its own size.
-    pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
-        let bytes = self.verify(body)?;
+    pub(crate) fn record_v2(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
         match self.kind {
+            Some(_) => self.record(body).map(RecordV2::V1),
+            None => commit::decode(self.verify(body)?).map(RecordV2::Commit).ok_or(Flaw::Content),
+        }
+    }
+
+    /// Like [`Header::record_v2`], for a record of format 1.
+    pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
+        let kind = self.kind.ok_or(Flaw::Kind(COMMIT_KIND))?;
+        let bytes = self.verify(body)?;
+        match kind {
             Kind::Close => Ok(Record::Close),
             Kind::EpochStart => {
                 let body: &[u64; EPOCH_START_WORDS] = body.try_into().map_err(|_| Flaw::Content)?;
@@ -332,7 +367,7 @@ impl Header {
                 let (name, data) = bytes[WORD_BYTES..].split_at(self.name_bytes);
                 let seqno = Seqno::new(body[0]).map_err(|_| Flaw::Content)?;
                 let shard = ShardName::from_bytes(name).map_err(|_| Flaw::Content)?;
-                Ok(Record::Change(if self.kind == Kind::Append {
+                Ok(Record::Change(if kind == Kind::Append {
                     Change::Append { shard, seqno, data: Bytes::copy_from_slice(data) }
                 } else {
                     Change::Truncate { shard, cut: seqno }
@@ -341,7 +376,7 @@ impl Header {
         }
     }
 
-    pub(crate) fn info(&self) -> RecordInfo {
+    pub(crate) fn info(&self) -> RecordInfoV2 {
         RecordInfo {
             kind: self.kind,
             start: Lsn::new(self.lsn.get() - record_bytes(self.body_bytes)),
@@ -368,9 +403,9 @@ pub enum Record {
 
 /// A record's position and header fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordInfo {
+pub struct RecordInfo<K = Kind> {
     /// Its kind.
-    pub kind: Kind,
+    pub kind: K,
     /// Its start.
     pub start: Lsn,
     /// Its end, which is its LSN.

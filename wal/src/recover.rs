@@ -21,7 +21,7 @@ use crate::data_dir::read_node_id;
 use crate::error::{Damage, FileError, Flaw, OpenError};
 use crate::record::{
     BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind, Record, RecordInfo,
-    WORD_BYTES,
+    RecordInfoV2, RecordV2, WORD_BYTES,
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
@@ -79,14 +79,40 @@ pub fn check(
     dir: &Path,
     visit: &mut dyn FnMut(&Path, u64, &RecordInfo, &Record),
 ) -> Result<Report, OpenError> {
+    walk_all(dir, &mut |file, offset, info, record| {
+        let (info, record) = info.into_v1().zip(record.into_v1()).ok_or_else(|| later_format(file))?;
+        visit(file, offset, &info, &record);
+        Ok(())
+    })
+}
+
+/// Like [`check`], for a log of any format.
+pub fn check_v2(
+    dir: &Path,
+    mut visit: impl FnMut(&Path, u64, &RecordInfoV2, &RecordV2),
+) -> Result<Report, OpenError> {
+    walk_all(dir, &mut |file, offset, info, record| {
+        visit(file, offset, &info, &record);
+        Ok(())
+    })
+}
+
+/// The error of a format 1 function that meets a commit record.
+pub(crate) fn later_format(file: &Path) -> OpenError {
+    OpenError::Version { file: file.to_owned(), found: 2, known: 1 }
+}
+
+fn walk_all(
+    dir: &Path,
+    visit: &mut impl FnMut(&Path, u64, RecordInfoV2, RecordV2) -> Result<(), OpenError>,
+) -> Result<Report, OpenError> {
     let is_from_zero = segment::list(dir)?.first().is_some_and(|file| file.header.first == Lsn::ZERO);
     // As much of the log as can be read.
     let oldest = checkpoint::list(dir)?.into_iter().next_back().filter(|_| !is_from_zero);
     let origin = oldest.map(|(_, path)| checkpoint::inspect(&path)).transpose()?.map(|(about, _)| about);
     let log = Found::read(dir, origin.as_ref())?.ok_or_else(|| OpenError::NoLog(dir.to_owned()))?;
     log.walk(&mut |info, record| {
-        visit(&log.layout.path(info.start), log.layout.offset(info.start), &info, &record);
-        Ok(())
+        visit(&log.layout.path(info.start), log.layout.offset(info.start), info, record)
     })
 }
 
@@ -284,7 +310,7 @@ impl Found {
     /// Verifies every record in order and gives it to `visit`, whose error ends it.
     pub(crate) fn walk(
         &self,
-        visit: &mut dyn FnMut(RecordInfo, Record) -> Result<(), OpenError>,
+        visit: &mut dyn FnMut(RecordInfoV2, RecordV2) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
         let mut cursor = Cursor::new(self.history.clone(), self.origin.lsn, self.origin.chain);
         let mut window = Window { layout: &self.layout, begin: Lsn::ZERO, words: Vec::new() };
@@ -298,7 +324,7 @@ impl Found {
                     records += 1;
                     bytes += info.end.since(info.start);
                     flushed = info.flushed;
-                    closed = info.kind == Kind::Close;
+                    closed = info.kind == Some(Kind::Close);
                     visit(info, record)?;
                 }
                 Err(_) if self.epochs.is_empty() => break None,
@@ -432,7 +458,7 @@ impl Window<'_> {
         &mut self,
         cursor: &mut Cursor,
         limit: Lsn,
-    ) -> Result<Result<(RecordInfo, Record), Flaw>, FileError> {
+    ) -> Result<Result<(RecordInfoV2, RecordV2), Flaw>, FileError> {
         let start = cursor.next_start();
         if limit.since(start) < HEADER_BYTES as u64 {
             return Ok(Err(Flaw::PastEnd));

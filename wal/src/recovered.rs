@@ -14,8 +14,8 @@ use crate::checkpoint::{self, About};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::receive::Received;
-use crate::record::Record;
-use crate::recover::Found;
+use crate::record::{Record, RecordV2};
+use crate::recover::{Found, later_format};
 use crate::segment::{self, Layout, remove_if_there, sync_dir};
 
 /// A log's identity, the same on every node that has it.
@@ -59,14 +59,14 @@ impl LogIdentity {
 ///
 /// - `tail` covers the log from `applied` to `end` without a gap.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct Recovered<R = Record> {
     /// The log's identity.
     pub identity: LogIdentity,
     /// The last replayed record. A later record proves that the log was durable up to it (S3).
     pub applied: LastRecord,
     /// The records after `applied`. They may include acknowledged writes, or records that the RW lost. A node
     /// that becomes the RW keeps them (E4); an RO asks its RW.
-    pub tail: VecDeque<Received>,
+    pub tail: VecDeque<Received<R>>,
     /// The log's last record.
     pub end: LastRecord,
     /// The size and LSN of the largest record, which an RW's ring buffer must be able to hold.
@@ -87,7 +87,7 @@ pub struct Standing {
     pub published: Lsn,
 }
 
-impl Recovered {
+impl<R> Recovered<R> {
     /// Fails with [`OpenError::RingBytes`] if the log has a record larger than a ring buffer of this size.
     pub fn fits(&self, ring_bytes: u64) -> Result<(), OpenError> {
         let (record_bytes, lsn) = self.largest;
@@ -170,6 +170,30 @@ impl DataDir {
         origin: Option<&About>,
         replay: &mut dyn FnMut(Change, Lsn) -> Result<(), String>,
     ) -> Result<Option<Recovered>, OpenError> {
+        let convert = |record: RecordV2| record.into_v1().ok_or_else(|| later_format(self.path()));
+        self.recover_as(cluster, origin, convert, |record, lsn| match record {
+            Record::Change(change) => replay(change, lsn),
+            Record::EpochStart(..) | Record::Close => Ok(()),
+        })
+    }
+
+    /// Like [`DataDir::recover`], for a log of any format. It calls `replay` with each record.
+    pub fn recover_v2(
+        &self,
+        cluster: &str,
+        origin: Option<&About>,
+        replay: &mut dyn FnMut(RecordV2, Lsn) -> Result<(), String>,
+    ) -> Result<Option<Recovered<RecordV2>>, OpenError> {
+        self.recover_as(cluster, origin, Ok, replay)
+    }
+
+    fn recover_as<R>(
+        &self,
+        cluster: &str,
+        origin: Option<&About>,
+        convert: impl Fn(RecordV2) -> Result<R, OpenError>,
+        mut replay: impl FnMut(R, Lsn) -> Result<(), String>,
+    ) -> Result<Option<Recovered<R>>, OpenError> {
         let Some(found) = Found::read(self.path(), origin)? else { return Ok(None) };
         if found.cluster != cluster {
             let file = found.layout.path(found.origin.lsn);
@@ -177,19 +201,17 @@ impl DataDir {
         }
         found.layout.remove_unnamed()?;
         let mut applied = found.origin;
-        let mut tail = VecDeque::<Received>::new();
+        let mut tail = VecDeque::<Received<R>>::new();
         let mut largest = (0, Lsn::ZERO);
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
-            tail.push_back(Received::new(record, &info));
+            tail.push_back(Received::new(convert(record)?, &info));
             while tail.front().is_some_and(|received| received.end <= info.flushed)
                 && let Some(received) = tail.pop_front()
             {
                 applied = received.last_record();
-                if let Record::Change(change) = received.record {
-                    let lsn = received.end;
-                    replay(change, lsn).map_err(|what| OpenError::Replay { lsn, what })?;
-                }
+                let lsn = received.end;
+                replay(received.record, lsn).map_err(|what| OpenError::Replay { lsn, what })?;
             }
             Ok(())
         })?;

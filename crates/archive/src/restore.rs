@@ -6,7 +6,7 @@ use std::path::Path;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, About};
-use headwater_wal::{DataDir, OpenError, Record, RecordInfo};
+use headwater_wal::{DataDir, OpenError, RecordInfoV2, RecordV2};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -147,14 +147,12 @@ impl Archive {
             fetched += bytes;
             progress(fetched, total);
         };
-        let apply = |info: &RecordInfo, record| {
+        let apply = |info: &RecordInfoV2, record: RecordV2| {
             if !until.includes(info.end, info.time_ms) {
                 return Ok(ControlFlow::Break(()));
             }
-            if let Record::Change(change) = record {
-                let replayed = state.replay(change, info.end);
-                replayed.map_err(|what| ArchiveError::Replay { lsn: info.end, what: what.to_string() })?;
-            }
+            let replayed = record.replay(&state, info.end);
+            replayed.map_err(|what| ArchiveError::Replay { lsn: info.end, what: what.to_string() })?;
             Ok(ControlFlow::Continue(()))
         };
         let is_over = match self.read_log(&log.history, extents, &mut last, advance, apply).await {

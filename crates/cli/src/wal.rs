@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use headwater_protocol::Lsn;
 use headwater_protocol::text::Name;
 use headwater_settings::number;
-use headwater_shard_log::Change;
-use headwater_wal::{Damage, OpenError, Record, RecordInfo, Report, check};
+use headwater_shard_log::{Change, Step};
+use headwater_wal::{Damage, OpenError, Record, RecordInfoV2, RecordV2, Report, check_v2};
 use serde_json::{Value, json};
 
 use crate::exit::Exit;
@@ -51,7 +51,7 @@ pub(crate) fn run(out: Output, command: WalCommand) -> Result<Exit, Failure> {
 }
 
 fn check_log(out: Output, dir: &Path) -> Result<Exit, Failure> {
-    match check(dir, &mut |_, _, _, _| {}) {
+    match check_v2(dir, |_, _, _, _| {}) {
         Ok(report) => {
             out.emit(&report_json(&report), || report_people(out, &report))?;
             Ok(Exit::Done)
@@ -139,7 +139,7 @@ fn report_people(out: Output, report: &Report) -> String {
 fn dump(out: Output, args: &DumpArgs) -> Result<Exit, Failure> {
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut written = Ok(());
-    let checked = check(&args.dir, &mut |file, offset, info, record| {
+    let checked = check_v2(&args.dir, |file, offset, info, record| {
         if info.end > Lsn::new(args.from) && left > 0 && written.is_ok() {
             left -= 1;
             written = dump_record(out, file, offset, info, record);
@@ -154,38 +154,32 @@ fn dump_record(
     out: Output,
     file: &Path,
     offset: u64,
-    info: &RecordInfo,
-    record: &Record,
+    info: &RecordInfoV2,
+    record: &RecordV2,
 ) -> Result<(), Failure> {
-    let what = match record {
-        Record::Change(Change::Append { shard, seqno, data }) => {
-            json!({ "kind": "append", "shard": shard, "seqno": seqno, "bytes": data.len() })
+    let (what, text) = match record {
+        RecordV2::V1(Record::Change(Change::Append { shard, seqno, data })) => (
+            json!({ "kind": "append", "shard": shard, "seqno": seqno, "bytes": data.len() }),
+            format!("append      {} {seqno}  {}", Name(shard.as_str()), units::bytes(data.len() as u64)),
+        ),
+        RecordV2::V1(Record::Change(Change::Truncate { shard, cut })) => (
+            json!({ "kind": "truncate", "shard": shard, "cut": cut }),
+            format!("truncate    {} below {cut}", Name(shard.as_str())),
+        ),
+        RecordV2::V1(Record::EpochStart(start, ..)) => (
+            json!({ "kind": "epoch-start", "previous_end": start.previous_end }),
+            format!("epoch-start {} after LSN {}", info.epoch, start.previous_end),
+        ),
+        RecordV2::V1(Record::Close) => (json!({ "kind": "close" }), "close".into()),
+        RecordV2::Commit(steps) => {
+            let (steps, texts): (Vec<Value>, Vec<String>) = steps.iter().map(describe_step).unzip();
+            (json!({ "kind": "commit", "steps": steps }), format!("commit      {}", texts.join("; ")))
         }
-        Record::Change(Change::Truncate { shard, cut }) => {
-            json!({ "kind": "truncate", "shard": shard, "cut": cut })
-        }
-        Record::EpochStart(start, ..) => json!({ "kind": "epoch-start", "previous_end": start.previous_end }),
-        Record::Close => json!({ "kind": "close" }),
+        other => unreachable!("a record of format {} needs a description", other.format()),
     };
     let people = || {
         let file = file.file_name().unwrap_or_default().to_string_lossy();
-        let place = format!("{:>12} {:>12}  {file}+{offset:<9}", info.start, info.end);
-        match record {
-            Record::Change(Change::Append { shard, seqno, data }) => {
-                format!(
-                    "{place} append      {} {seqno}  {}",
-                    Name(shard.as_str()),
-                    units::bytes(data.len() as u64)
-                )
-            }
-            Record::Change(Change::Truncate { shard, cut }) => {
-                format!("{place} truncate    {} below {cut}", Name(shard.as_str()))
-            }
-            Record::EpochStart(start, ..) => {
-                format!("{place} epoch-start {} after LSN {}", info.epoch, start.previous_end)
-            }
-            Record::Close => format!("{place} close"),
-        }
+        format!("{:>12} {:>12}  {file}+{offset:<9} {text}", info.start, info.end)
     };
     let mut line = json!({
         "start": info.start,
@@ -199,4 +193,15 @@ fn dump_record(
         line.extend(what);
     }
     out.emit(&line, people)
+}
+
+fn describe_step(Step { kind, shard, first, last, data, .. }: &Step) -> (Value, String) {
+    let (name, escaped) = (kind.name(), Name(shard.as_str()));
+    if kind.adds() {
+        let json = json!({ "kind": name, "shard": shard, "seqno": first, "bytes": data.len() });
+        (json, format!("{name} {escaped} {first} {}", units::bytes(data.len() as u64)))
+    } else {
+        let json = json!({ "kind": name, "shard": shard, "first": first, "last": last });
+        (json, format!("{name} {escaped} {first} to {last}"))
+    }
 }

@@ -43,8 +43,13 @@ impl Counters {
 
     /// Counts an answer: how long it took, or the error that it is.
     pub(crate) fn answered(&self, kind: Kind, arrival: Instant, response: &Response) {
-        match (response, kind) {
-            (Response::Error(error), _) => self.failed(error),
+        self.ended(kind, arrival, if let Response::Error(error) = response { Some(error) } else { None });
+    }
+
+    /// Counts a request's latency, or its error.
+    pub(crate) fn ended(&self, kind: Kind, arrival: Instant, error: Option<&Error>) {
+        match (error, kind) {
+            (Some(error), _) => self.failed(error),
             (_, Kind::Read) => self.reads.record_since(arrival),
             (_, Kind::Write) => self.writes.record_since(arrival),
             (_, Kind::Other) => {}

@@ -1,19 +1,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::{Error, v2};
 use parking_lot::RwLock;
 
-use crate::service::{Kind, traced};
-use crate::{Answer, Call, Counters, Service};
+use crate::service::{Kind, traced, traced_v2};
+use crate::{Answer, AnswerV2, Call, Counters, Service};
 
 /// A [`Service`] of whatever type.
 struct Role {
     call: Box<dyn Fn(Call) -> Answer + Send + Sync>,
+    call_v2: Box<dyn Fn(v2::Request, Instant, Instant) -> AnswerV2 + Send + Sync>,
     settle: Box<dyn Fn() + Send + Sync>,
     counters: Arc<Counters>,
 }
@@ -52,6 +53,24 @@ impl Current {
         drop(role);
         let response = answer.response().await;
         counters.answered(kind, arrival, &response);
+        response
+    }
+
+    /// Like [`Current::ask`], for a request of any protocol version.
+    pub async fn ask_v2(&self, request: v2::Request, arrival: Instant, deadline: Instant) -> v2::Response {
+        if let v2::Request::V1(request) = request {
+            return self.ask(Call { request, arrival, deadline }).await.into();
+        }
+        let kind = Kind::of_v2(&request);
+        let (answer, role) = match &*self.role.read() {
+            Some(role) => (traced_v2(kind, || (role.call_v2)(request, arrival, deadline)), role.clone()),
+            None => return Error::Stopping.into(),
+        };
+        (role.settle)();
+        let counters = role.counters.clone();
+        drop(role);
+        let response = answer.response().await;
+        counters.ended(kind, arrival, response.error());
         response
     }
 
@@ -107,8 +126,10 @@ impl Current {
         let counters = service.counters().clone();
         let called = service.clone();
         let call = Box::new(move |call| called.call(call));
+        let called = service.clone();
+        let call_v2 = Box::new(move |request, arrival, deadline| called.call_v2(request, arrival, deadline));
         *self.role.write() =
-            Some(Arc::new(Role { call, settle: Box::new(move || service.settle(true)), counters }));
+            Some(Arc::new(Role { call, call_v2, settle: Box::new(move || service.settle(true)), counters }));
     }
 
     pub(crate) fn end(&self) {

@@ -31,6 +31,16 @@ impl Query {
         })
     }
 
+    /// A read of nothing that is served only from a state that is current for every shard: an empty listing.
+    pub fn barrier() -> Query {
+        Query::Shards(String::new(), String::new(), 0)
+    }
+
+    /// Whether this is a [`Query::barrier`].
+    pub fn is_barrier(&self) -> bool {
+        matches!(self, Query::Shards(_, _, 0))
+    }
+
     /// The shard that is read; `None` for a listing.
     pub fn shard(&self) -> Option<&ShardName> {
         match self {
@@ -45,7 +55,7 @@ impl Query {
     pub fn answer(&self, log: &ShardLog, position: Lsn, served: Served) -> (Response, Option<Bounds>) {
         // A shard may be ahead of the position, which moves after it; what was seen is then reflected too.
         let reflects = |bounds: Option<&Bounds>| Reflects {
-            lsn: bounds.map_or(position, |bounds| bounds.lsn.max(position)),
+            lsn: bounds.map_or_else(|| log.deleted(), |bounds| bounds.lsn).max(position),
             served,
         };
         match self {

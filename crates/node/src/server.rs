@@ -7,14 +7,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use headwater_protocol::Error;
 use headwater_protocol::frame::{
-    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening, read_opening,
+    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
 };
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
+use headwater_protocol::{Error, v2};
 use headwater_security::{Guard, Principal, Role, Stream, Wire, into_wire, take};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,7 +25,7 @@ use tracing::{debug, warn};
 
 use crate::config::{Common, ConfigError};
 use crate::session::{self, Limits};
-use crate::{Answer, Call, Counters, Place, Places, Service, Stop, accept};
+use crate::{Answer, AnswerV2, Call, Counters, Place, Places, Service, Stop, accept};
 
 /// How long a stranger may take to say which protocol it speaks.
 const OPENING_MAX: Duration = Duration::from_secs(5);
@@ -239,7 +239,7 @@ impl<S: Service> Reception<S> {
             *place = other;
         }
         // Also to another version, so that the peer can say which one it met.
-        let mut ours = opening(protocol);
+        let mut ours = opening_for(protocol, theirs);
         let (flags, admitted) = self.guard.flags(&stream, peer, &bytes);
         ours[FLAGS_AT] = flags;
         stream.write_all(&ours).await?;
@@ -274,14 +274,25 @@ struct Attendance<S> {
     leave: Stop,
 }
 
+impl<S> Attendance<S> {
+    fn refuse(&self) -> Error {
+        self.leave.stop();
+        Error::Overloaded("the node has too many connections".into())
+    }
+}
+
 impl<S: Service> Service for Attendance<S> {
     fn call(self: &Arc<Self>, call: Call) -> Answer {
         self.calls.fetch_add(1, Ordering::Relaxed);
         if self.is_admin && matches!(call.request, Request::Status | Request::Order(_)) {
             return self.service.call(call);
         }
-        self.leave.stop();
-        Answer::Now(Response::Error(Error::Overloaded("the node has too many connections".into())))
+        Answer::Now(Response::Error(self.refuse()))
+    }
+
+    fn call_v2(self: &Arc<Self>, _request: v2::Request, _arrival: Instant, _deadline: Instant) -> AnswerV2 {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        AnswerV2::Now(self.refuse().into())
     }
 
     fn attach(self: &Arc<Self>, stream: Wire) {

@@ -16,14 +16,14 @@ use headwater_protocol::frame::{self, Frame, Outgoing};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Error, Malformed};
+use headwater_protocol::{Error, Malformed, v2};
 use headwater_security::{Principal, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use crate::service::{Kind, traced};
-use crate::{Answer, Call, Next, Service, Stop};
+use crate::service::{Kind, traced, traced_v2};
+use crate::{Answer, AnswerV2, Call, Next, Service, Stop};
 use in_flight::InFlight;
 
 /// Requests in flight on one connection; more are left in the socket until some are answered.
@@ -56,6 +56,10 @@ impl Limits {
         let frame_bytes_max = (entry_bytes_max.max(REQUEST_BYTES_MIN) + 4096).min(FRAME_BYTES_MAX);
         Limits { frame_bytes_max, deadline }
     }
+
+    fn deadline(&self, arrival: Instant, deadline_ms: u32) -> Instant {
+        arrival + if deadline_ms == 0 { self.deadline } else { Duration::from_millis(deadline_ms.into()) }
+    }
 }
 
 /// What is kept of a request until its answer.
@@ -70,12 +74,14 @@ struct Asked {
 enum Pending {
     /// One answer.
     Answer(Asked, BoxFuture<'static, Response>),
+    /// One answer of protocol version 2.
+    AnswerV2(Asked, BoxFuture<'static, v2::Response>),
     /// The next of a watch's answers, and those after it.
-    Watch(Asked, StreamFuture<BoxStream<'static, Response>>),
+    Watch(Asked, StreamFuture<BoxStream<'static, v2::Response>>),
 }
 
 /// What came of it: for a watch that goes on, with what is to come.
-type Done = (Asked, Response, Option<BoxStream<'static, Response>>);
+type Done = (Asked, v2::Response, Option<BoxStream<'static, v2::Response>>);
 
 impl Future for Pending {
     type Output = Done;
@@ -83,11 +89,14 @@ impl Future for Pending {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
         match self.get_mut() {
             Pending::Answer(asked, answer) => {
+                answer.as_mut().poll(cx).map(|response| (*asked, response.into(), None))
+            }
+            Pending::AnswerV2(asked, answer) => {
                 answer.as_mut().poll(cx).map(|response| (*asked, response, None))
             }
             Pending::Watch(asked, next) => Pin::new(next).poll(cx).map(|next| match next {
                 (Some(response), rest) => (*asked, response, Some(rest)),
-                (None, _) => (*asked, Response::WatchEnded, None),
+                (None, _) => (*asked, Response::WatchEnded.into(), None),
             }),
         }
     }
@@ -291,13 +300,20 @@ impl<S: Service> Session<S> {
                 continue;
             }
             match frame::split(input, FRAME_BYTES_MAX) {
-                Ok(Some(Frame { kind, id, body })) => match RequestFrame::decode(kind, id, body) {
-                    Ok(frame) => self.start(frame, arrival),
-                    Err(malformed) if malformed.is_argument() => {
-                        self.refuse(id, Error::InvalidArgument(malformed.to_string()));
+                Ok(Some(Frame { kind, id, body })) => {
+                    let started = if v2::RequestFrame::is_new(kind) {
+                        v2::RequestFrame::decode(kind, id, body).map(|frame| self.start_v2(frame, arrival))
+                    } else {
+                        RequestFrame::decode(kind, id, body).map(|frame| self.start(frame, arrival))
+                    };
+                    match started {
+                        Ok(()) => {}
+                        Err(malformed) if malformed.is_argument() => {
+                            self.refuse(id, Error::InvalidArgument(malformed.to_string()));
+                        }
+                        Err(malformed) => return Err(garbled(&malformed)),
                     }
-                    Err(malformed) => return Err(garbled(&malformed)),
-                },
+                }
                 Ok(None) => break,
                 Err(malformed) => return Err(garbled(&malformed)),
             }
@@ -320,18 +336,46 @@ impl<S: Service> Session<S> {
         if let Err(denied) = self.principal.authorize(&mut request) {
             return self.refuse(id, denied);
         }
-        let patience = match deadline_ms {
-            0 => self.limits.deadline,
-            ms => Duration::from_millis(ms.into()),
-        };
         let asked = Asked { id, kind: Kind::of(&request), arrival };
         if matches!(request, Request::Watch { .. }) && self.watches.contains_key(&id) {
-            let error = format!("watch id {id} is already in use on this connection");
-            return self.refuse(id, Error::InvalidArgument(error));
+            return self.refuse(id, watch_in_use(id));
         }
-        let call = Call { request, arrival, deadline: arrival + patience };
+        let call = Call { request, arrival, deadline: self.limits.deadline(arrival, deadline_ms) };
         let answer = traced(call, |call| self.service.call(call));
         self.take_answer(asked, answer);
+    }
+
+    /// Like [`Session::start`], for a request that is new in protocol version 2.
+    #[inline(never)]
+    fn start_v2(&mut self, frame: v2::RequestFrame, arrival: Instant) {
+        let v2::RequestFrame { id, deadline_ms, mut request, .. } = frame;
+        if self.stopping {
+            return self.refuse(id, Error::Stopping);
+        }
+        if let Err(denied) = self.principal.authorize_v2(&mut request) {
+            return self.refuse(id, denied);
+        }
+        if matches!(request, v2::Request::WatchPrefix { .. }) && self.watches.contains_key(&id) {
+            return self.refuse(id, watch_in_use(id));
+        }
+        let asked = Asked { id, kind: Kind::of_v2(&request), arrival };
+        let deadline = self.limits.deadline(arrival, deadline_ms);
+        match traced_v2(asked.kind, || self.service.call_v2(request, arrival, deadline)) {
+            AnswerV2::Now(response) => self.give_v2(asked, &response),
+            AnswerV2::Later(response) => self.pending.push(Pending::AnswerV2(asked, response)),
+            AnswerV2::Many(responses) => self.watch(asked, responses),
+        }
+    }
+
+    fn watch(
+        &mut self,
+        asked: Asked,
+        responses: impl futures_util::Stream<Item = v2::Response> + Send + 'static,
+    ) {
+        let (handle, registration) = AbortHandle::new_pair();
+        self.watches.insert(asked.id, handle);
+        let responses = Abortable::new(responses, registration).boxed();
+        self.pending.push(Pending::Watch(asked, responses.into_future()));
     }
 
     fn take_answer(&mut self, asked: Asked, answer: Answer) {
@@ -342,12 +386,7 @@ impl<S: Service> Session<S> {
             }
             Answer::AfterTurn(next) => self.after_turn.push_back((asked, next)),
             Answer::Later(response) => self.pending.push(Pending::Answer(asked, response)),
-            Answer::Many(responses) => {
-                let (handle, registration) = AbortHandle::new_pair();
-                self.watches.insert(asked.id, handle);
-                let responses = Abortable::new(responses, registration).boxed();
-                self.pending.push(Pending::Watch(asked, responses.into_future()));
-            }
+            Answer::Many(responses) => self.watch(asked, responses.map(v2::Response::V1)),
         }
     }
 
@@ -357,7 +396,8 @@ impl<S: Service> Session<S> {
         self.watches.drain().for_each(|(_, watch)| watch.abort());
         for pending in self.pending.take_all() {
             match pending {
-                Pending::Answer(Asked { id, kind: Kind::Read, .. }, _) => {
+                Pending::Answer(Asked { id, kind: Kind::Read, .. }, _)
+                | Pending::AnswerV2(Asked { id, kind: Kind::Read, .. }, _) => {
                     self.refuse(id, Error::Stopping);
                 }
                 goes_on => self.pending.push(goes_on),
@@ -369,10 +409,11 @@ impl<S: Service> Session<S> {
     }
 
     fn finish(&mut self, (asked, response, rest): Done) {
-        self.give(asked, &response);
+        self.give_v2(asked, &response);
         match (rest, response) {
             // It was refused, or cannot go on: that is its end, and the number may be another's from now on.
-            (Some(_), Response::Error(_)) | (None, Response::WatchEnded) => {
+            (Some(_), v2::Response::V1(Response::Error(_)))
+            | (None, v2::Response::V1(Response::WatchEnded)) => {
                 self.watches.remove(&asked.id);
             }
             (Some(rest), _) => self.pending.push(Pending::Watch(asked, rest.into_future())),
@@ -387,11 +428,20 @@ impl<S: Service> Session<S> {
         response.encode(id, &mut self.out);
     }
 
+    fn give_v2(&mut self, Asked { id, kind, arrival }: Asked, response: &v2::Response) {
+        self.service.counters().ended(kind, arrival, response.error());
+        response.encode(id, &mut self.out);
+    }
+
     /// Answers what is not even asked, or no longer.
     fn refuse(&mut self, id: u64, error: Error) {
         self.service.counters().failed(&error);
         Response::Error(error).encode(id, &mut self.out);
     }
+}
+
+fn watch_in_use(id: u64) -> Error {
+    Error::InvalidArgument(format!("watch id {id} is already in use on this connection"))
 }
 
 fn garbled(malformed: &Malformed) -> io::Error {

@@ -10,7 +10,7 @@ use headwater_shard_log::ShardLog;
 const ENTRIES_MAX: u32 = 1000;
 
 /// Streams the entries of `shard` from `from` on, in order and without gaps, as they are applied to `log`.
-/// Ends with an error if the next entry was truncated.
+/// Ends with an error if the next entry was truncated, or the shard is deleted.
 pub fn watch(log: Arc<ShardLog>, shard: ShardName, from: Seqno) -> BoxStream<'static, Response> {
     // Subscribed before the first look, so that nothing falls between look and wait.
     let changes = log.watch(&shard);
@@ -28,6 +28,8 @@ pub fn watch(log: Arc<ShardLog>, shard: ShardName, from: Seqno) -> BoxStream<'st
                         let watched = Response::Watched { entries: scan.entries, lsn: scan.bounds.lsn };
                         return Some((watched, next));
                     }
+                } else if let Some(tombstone) = log.tombstone(shard.as_str()) {
+                    return Some((Response::Error(Error::shard_deleted(&shard, tombstone.head)), None));
                 }
                 changes.changed().await;
             }

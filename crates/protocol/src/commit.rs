@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, SHARD_NAME_BYTES_MAX};
+use crate::limits::{
+    COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, COMMIT_PREFIXES_MAX, SHARD_NAME_BYTES_MAX,
+};
 use crate::{Error, Lsn, Seqno, ShardName};
 
 /// What each condition and operation counts toward a commit's size, besides its name and data.
@@ -190,10 +192,12 @@ impl Commit {
             if found <= max {
                 return Ok(());
             }
-            Err(Error::InvalidArgument(format!("the commit has {found} {what}, but the limit is {max}")))
+            Err(Error::InvalidArgument(format!("the commit exceeds the limit of {max} {what}")))
         };
         limit("conditions", self.conditions.len(), COMMIT_CONDITIONS_MAX)?;
         limit("operations", self.operations.len(), COMMIT_OPERATIONS_MAX)?;
+        let prefixes = self.conditions.iter().filter(|c| matches!(c, Condition::PrefixUnchanged { .. }));
+        limit("conditions on a prefix", prefixes.count(), COMMIT_PREFIXES_MAX)?;
         let longest = self.conditions.iter().map(|condition| condition.name().len()).max();
         limit("bytes in a prefix", longest.unwrap_or(0), SHARD_NAME_BYTES_MAX)?;
         let mut bytes_max = entry_bytes_max;

@@ -30,7 +30,7 @@ pub const CLIENT: [u8; 8] = *b"HDWTRCLI";
 /// The preamble's first bytes on a replication connection.
 pub const REPLICATION: [u8; 8] = *b"HDWTRREP";
 /// The versions of both protocols that this program supports.
-pub const VERSIONS: Versions = Versions { oldest: 1, newest: 1 };
+pub const VERSIONS: Versions = Versions { oldest: 1, newest: 2 };
 
 /// Preamble flag: a client will authenticate, or a node requires authentication.
 pub const LOGIN: u8 = 1;
@@ -76,6 +76,14 @@ pub fn opening(protocol: [u8; 8]) -> [u8; OPENING_BYTES] {
     bytes[..8].copy_from_slice(&protocol);
     bytes[8..10].copy_from_slice(&VERSIONS.newest.to_le_bytes());
     bytes[10..12].copy_from_slice(&VERSIONS.oldest.to_le_bytes());
+    bytes
+}
+
+/// A node's preamble in response to a peer that supports `theirs`. It offers nothing newer than their common
+/// version, so an older peer receives the bytes that it knows.
+pub fn opening_for(protocol: [u8; 8], theirs: Versions) -> [u8; OPENING_BYTES] {
+    let mut bytes = opening(protocol);
+    bytes[8..10].copy_from_slice(&VERSIONS.common(theirs).unwrap_or(VERSIONS.newest).to_le_bytes());
     bytes
 }
 

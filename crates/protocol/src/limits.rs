@@ -35,6 +35,9 @@ pub const COMMIT_OPERATIONS_MAX: usize = 10_000;
 /// The maximum number of conditions in an atomic commit.
 pub const COMMIT_CONDITIONS_MAX: usize = 10_000;
 
+/// The maximum number of an atomic commit's conditions that concern a prefix. Each can visit many shards.
+pub const COMMIT_PREFIXES_MAX: usize = 100;
+
 /// The maximum number of shards in one read of heads.
 pub const HEADS_MAX: usize = 10_000;
 

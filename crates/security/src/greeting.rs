@@ -40,6 +40,16 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     protocol: [u8; 8],
     identity: &Identity,
 ) -> Result<Stream<S>, GreetingError> {
+    negotiate(stream, address, protocol, identity).await.map(|(stream, _)| stream)
+}
+
+/// Like [`greet`], and also returns the newest protocol version that both sides support.
+pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    address: &str,
+    protocol: [u8; 8],
+    identity: &Identity,
+) -> Result<(Stream<S>, u16), GreetingError> {
     let mut stream = match identity.tls(address) {
         None => Stream::Plain(stream),
         Some((config, name)) => {
@@ -54,9 +64,7 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     stream.flush().await?;
     let theirs = receive_preamble(&mut stream, protocol).await?;
     let (_, versions) = read_opening(&theirs);
-    if VERSIONS.common(versions).is_none() {
-        return Err(GreetingError::Version(versions));
-    }
+    let version = VERSIONS.common(versions).ok_or(GreetingError::Version(versions))?;
     let refused = |why: &str| Err(GreetingError::NotAdmitted(why.into()));
     match (theirs[FLAGS_AT], credentials) {
         (wants, _) if wants & TLS_ONLY != 0 => {
@@ -65,10 +73,10 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         (wants, None) if wants & LOGIN != 0 => refused(
             "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
         ),
-        (_, None) => Ok(stream),
+        (_, None) => Ok((stream, version)),
         (wants, Some((name, secret))) if wants & LOGIN != 0 => {
             log_in(&mut stream, name, &secret).await?;
-            Ok(stream)
+            Ok((stream, version))
         }
         // An impostor would also skip authentication.
         (_, Some(_)) => refused(

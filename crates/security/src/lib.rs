@@ -23,7 +23,7 @@ mod tls;
 mod users;
 
 pub use file::SecurityError;
-pub use greeting::{GreetingError, greet, greet_blocking};
+pub use greeting::{GreetingError, greet, greet_blocking, negotiate};
 #[cfg(feature = "server")]
 pub use guard::{Guard, into_wire, is_of_this_host, take};
 pub use identity::{Identity, NODE};

@@ -24,7 +24,7 @@ use headwater_ro_node::{Beginning, Ended, Kept, RoError};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::{
-    DataDir, LogIdentity, OpenError, Record, Recovered, ReignOptions, Standing, turn_flushing_off,
+    DataDir, LogIdentity, OpenError, RecordV2, Recovered, ReignOptions, Standing, turn_flushing_off,
 };
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -81,7 +81,7 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
 /// What a node does next.
 enum Role {
     Rw(Standing, ReignOptions),
-    Ro(Beginning),
+    Ro(Beginning<RecordV2>),
 }
 
 fn run(program: Program, config: Config) -> Result<(), RunError> {
@@ -203,7 +203,7 @@ impl Node {
     }
 
     /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
-    fn follow(&self, beginning: Beginning, server: Server) -> Result<Option<Role>, RunError> {
+    fn follow(&self, beginning: Beginning<RecordV2>, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
             Some(coordination) => host.runtime.spawn(coordination.clone().stand_by(role.clone())),
@@ -212,7 +212,7 @@ impl Node {
                 host.runtime.spawn(rollback::recover_switchover(Peers::of(host), pledge.epoch, role.clone()))
             }
         };
-        let ended = headwater_ro_node::follow(
+        let ended = headwater_ro_node::follow_v2(
             host,
             server,
             &self.config.ro,
@@ -309,18 +309,19 @@ impl Node {
     }
 
     /// The state as far as the log is known to be durable on the RW, what lies past that, and where the state begins to be that of one place.
-    fn recover(&self, dir: &DataDir) -> Result<Option<(ShardLog, Recovered, Lsn)>, OpenError> {
+    fn recover(&self, dir: &DataDir) -> Result<Option<(ShardLog, Recovered<RecordV2>, Lsn)>, OpenError> {
         let (log, checkpoint) = dir.load_checkpoint()?;
         let (origin, whole) = checkpoint.unzip();
-        let recovered = dir.recover(&self.config.common.cluster, origin.as_ref(), &mut |change, lsn| {
-            log.replay(change, lsn).map(drop).map_err(|violation| violation.to_string())
-        })?;
+        let recovered =
+            dir.recover_v2(&self.config.common.cluster, origin.as_ref(), &mut |record, lsn| {
+                record.replay(&log, lsn).map_err(|violation| violation.to_string())
+            })?;
         Ok(recovered.map(|recovered| (log, recovered, whole.unwrap_or_default())))
     }
 
     /// An RO that has nothing.
-    fn anew(&self) -> Beginning {
-        Beginning::anew(self.dir.clone().map(|dir| Kept { dir, identity: None }), self.archive.clone())
+    fn anew(&self) -> Beginning<RecordV2> {
+        Beginning::anew(self.dir.clone().map(|dir| Kept { dir, identity: None }), self.archive.clone()).into()
     }
 
     fn set_aside(&self, what: &str, why: &str) -> Result<(), OpenError> {
@@ -332,14 +333,16 @@ impl Node {
 }
 
 /// An RW's state is that of all its log: what was flushed and not announced any more may have been acknowledged (E4).
-fn keep_tail(dir: &Arc<DataDir>, log: Arc<ShardLog>, recovered: Recovered) -> Result<Standing, OpenError> {
+fn keep_tail(
+    dir: &Arc<DataDir>,
+    log: Arc<ShardLog>,
+    recovered: Recovered<RecordV2>,
+) -> Result<Standing, OpenError> {
     let Recovered { identity, applied, tail, end, .. } = recovered;
     for received in tail {
         let lsn = received.end;
-        if let Record::Change(change) = received.record {
-            let applied = log.replay(change, lsn);
-            applied.map_err(|violation| OpenError::Replay { lsn, what: violation.to_string() })?;
-        }
+        let applied = received.record.replay(&log, lsn);
+        applied.map_err(|violation| OpenError::Replay { lsn, what: violation.to_string() })?;
     }
     Ok(Standing { dir: dir.clone(), identity, log, end, published: applied.lsn })
 }

@@ -1,7 +1,7 @@
 //! The shard log's state machine, shared by the primary (RW) and the read replicas (ROs).
 //!
-//! A [`ShardLog`] holds all shards in memory, with every [`Change`] up to some LSN applied. One thread
-//! applies changes in log order, and any number of threads read. It uses no disk, network or clock.
+//! A [`ShardLog`] holds all shards in memory, with every [`Change`] and every commit of [`Step`]s up to some
+//! LSN applied. One thread applies them in log order, and any number of threads read. It uses no disk, network or clock.
 //!
 //! # Memory
 //!
@@ -10,12 +10,18 @@
 //! map, and the rest in three allocations: the name, the entry and the name index.
 
 mod change;
+mod step;
 mod shard;
 mod map;
+mod names;
 mod watch;
+mod prefix_watch;
 mod log;
 
 pub use change::Change;
-pub use log::{Applied, ShardLog};
+pub use log::{Applied, ShardLog, Snapshot};
+pub use names::Tombstone;
+pub use prefix_watch::PrefixWatch;
 pub use shard::{Bounds, Entries, Scan, Violation};
+pub use step::{Step, StepKind};
 pub use watch::Watch;

@@ -1,38 +1,49 @@
-use std::collections::{BTreeSet, VecDeque};
-use std::ops::Bound;
+mod commit;
+mod snapshot;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
 use parking_lot::RwLock;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
 use crate::map::{Map, hash_of};
+use crate::names::{Names, Tombstone};
 use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
 use crate::watch::{Watch, Watches};
+use snapshot::Progress;
+pub use snapshot::Snapshot;
 
 /// Maps among which the shards are spread, each with its own lock. Many, so that a long scan holds up few other
 /// shards, and so that a map that grows moves few of them at a time.
 const MAPS: usize = 256;
 
 /// Entries that a truncate frees in some ms at most; with millions it takes as long as a lease.
-const FREED_HERE: u64 = 50_000;
+const FREED_HERE: usize = 50_000;
 
 /// All shards at one position of the log.
 ///
 /// - One thread applies changes in log order, while any number of threads read.
-/// - Under its lock, `names` holds exactly the names of the shards in `maps`. Where both locks are needed,
-///   that of `names` is taken first.
+/// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
+/// - Locks are taken in the order `progress`, `names`, `maps`. Only the applying thread holds several maps.
 /// - `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
 /// hot shard must not starve the applying thread.
 pub struct ShardLog {
     maps: Box<[RwLock<Map>]>,
-    names: RwLock<BTreeSet<ShardName>>,
-    /// The LSN of the newest shard's first change; written under the lock of `names`.
+    names: RwLock<Names>,
+    progress: RwLock<Progress>,
+    /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
+    /// The LSN of the last deletion; written under the lock of that shard's map.
+    deleted: AtomicU64,
+    format: AtomicU32,
+    loads: AtomicU64,
     entries: AtomicU64,
     data_bytes: AtomicU64,
     watches: Arc<Watches>,
@@ -51,7 +62,11 @@ impl ShardLog {
         ShardLog {
             maps: (0..MAPS).map(|_| RwLock::default()).collect(),
             names: RwLock::default(),
+            progress: RwLock::default(),
             created: AtomicU64::new(0),
+            deleted: AtomicU64::new(0),
+            format: AtomicU32::new(1),
+            loads: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             data_bytes: AtomicU64::new(0),
             watches: Arc::default(),
@@ -77,10 +92,27 @@ impl ShardLog {
     /// Skips a change at or below its shard's LSN, and then returns `None`.
     pub fn replay(&self, change: Change, lsn: Lsn) -> Result<Option<Applied>, Violation> {
         let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
-        if self.bounds(shard.as_str()).is_some_and(|bounds| bounds.lsn >= lsn) {
+        if self.has_reached(shard.as_str(), lsn) {
             return Ok(None);
         }
         self.apply(change, lsn).map(Some)
+    }
+
+    /// Announces that the shards of a checkpoint with this format will be installed.
+    pub fn begin_load(&self, format: u32) {
+        self.format.fetch_max(format, Ordering::SeqCst);
+        self.loads.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// The number of checkpoints loaded. A read during which it changes may not be of one LSN.
+    pub fn loads(&self) -> u64 {
+        self.loads.load(Ordering::SeqCst)
+    }
+
+    /// The oldest log format that can describe this state's history: 1 until the first atomic commit, then 2.
+    /// It rises before that commit becomes visible.
+    pub fn format(&self) -> u32 {
+        self.format.load(Ordering::SeqCst)
     }
 
     /// Installs a whole shard as of its change at `lsn`, with entries starting at `lo`. The data is stored as
@@ -90,29 +122,23 @@ impl ShardLog {
     /// Panics if there are no entries, or if they exceed the largest seqno.
     pub fn install(&self, name: ShardName, lo: Seqno, lsn: Lsn, entries: VecDeque<Bytes>) -> bool {
         let shard = Shard::of(lo, lsn, entries);
-        let (entries, bytes) = shard.size();
-        let hash = hash_of(name.as_str());
-        let mut map = self.map(hash).write();
-        // Dropped at the end, without the lock.
-        let mut replaced = None;
-        let watched = if let Some(there) = map.get_mut(hash, name.as_str()) {
-            if there.bounds().lsn >= lsn {
-                return false;
-            }
-            replaced = Some(std::mem::replace(there, shard));
-            let watched = self.watches.any();
-            drop(map);
-            watched
-        } else {
-            drop(map);
-            self.create(hash, &name, shard)
-        };
-        self.entries.fetch_add(entries, Ordering::Relaxed);
-        self.data_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if let Some((entries, bytes)) = replaced.as_ref().map(Shard::size) {
-            self.entries.fetch_sub(entries, Ordering::Relaxed);
-            self.data_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if self.has_reached(name.as_str(), lsn) {
+            return false;
         }
+        self.count(shard.size());
+        let hash = hash_of(name.as_str());
+        let mut progress = self.progress.write();
+        progress.note(&name, lsn);
+        let (mut names, mut map) = (self.names.write(), self.map(hash).write());
+        // Dropped at the end, without the locks.
+        let mut replaced = None;
+        match map.get_mut(hash, name.as_str()) {
+            Some(there) => replaced = Some(std::mem::replace(there, shard)),
+            None => self.insert(&name, shard, hash, &mut map, &mut names),
+        }
+        let watched = self.watches.any();
+        drop((map, names, progress));
+        self.uncount(replaced.as_ref().map_or((0, 0), Shard::size));
         if watched {
             self.watches.wake(&name);
         }
@@ -152,34 +178,51 @@ impl ShardLog {
 
     /// Up to `limit` sorted names that start with `prefix` and follow `after`, and whether there are more.
     pub fn shards(&self, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<ShardName>, bool) {
-        let first = match after {
-            Some(after) if after >= prefix => Bound::Excluded(after),
-            _ => Bound::Included(prefix),
-        };
-        let names = self.names.read();
-        let mut matching = names
-            .range::<str, _>((first, Bound::Unbounded))
-            .take_while(|name| name.as_str().starts_with(prefix));
-        let page = matching.by_ref().take(limit as usize).cloned().collect();
-        (page, matching.next().is_some())
+        self.names.read().page(prefix, after, limit, false)
+    }
+
+    /// Like [`ShardLog::shards`], including the names of deleted shards.
+    pub fn names(&self, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<ShardName>, bool) {
+        self.names.read().page(prefix, after, limit, true)
     }
 
     /// The last shard name in sort order.
     pub fn last_shard(&self) -> Option<ShardName> {
-        self.names.read().last().cloned()
+        self.names.read().live.last().cloned()
     }
 
-    /// The LSN of the newest shard's first change. Every name returned so far was created at or before it.
+    /// Like [`ShardLog::last_shard`], including the names of deleted shards.
+    pub fn last_name(&self) -> Option<ShardName> {
+        let names = self.names.read();
+        names.live.last().max(names.deleted.keys().next_back()).cloned()
+    }
+
+    /// The tombstone of a deleted shard. All other reads of one shard treat that as never written.
+    pub fn tombstone(&self, shard: &str) -> Option<Tombstone> {
+        self.names.read().deleted.get(shard).copied()
+    }
+
+    /// The LSN of the last creation or deletion of a shard. Every listing so far reflects no later one.
     pub fn created(&self) -> Lsn {
         Lsn::new(self.created.load(Ordering::Relaxed))
     }
 
-    /// The number of shards.
-    pub fn len(&self) -> usize {
-        self.names.read().len()
+    /// The LSN of the last deletion. A shard that was found missing so far was deleted no later.
+    pub fn deleted(&self) -> Lsn {
+        Lsn::new(self.deleted.load(Ordering::Relaxed))
     }
 
-    /// Whether no shard was ever written.
+    /// The number of shards, without tombstones.
+    pub fn len(&self) -> usize {
+        self.names.read().live.len()
+    }
+
+    /// The number of tombstones.
+    pub fn tombstones(&self) -> usize {
+        self.names.read().deleted.len()
+    }
+
+    /// Whether there are no shards.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -200,7 +243,7 @@ impl ShardLog {
         self.watches.add(shard)
     }
 
-    /// A digest of every shard's name, lowest seqno and entries, for comparing nodes at the same LSN. Equal
+    /// A digest of every shard's name, lowest seqno and entries, and of the tombstones, for comparing nodes at the same LSN. Equal
     /// states have equal digests, whichever changes produced them. It reads the whole state, and is valid
     /// only if nothing is applied meanwhile.
     pub fn digest(&self) -> u64 {
@@ -209,66 +252,90 @@ impl ShardLog {
             let map = map.read();
             map.iter().fold(0u64, |sum, (name, shard)| sum.wrapping_add(shard.digest(name.as_str())))
         };
-        self.maps.iter().map(digest_of).fold(0, u64::wrapping_add)
+        let shards = self.maps.iter().map(digest_of).fold(0, u64::wrapping_add);
+        let names = self.names.read();
+        let tombstones = names.deleted.iter();
+        tombstones
+            .map(|(name, end)| xxh3_64_with_seed(name.as_str().as_bytes(), end.head.get()))
+            .fold(shards, u64::wrapping_add)
     }
 
     fn append(&self, name: ShardName, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<Applied, Violation> {
         let bytes = data.len() as u64;
         let hash = hash_of(name.as_str());
+        let mut progress = self.progress.write();
         let mut map = self.map(hash).write();
-        let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
+        if let Some(shard) = map.get_mut(hash, name.as_str()) {
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
-            let watched = self.watches.any();
-            drop(map);
-            watched
         } else {
             drop(map);
-            self.create(hash, &name, Shard::new(seqno, data, lsn))
-        };
-        self.entries.fetch_add(1, Ordering::Relaxed);
-        self.data_bytes.fetch_add(bytes, Ordering::Relaxed);
+            let mut names = self.names.write();
+            if let Some(&Tombstone { head, .. }) = names.deleted.get(&name) {
+                return Err(Violation::NotNext { shard: name, seqno, head });
+            }
+            map = self.map(hash).write();
+            self.insert(&name, Shard::new(seqno, data, lsn), hash, &mut map, &mut names);
+        }
+        let watched = self.watches.any();
+        drop(map);
+        progress.note(&name, lsn);
+        drop(progress);
+        self.count((1, bytes));
         if watched {
             self.watches.wake(&name);
         }
         Ok(Applied { removed: 0 })
     }
 
-    /// Adds a shard, and says whether any is watched. Both locks are held together, so that no reader finds the shard
-    /// and then misses its name, or the other way round.
-    fn create(&self, hash: u64, name: &ShardName, shard: Shard) -> bool {
-        let mut names = self.names.write();
+    /// Adds a shard. The caller holds both locks, so no reader finds the shard without its name, or the reverse.
+    fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
-        self.map(hash).write().insert(hash, name.clone(), shard);
-        names.insert(name.clone());
-        self.watches.any()
+        map.insert(hash, name.clone(), shard);
+        names.deleted.remove(name);
+        names.live.insert(name.clone());
     }
 
     fn truncate(&self, name: ShardName, cut: Seqno, lsn: Lsn) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
+        let mut progress = self.progress.write();
         let mut map = self.map(hash).write();
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
-        // Dropped at the end, without the lock.
+        let before = shard.size();
         let removed: VecDeque<Bytes> = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
+        let count = removed.len();
+        self.uncount((count as u64, before.1 - shard.size().1));
         let watched = self.watches.any();
         drop(map);
-        let count = removed.len() as u64;
-        self.entries.fetch_sub(count, Ordering::Relaxed);
-        self.data_bytes.fetch_sub(removed.iter().map(|data| data.len() as u64).sum(), Ordering::Relaxed);
+        progress.note(&name, lsn);
+        drop(progress);
         if watched {
             self.watches.wake(&name);
         }
-        if count > FREED_HERE {
-            // Whoever applies has others waiting. Without a thread it is freed here after all.
-            let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(removed));
-        }
-        Ok(Applied { removed: count })
+        free(count, removed);
+        Ok(Applied { removed: count as u64 })
+    }
+
+    /// Whether the shard or its tombstone is at `lsn` or later. For the applying thread.
+    fn has_reached(&self, name: &str, lsn: Lsn) -> bool {
+        let last = self.bounds(name).map(|bounds| bounds.lsn);
+        last.or_else(|| Some(self.tombstone(name)?.lsn)).is_some_and(|last| last >= lsn)
+    }
+
+    fn count(&self, (entries, bytes): (u64, u64)) {
+        self.entries.fetch_add(entries, Ordering::Relaxed);
+        self.data_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    fn uncount(&self, (entries, bytes): (u64, u64)) {
+        self.entries.fetch_sub(entries, Ordering::Relaxed);
+        self.data_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Lets `read` see a shard at one instant; none if it was never written.
@@ -278,8 +345,20 @@ impl ShardLog {
     }
 
     fn map(&self, hash: u64) -> &RwLock<Map> {
-        // Not the lowest bits of the hash and not the highest: the map itself goes by those.
-        &self.maps[(hash >> 32) as usize % MAPS]
+        &self.maps[map_index(hash)]
+    }
+}
+
+fn map_index(hash: u64) -> usize {
+    // Not the lowest bits of the hash and not the highest: the map itself uses those.
+    (hash >> 32) as usize % MAPS
+}
+
+/// Drops `removed`, which holds `entries` entries. Call it without a lock.
+fn free(entries: usize, removed: impl Send + 'static) {
+    if entries > FREED_HERE {
+        // Others wait for the applying thread. If no thread can be started, it is dropped here after all.
+        let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(removed));
     }
 }
 

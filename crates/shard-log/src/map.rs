@@ -12,7 +12,6 @@ use crate::shard::Shard;
 /// side.
 #[derive(Default)]
 pub(crate) struct Map {
-    /// In the order in which they were created: none ever goes.
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
 }
@@ -36,6 +35,23 @@ impl Map {
         let place = u32::try_from(self.shards.len()).expect("a map holds fewer than 2^32 shards");
         self.shards.push((name, shard));
         self.places.insert_unique(hash, place, |place| hash_of(self.shards[*place as usize].0.as_str()));
+    }
+
+    /// Removes a shard. The last one takes its index.
+    pub(crate) fn remove(&mut self, hash: u64, name: &str) -> Option<Shard> {
+        let Map { shards, places } = self;
+        let is_it = |place: &u32| shards[*place as usize].0.as_str() == name;
+        let (place, _) = places.find_entry(hash, is_it).ok()?.remove();
+        let (_, shard) = shards.swap_remove(place as usize);
+        if let Some((moved, _)) = shards.get(place as usize) {
+            let was_last = |place: &u32| *place as usize == shards.len();
+            *places.find_mut(hash_of(moved.as_str()), was_last).expect("every shard has an index") = place;
+        }
+        if shards.len() * 4 < shards.capacity() {
+            shards.shrink_to(shards.len() * 2);
+            places.shrink_to(shards.capacity(), |place| hash_of(shards[*place as usize].0.as_str()));
+        }
+        Some(shard)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(ShardName, Shard)> {
@@ -72,5 +88,10 @@ mod tests {
             map.insert(hash_of(name(n).as_str()), name(n), shard);
         }
         assert!((0..10_000).all(|n| found(&map, n) == Some(n)));
+        for n in (0..10_000).filter(|n| n % 100 != 0) {
+            assert!(map.remove(hash_of(name(n).as_str()), name(n).as_str()).is_some());
+        }
+        assert!((0..10_000).all(|n| found(&map, n) == (n % 100 == 0).then_some(n)));
+        assert!(map.shards.capacity() <= 400, "{}", map.shards.capacity());
     }
 }

@@ -1,3 +1,5 @@
+mod older;
+
 use std::collections::{VecDeque, vec_deque};
 use std::iter::Chain;
 use std::option;
@@ -7,6 +9,8 @@ use headwater_protocol::text::Name;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
+
+use older::Older;
 
 /// Where a shard begins and ends, at one instant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,21 +81,19 @@ pub(crate) struct Shard {
     lo: Seqno,
     lsn: Lsn,
     newest: Bytes,
-    older: VecDeque<Bytes>,
+    older: Older,
 }
 
 impl Shard {
     /// A shard whose first write is at `seqno`.
     pub(crate) fn new(seqno: Seqno, data: Bytes, lsn: Lsn) -> Shard {
-        Shard { lo: seqno, lsn, newest: data, older: VecDeque::new() }
+        Shard { lo: seqno, lsn, newest: data, older: Older::default() }
     }
 
     /// A shard whose entries are these, from `lo` on. Panics if there are none, or if they pass the largest seqno.
     pub(crate) fn of(lo: Seqno, lsn: Lsn, mut entries: VecDeque<Bytes>) -> Shard {
         let newest = entries.pop_back().expect("a shard has at least one entry");
-        // Of a single entry's queue nothing stays.
-        entries.shrink_to_fit();
-        let older = entries;
+        let older = Older::of(entries);
         assert!(
             older.len() as u64 <= Seqno::MAX.get() - lo.get(),
             "{} entries starting at {lo} exceed the largest seqno",
@@ -106,11 +108,7 @@ impl Shard {
         if head.next() != Some(seqno) {
             return Err(head);
         }
-        if self.older.len() == self.older.capacity() {
-            // By itself it would begin with four places, and then double them: too much for a few entries in each of many shards.
-            self.older.reserve_exact(1 + self.older.len() / 2);
-        }
-        self.older.push_back(std::mem::replace(&mut self.newest, data));
+        self.older.push(std::mem::replace(&mut self.newest, data));
         self.changed(lsn);
         Ok(())
     }
@@ -121,15 +119,7 @@ impl Shard {
         if cut > head {
             return Err(head);
         }
-        let removed = self.index(cut);
-        let kept = self.older.len() - removed;
-        // A queue that would stay mostly empty is left to the removed entries, and its memory goes with them.
-        let removed = if kept * 4 < self.older.capacity() {
-            let kept = self.older.split_off(removed);
-            std::mem::replace(&mut self.older, kept)
-        } else {
-            self.older.drain(..removed).collect()
-        };
+        let removed = self.older.remove(self.index(cut));
         self.lo = self.lo.max(cut);
         self.changed(lsn);
         Ok(removed)
@@ -137,6 +127,15 @@ impl Shard {
 
     pub(crate) fn bounds(&self) -> Bounds {
         Bounds { lo: self.lo, head: self.head(), lsn: self.lsn }
+    }
+
+    /// Drops the head, and returns the other entries.
+    pub(crate) fn into_older(mut self) -> VecDeque<Bytes> {
+        self.older.remove(self.older.len())
+    }
+
+    pub(crate) fn head_data(&self) -> &Bytes {
+        &self.newest
     }
 
     pub(crate) fn head_entry(&self) -> Entry {
@@ -147,12 +146,12 @@ impl Shard {
     pub(crate) fn entries_from(&self, from: Seqno) -> Entries<'_> {
         let first = self.index(from);
         let newest = (first <= self.older.len()).then_some(&self.newest);
-        self.older.range(first.min(self.older.len())..).chain(newest)
+        self.older.from(first).chain(newest)
     }
 
     /// Entries, and bytes of data in them.
     pub(crate) fn size(&self) -> (u64, u64) {
-        (self.len() as u64, self.entries_from(self.lo).map(|data| data.len() as u64).sum())
+        (self.len() as u64, self.older.bytes() + self.newest.len() as u64)
     }
 
     /// At most `limit` entries from `from` on, and no more than `bytes_max` bytes of data unless the first alone

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_node::Query;
 use headwater_protocol::{Epoch, Lsn, Seqno};
-use headwater_shard_log::{Change, ShardLog};
+use headwater_shard_log::{Change, ShardLog, Step};
 use headwater_timestamp::{Layout, Table};
 
 /// Invariant: each slot is at least the LSN of every received change that the RW will stamp into the same slot.
 pub(crate) struct ReceivedTable {
     words: Arc<Vec<AtomicU64>>,
     table: Table,
-    /// The last record that may create a shard. Shards are never removed, so listings depend on nothing else.
+    /// The last record that may create or delete a shard. A listing of names depends on nothing else.
     created: AtomicU64,
 }
 
@@ -41,9 +41,17 @@ impl ReceivedTable {
         self.table.stamp_global(lsn);
     }
 
+    /// Stamps an atomic commit that ends at `lsn`. Any of them may change the set of names.
+    pub(crate) fn stamp_commit(&self, steps: &[Step], lsn: Lsn) {
+        steps.iter().for_each(|step| self.table.stamp_range(step.shard.as_str(), step.touched(), lsn));
+        self.created.fetch_max(lsn.get(), Ordering::Relaxed);
+        self.table.stamp_global(lsn);
+    }
+
     /// The timestamp that `query` needs from `word` of the layout.
     pub(crate) fn timestamp(&self, query: &Query, word: usize) -> Lsn {
-        let slot = if matches!(query, Query::Shards(..)) { &self.created } else { &self.words[word] };
+        let lists_names = matches!(query, Query::Shards(..)) && !query.is_barrier();
+        let slot = if lists_names { &self.created } else { &self.words[word] };
         Lsn::new(slot.load(Ordering::Acquire))
     }
 }

@@ -8,7 +8,7 @@ use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
 use headwater_timestamp::Layout;
-use headwater_wal::{LogCopy, Received, Receiver, Record, Unverified};
+use headwater_wal::{LogCopy, Received, Receiver, Record, RecordV2, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
@@ -51,7 +51,7 @@ pub(crate) struct Applier {
 #[derive(Default)]
 pub(crate) struct Held {
     pub(crate) applied: LastRecord,
-    pub(crate) pending: VecDeque<Received>,
+    pub(crate) pending: VecDeque<Received<RecordV2>>,
 }
 
 impl Held {
@@ -119,15 +119,20 @@ impl Applier {
             if !self.has_room() {
                 break;
             }
-            match self.receiver.next(tail) {
+            match self.receiver.next_v2(tail) {
                 Ok(Some(record)) => {
                     self.unverified_since = None;
                     if let Some(copy) = &self.copy {
                         let (header, body) = self.receiver.words();
-                        copy.push(&record, header, body);
+                        copy.push_v2(&record, header, body);
                     }
-                    if let (Some(table), Record::Change(change)) = (&self.table, &record.record) {
-                        table.stamp(change, record.end, log);
+                    if let Some(table) = &self.table {
+                        match &record.record {
+                            RecordV2::V1(Record::Change(change)) => table.stamp(change, record.end, log),
+                            RecordV2::V1(Record::EpochStart(..) | Record::Close) => {}
+                            RecordV2::Commit(steps) => table.stamp_commit(steps, record.end),
+                            other => unreachable!("a record of format {} needs its stamps", other.format()),
+                        }
                     }
                     self.held.pending.push_back(record);
                     moved = true;
@@ -158,11 +163,9 @@ impl Applier {
     }
 }
 
-fn apply(received: Received, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
-    let lsn = received.end;
-    let Record::Change(change) = received.record else { return Ok(()) };
-    let applied =
-        if lsn <= whole { log.replay(change, lsn).map(drop) } else { log.apply(change, lsn).map(drop) };
+fn apply(received: Received<RecordV2>, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
+    let Received { record, end: lsn, .. } = received;
+    let applied = if lsn <= whole { record.replay(log, lsn) } else { record.apply(log, lsn) };
     applied.map_err(|violation| ApplyError::Violation { lsn, violation })
 }
 

@@ -317,7 +317,7 @@ impl FollowerTask {
         }
         if !keeps && !held.pending.is_empty() {
             // Up to where the RW's log goes on otherwise it is the same. That may have been acknowledged because this node has it, and so is not let go.
-            let is_common = |received: &Received| welcome.history.continues(&received.last_record());
+            let is_common = |received: &Received<_>| welcome.history.continues(&received.last_record());
             let common = held.pending.iter().rposition(is_common).map_or(0, |last| last + 1);
             info!(
                 target: LOG_TARGET,

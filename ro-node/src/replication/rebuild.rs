@@ -181,16 +181,21 @@ impl Rebuilder<'_> {
     fn take(&self, folder: &Path, file: &Path, rw: &Welcome) -> Result<Held, RebuildError> {
         // All of it before any of it is in the state: it may have been damaged where it comes from.
         let verified = checkpoint::verify(file).map_err(RebuildError::Checkpoint);
-        let is_of_rw = verified.and_then(|(about, _)| {
-            if about.cluster_id == rw.cluster_id { Ok(()) } else { Err(RebuildError::OtherCluster) }
+        let is_of_rw = verified.and_then(|(about, info)| {
+            if about.cluster_id == rw.cluster_id { Ok(info.whole) } else { Err(RebuildError::OtherCluster) }
         });
-        if let Err(error) = is_of_rw {
-            discard(folder)?;
-            return Err(error);
-        }
+        let whole = match is_of_rw {
+            Ok(whole) => whole,
+            Err(error) => {
+                discard(folder)?;
+                return Err(error);
+            }
+        };
         if !self.state.control.follows(rw.history.epoch()) {
             return Err(RebuildError::Pledged);
         }
+        // Before the first shard is replaced: from then on, reads must know that the state is of no single LSN.
+        self.state.positions.whole.store(whole.get(), Ordering::Release);
         // Should a node die after this, it starts from its old files, or from this one: never from both.
         let (about, info) = checkpoint::load(file, &self.state.log).map_err(RebuildError::State)?;
         if let Some(kept) = self.kept {
@@ -205,7 +210,6 @@ impl Rebuilder<'_> {
             }
         }
         *self.state.identity.lock() = Some(identity_of(rw));
-        self.state.positions.whole.store(info.whole.get(), Ordering::Release);
         info!(
             target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
             "rebuilt from a checkpoint"

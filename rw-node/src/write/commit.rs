@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use headwater_node::{EXIT_FAULT, Stop};
 use headwater_protocol::{CommitMode, Error, LastRecord, Lsn};
-use headwater_shard_log::{Change, ShardLog};
+use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Position, Table};
 use headwater_wal::Wal;
 use parking_lot::{Mutex, MutexGuard};
@@ -234,24 +234,13 @@ impl Commit {
     /// The steps, for records that end at or before `to`.
     fn carry(&self, batch: Vec<InFlight>, to: Lsn) {
         let began = Instant::now();
-        for record in &batch {
-            match &record.change {
-                Change::Append { shard, seqno, .. } => {
-                    self.table.stamp_append(shard.as_str(), *seqno, record.lsn);
-                }
-                Change::Truncate { shard, cut } => {
-                    self.table.stamp_truncate(shard.as_str(), record.lo..*cut, record.lsn);
-                }
-            }
-        }
+        batch.iter().for_each(|record| record.write.stamp(&self.table, record.lsn));
         self.table.stamp_global(to);
 
         let last = batch.last().map(|record| record.last);
         let mut visible = Vec::with_capacity(batch.len());
         for record in batch {
-            let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &record.change;
-            visible.push((shard.clone(), record.lsn));
-            if let Err(violation) = self.log.apply(record.change, record.lsn) {
+            if let Err(violation) = record.write.apply(&self.log, record.lsn, &mut visible) {
                 error!(
                     target: LOG_TARGET, %violation, lsn = %record.lsn,
                     "cannot apply a committed record; exiting. This is a bug in Headwater"

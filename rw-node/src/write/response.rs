@@ -86,7 +86,7 @@ impl Commit {
             Response::Mismatch { .. }
                 | Response::Truncated { removed: 0, .. }
                 | Response::Error(Error::UnknownShard | Error::CutAboveHead { .. } | Error::NotEmpty { .. })
-        );
+        ) || matches!(&response, Response::Error(error) if error.is_shard_deleted());
         if rests_on_the_newest && let Some(why) = self.quorum_lease.lacks(Duration::ZERO) {
             return Response::Error(Error::ReplicaBehind { applied: self.visible().get(), why });
         }

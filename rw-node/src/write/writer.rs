@@ -2,32 +2,82 @@
 //!
 //! A decision may depend on uncommitted records. [`commit`](crate::write::commit) determines when it can be returned.
 
+mod atomic;
+mod plan;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
-use headwater_shard_log::{Change, ShardLog};
+use headwater_shard_log::{Change, ShardLog, Step, Violation};
+use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 
 use crate::write::condition::{Awaited, CommitCondition};
 
 /// A shard's interval as decided, when that is ahead of what is visible.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Tentative {
     lo: Seqno,
     head: Seqno,
     /// The shard's last record: when it is visible, so is this interval.
     lsn: Lsn,
+    /// The shard is a tombstone, and `head` its last head.
+    deleted: bool,
+}
+
+/// What a record does.
+pub(crate) enum Write {
+    /// A format 1 record, and the shard's lowest seqno before it.
+    One(Change, Seqno),
+    /// A format 2 record.
+    Commit(Vec<Step>),
+}
+
+impl Write {
+    /// Stamps the shards and pages that it changes (W3).
+    pub(crate) fn stamp(&self, table: &Table, lsn: Lsn) {
+        match self {
+            Write::One(Change::Append { shard, seqno, .. }, _) => {
+                table.stamp_append(shard.as_str(), *seqno, lsn)
+            }
+            Write::One(Change::Truncate { shard, cut }, lo) => {
+                table.stamp_truncate(shard.as_str(), *lo..*cut, lsn)
+            }
+            Write::Commit(steps) => {
+                steps.iter().for_each(|step| table.stamp_range(step.shard.as_str(), step.touched(), lsn));
+            }
+        }
+    }
+
+    /// Applies it, and adds its shards to `visible` for [`Writer::made_visible`].
+    pub(crate) fn apply(
+        self,
+        log: &ShardLog,
+        lsn: Lsn,
+        visible: &mut Vec<(ShardName, Lsn)>,
+    ) -> Result<(), Violation> {
+        match self {
+            Write::One(change, _) => {
+                let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
+                visible.push((shard.clone(), lsn));
+                log.apply(change, lsn).map(drop)
+            }
+            Write::Commit(steps) => {
+                let runs = steps.chunk_by(|a, b| a.shard == b.shard);
+                visible.extend(runs.map(|run| (run[0].shard.clone(), lsn)));
+                log.apply_commit(steps, lsn)
+            }
+        }
+    }
 }
 
 /// A record that is appended and not yet visible.
 pub(crate) struct InFlight {
-    pub(crate) change: Change,
-    /// The shard's lowest seqno before the change.
-    pub(crate) lo: Seqno,
+    pub(crate) write: Write,
     pub(crate) lsn: Lsn,
     /// Its place in the log's history.
     pub(crate) last: LastRecord,
@@ -48,6 +98,15 @@ impl Decided {
 
     fn refused(error: Error) -> Decided {
         Decided::now(Response::Error(error))
+    }
+
+    /// Only a recreation may write to a deleted shard, so no stale write succeeds (W10).
+    #[cold]
+    fn deleted(shard: &ShardName, tombstone: Tentative) -> Decided {
+        Decided {
+            response: Response::Error(Error::shard_deleted(shard, tombstone.head)),
+            after: tombstone.lsn,
+        }
     }
 
     /// Another node takes writes, or will: not even what a shard's head is can be said here (E3).
@@ -155,14 +214,17 @@ impl Writer {
             return Decided::not_writable();
         }
         let interval = state.interval(&self.log, &shard);
+        if let Some(tombstone) = interval.filter(|interval| interval.deleted) {
+            return Decided::deleted(&shard, tombstone);
+        }
         if let Err(response) = check(interval) {
             return Decided { response, after: interval.map_or(Lsn::ZERO, |interval| interval.lsn) };
         }
         let lo = interval.map_or(seqno, |interval| interval.lo);
-        match state.append(change, &record, lo, condition, self) {
+        match state.append(Write::One(change, lo), &record, condition, self) {
             Ok(lsn) => {
                 debug_assert!(interval.is_none_or(|before| before.head.next() == Some(seqno)));
-                state.tentative.insert(shard, Tentative { lo, head: seqno, lsn });
+                state.tentative.insert(shard, Tentative { lo, head: seqno, lsn, deleted: false });
                 Decided { response: Response::Committed { seqno, lsn }, after: lsn }
             }
             Err(error) => Decided::refused(error),
@@ -177,8 +239,10 @@ impl Writer {
         if state.refuses {
             return Decided::not_writable();
         }
-        let Some(Tentative { lo, head, lsn: after }) = state.interval(&self.log, &shard) else {
-            return Decided::refused(Error::UnknownShard);
+        let Tentative { lo, head, lsn: after, .. } = match state.interval(&self.log, &shard) {
+            None => return Decided::refused(Error::UnknownShard),
+            Some(tombstone) if tombstone.deleted => return Decided::deleted(&shard, tombstone),
+            Some(interval) => interval,
         };
         if cut > head {
             return Decided { response: Response::Error(Error::CutAboveHead { head }), after };
@@ -186,9 +250,9 @@ impl Writer {
         if cut <= lo {
             return Decided { response: Response::Truncated { removed: 0, lsn: after }, after };
         }
-        match state.append(change, &record, lo, condition, self) {
+        match state.append(Write::One(change, lo), &record, condition, self) {
             Ok(lsn) => {
-                state.tentative.insert(shard, Tentative { lo: cut, head, lsn });
+                state.tentative.insert(shard, Tentative { lo: cut, head, lsn, deleted: false });
                 Decided { response: Response::Truncated { removed: cut.get() - lo.get(), lsn }, after: lsn }
             }
             Err(error) => Decided::refused(error),
@@ -239,14 +303,23 @@ impl State {
         if let Some(tentative) = self.tentative.get(shard) {
             return Some(*tentative);
         }
-        log.bounds(shard.as_str()).map(|b| Tentative { lo: b.lo, head: b.head, lsn: b.lsn })
+        // A shard that is not tentative has no record left to apply, so these two lookups see the same state.
+        if let Some(b) = log.bounds(shard.as_str()) {
+            return Some(Tentative { lo: b.lo, head: b.head, lsn: b.lsn, deleted: false });
+        }
+        log.tombstone(shard.as_str()).map(|t| Tentative {
+            lo: t.head,
+            head: t.head,
+            lsn: t.lsn,
+            deleted: true,
+        })
     }
 
+    /// Appends the record of `write`. Every write goes through here.
     fn append(
         &mut self,
-        change: Change,
+        write: Write,
         record: &Prepared,
-        lo: Seqno,
         condition: CommitCondition,
         writer: &Writer,
     ) -> Result<Lsn, Error> {
@@ -270,7 +343,7 @@ impl State {
         debug_assert!(self.in_flight.back().is_none_or(|last| last.lsn < lsn));
         let (wal, chain) = (self.appender.wal(), self.appender.chain());
         let last = LastRecord { lsn, start, chain, epoch: wal.epoch(), time_ms: wal.time_ms() };
-        self.in_flight.push_back(InFlight { change, lo, lsn, last, condition });
+        self.in_flight.push_back(InFlight { write, lsn, last, condition });
         Ok(lsn)
     }
 }

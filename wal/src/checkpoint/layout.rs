@@ -15,7 +15,8 @@ use crate::record::WORD_BYTES;
 use crate::segment::{BLOCK_BYTES as HEADER_BYTES, valid_segment_bytes};
 
 const MAGIC: [u8; 8] = *b"HEADCKP\0";
-const VERSION: u32 = 1;
+/// The newest format. Format 2 adds tombstones, and marks a log that has had atomic commits.
+const VERSION: u32 = 2;
 
 const VERSION_AT: usize = MAGIC.len();
 const NAME_BYTES_AT: usize = VERSION_AT + size_of::<u32>();
@@ -59,7 +60,7 @@ pub(super) fn flawed(path: &Path, offset: u64, what: CheckpointFlaw) -> OpenErro
 
 /// Header and history as they go into a file, and the header's checksum, with which the blocks' begin. Panics if
 /// the cluster's name is no name.
-pub(super) fn encode_head(about: &About, created: u64) -> (Vec<u8>, u64) {
+pub(super) fn encode_head(about: &About, created: u64, version: u32) -> (Vec<u8>, u64) {
     assert!(
         (1..=CLUSTER_NAME_BYTES_MAX).contains(&about.cluster.len()),
         "invalid cluster name {:?}",
@@ -69,7 +70,7 @@ pub(super) fn encode_head(about: &About, created: u64) -> (Vec<u8>, u64) {
     let mut head = vec![0; HEADER_BYTES];
     let mut put = |at: usize, bytes: &[u8]| head[at..at + bytes.len()].copy_from_slice(bytes);
     put(0, &MAGIC);
-    put(VERSION_AT, &VERSION.to_le_bytes());
+    put(VERSION_AT, &version.to_le_bytes());
     put(NAME_BYTES_AT, &(about.cluster.len() as u32).to_le_bytes());
     put(CLUSTER_ID_AT, about.cluster_id.as_bytes());
     put(SEGMENT_BYTES_AT, &about.segment_bytes.to_le_bytes());
@@ -137,6 +138,7 @@ impl RunHeader {
 /// A checkpoint file whose header, history, trailer and length hold.
 pub(super) struct Opened {
     pub(super) file: File,
+    pub(super) version: u32,
     pub(super) about: About,
     pub(super) info: Info,
     /// The header's checksum.
@@ -187,7 +189,7 @@ impl Opened {
                 .ok_or_else(|| bad(EPOCHS_AT as u64, CheckpointFlaw::Content("invalid history length")))?;
         let mut history = vec![0; history_bytes as usize];
         read(&mut history, history_at)?;
-        let Header { from, created, checksum, .. } = header;
+        let Header { version, from, created, checksum, .. } = header;
         let about = header.with_history(&history, path)?;
         let whole = Lsn::new(field(2));
         if !from.lsn.is_possible() || !whole.is_possible() {
@@ -198,6 +200,7 @@ impl Opened {
         }
         Ok(Opened {
             file,
+            version,
             about,
             info: Info {
                 path: path.to_owned(),
@@ -239,6 +242,7 @@ fn decode_epoch(bytes: &[u8]) -> EpochStart {
 
 /// The header block, decoded.
 struct Header {
+    version: u32,
     cluster: String,
     cluster_id: Uuid,
     segment_bytes: u64,
@@ -274,8 +278,9 @@ impl Header {
             return Err(bad(0, CheckpointFlaw::Magic));
         }
         let checksum = word(block, CHECKSUM_AT);
-        match half(block, VERSION_AT) {
-            VERSION if xxh3_64(&block[..CHECKSUM_AT]) == checksum => {}
+        let version = half(block, VERSION_AT);
+        match version {
+            1..=VERSION if xxh3_64(&block[..CHECKSUM_AT]) == checksum => {}
             found if found > VERSION => {
                 return Err(OpenError::Version { file: path.to_owned(), found, known: VERSION });
             }
@@ -291,6 +296,7 @@ impl Header {
         }
         let cluster_id = block[CLUSTER_ID_AT..SEGMENT_BYTES_AT].first_chunk().copied();
         Ok(Header {
+            version,
             cluster,
             cluster_id: Uuid::from_bytes(cluster_id.expect("the cluster id has 16 bytes")),
             segment_bytes,

@@ -34,8 +34,13 @@ pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
     let opened = Opened::open(path)?;
     let mut blocks = Blocks::new(path, &opened);
     let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
+    log.begin_load(opened.version);
     while !blocks.at_end() {
-        let shard = Shard::read(&mut blocks, opened.info.whole)?;
+        let shard = Shard::read(&mut blocks, &opened)?;
+        if shard.entries.is_empty() {
+            log.install_tombstone(shard.name, shard.lo, shard.lsn);
+            continue;
+        }
         shards += 1;
         entries += shard.entries.len() as u64;
         data_bytes += shard.data_bytes;
@@ -70,7 +75,7 @@ pub fn verify(path: &Path) -> Result<(About, Info), OpenError> {
     Ok((opened.about, opened.info))
 }
 
-/// A shard as it is in the file.
+/// A shard as it is in the file. Without entries it is a tombstone, and `lo` is its head.
 struct Shard {
     name: ShardName,
     lo: Seqno,
@@ -80,12 +85,12 @@ struct Shard {
 }
 
 impl Shard {
-    fn read(blocks: &mut Blocks<'_>, whole: Lsn) -> Result<Shard, OpenError> {
+    fn read(blocks: &mut Blocks<'_>, opened: &Opened) -> Result<Shard, OpenError> {
         let header = Shard::read_header(blocks)?;
         let name = ShardName::from_bytes(blocks.take(usize::from(header.name_bytes))?);
         let name = name.map_err(|_| blocks.malformed("invalid shard name"))?;
         let head = Seqno::new(header.head).map_err(|_| blocks.malformed("invalid shard head"))?;
-        if header.lsn > whole {
+        if header.lsn > opened.info.whole {
             return Err(blocks.malformed("a shard's LSN is past the consistency point"));
         }
         let mut shard = Shard {
@@ -95,10 +100,16 @@ impl Shard {
             entries: VecDeque::with_capacity(header.entries as usize),
             data_bytes: 0,
         };
+        if header.entries == 0 && header.first == header.head && opened.version >= 2 {
+            return Ok(Shard { lo: head, ..shard });
+        }
         let mut run = header;
         // Where a run begins at the earliest: where the one before it ended.
         let mut earliest = 0;
         loop {
+            if run.entries == 0 {
+                return Err(blocks.malformed("invalid run header"));
+            }
             let first = Seqno::new(run.first).ok().filter(|first| first.get() >= earliest && *first <= head);
             let first = first.ok_or_else(|| blocks.malformed("invalid first seqno in a run"))?;
             if u64::from(run.entries) > head.get() - first.get() + 1 {
@@ -127,7 +138,7 @@ impl Shard {
     fn read_header(blocks: &mut Blocks<'_>) -> Result<RunHeader, OpenError> {
         let bytes = blocks.take(RUN_HEADER_BYTES)?.first_chunk().expect("take returns the requested length");
         RunHeader::decode(bytes)
-            .filter(|run| (1..=RUN_ENTRIES_MAX).contains(&run.entries))
+            .filter(|run| run.entries <= RUN_ENTRIES_MAX)
             .filter(|run| usize::from(run.name_bytes) <= SHARD_NAME_BYTES_MAX)
             .ok_or_else(|| blocks.malformed("invalid run header"))
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::{Bounds, Entries, ShardLog};
+use headwater_shard_log::{Bounds, Entries, ShardLog, Tombstone};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::layout::{
@@ -111,8 +111,8 @@ fn create(
     stop: &AtomicBool,
     pause: u32,
 ) -> Result<Info, Halt> {
-    let created = now_ms();
-    let (head, header_checksum) = encode_head(about, created);
+    let (created, format) = (now_ms(), log.format());
+    let (head, header_checksum) = encode_head(about, created, format);
     let file = File::create(unnamed).map_err(FileError::of("create", unnamed))?;
     file.write_all_at(&head, 0).map_err(FileError::of("write", unnamed))?;
 
@@ -128,6 +128,10 @@ fn create(
     let mut shards =
         Shards { log, blocks, run: Run::default(), shards: 0, entries: 0, data_bytes: 0, newest: Lsn::ZERO };
     shards.write_all()?;
+    // A format 1 checkpoint holds no effect of an atomic commit. The format rises only once.
+    if log.format() != format {
+        return create(unnamed, path, about, log, whole, stop, pause);
+    }
     // Whoever says what was applied may say so later than it is seen here.
     let whole = whole().max(shards.newest);
     let Shards { mut blocks, shards, entries, data_bytes, .. } = shards;
@@ -158,10 +162,10 @@ struct Shards<'a> {
 impl Shards<'_> {
     /// Those that there are now. Who names shards by the time would never let it come to an end: what is created later comes by replay.
     fn write_all(&mut self) -> Result<(), Halt> {
-        let last = self.log.last_shard();
+        let last = self.log.last_name();
         let mut after: Option<ShardName> = None;
         loop {
-            let (mut names, more) = self.log.shards("", after.as_ref().map(ShardName::as_str), NAMES);
+            let (mut names, more) = self.log.names("", after.as_ref().map(ShardName::as_str), NAMES);
             for name in &names {
                 if Some(name) > last.as_ref() {
                     return Ok(());
@@ -177,18 +181,24 @@ impl Shards<'_> {
     }
 
     /// Writes one shard as it stands when its first run is taken. Its entries up to the head that it has then can only go
-    /// by a later truncation: those that are gone before they were written are left out, and replay, which meets the
+    /// by a later truncation or deletion: those that are gone before they were written are left out, and replay, which meets the
     /// truncation too, finds nothing to remove.
     fn write(&mut self, name: &ShardName) -> Result<(), Halt> {
         let run = &mut self.run;
-        let there = "shards are never removed";
-        let first_run = |bounds: Bounds, mut left: Entries<'_>| {
+        let mut first_run = |bounds: Bounds, mut left: Entries<'_>| {
             run.take(bounds.lo, bounds.head, &mut left);
             // With it there is something to write even when everything else is truncated meanwhile.
             (bounds, left.next_back().cloned())
         };
-        let (Bounds { head, lsn, .. }, last) =
-            self.log.visit(name.as_str(), Seqno::ZERO, first_run).expect(there);
+        // The shard can be recreated between the two lookups.
+        let (Bounds { head, lsn, .. }, last) = loop {
+            if let Some(found) = self.log.visit(name.as_str(), Seqno::ZERO, &mut first_run) {
+                break found;
+            }
+            if let Some(tombstone) = self.log.tombstone(name.as_str()) {
+                return self.write_tombstone(name, tombstone);
+            }
+        };
         self.newest = self.newest.max(lsn);
         let (mut entries, mut data_bytes) = (0, 0);
         let mut named = name.as_str();
@@ -215,9 +225,9 @@ impl Shards<'_> {
                 run.take(next.max(bounds.lo), head, &mut left);
                 bounds.lsn
             };
-            let seen = self.log.visit(name.as_str(), next, next_run).expect(there);
-            self.newest = self.newest.max(seen);
-            if self.run.entries == 0 {
+            let seen = self.log.visit(name.as_str(), next, next_run);
+            self.newest = self.newest.max(seen.unwrap_or_else(|| self.log.deleted()));
+            if seen.is_none() || self.run.entries == 0 {
                 self.run.take(head, head, &mut last.iter());
             }
             if self.run.first != next {
@@ -228,6 +238,19 @@ impl Shards<'_> {
         self.entries += entries;
         self.data_bytes += data_bytes;
         Ok(())
+    }
+
+    /// A tombstone is a run without entries. It does not count as a shard.
+    fn write_tombstone(
+        &mut self,
+        name: &ShardName,
+        Tombstone { head, lsn, .. }: Tombstone,
+    ) -> Result<(), Halt> {
+        self.newest = self.newest.max(lsn);
+        let (name, head) = (name.as_str().as_bytes(), head.get());
+        let header = RunHeader { lsn, head, first: head, entries: 0, name_bytes: name.len() as u16 };
+        self.blocks.put(&header.encode())?;
+        self.blocks.put(name)
     }
 }
 

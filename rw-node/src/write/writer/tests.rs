@@ -35,9 +35,7 @@ impl Unflushed {
     fn make_visible(&self) {
         let mut visible = Vec::new();
         for record in self.writer.take(self.wal.appended(), |_| true).0 {
-            let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &record.change;
-            visible.push((shard.clone(), record.lsn));
-            self.log.apply(record.change, record.lsn).unwrap();
+            record.write.apply(&self.log, record.lsn, &mut visible).unwrap();
         }
         self.writer.made_visible(&visible);
     }

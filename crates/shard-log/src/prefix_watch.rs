@@ -1,0 +1,75 @@
+//! Subscriptions to the changes of all shards with a prefix.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_protocol::ShardName;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The names that a subscription remembers. Beyond that, the subscriber must list the prefix again.
+const CHANGED_MAX: usize = 100_000;
+
+/// The shards that changed since their names were last taken.
+#[derive(Default)]
+struct Changed {
+    names: BTreeSet<ShardName>,
+    overflowed: bool,
+}
+
+pub(crate) struct Subscription {
+    prefix: String,
+    changed: Mutex<Changed>,
+    notify: Notify,
+}
+
+impl Subscription {
+    pub(crate) fn new(prefix: &str) -> Subscription {
+        Subscription { prefix: prefix.into(), changed: Mutex::default(), notify: Notify::new() }
+    }
+
+    /// Notes a change. Called while snapshots are excluded, so a snapshot finds all of a commit's notes or none.
+    pub(crate) fn note(&self, shard: &ShardName) {
+        if !shard.as_str().starts_with(&self.prefix) {
+            return;
+        }
+        let mut changed = self.changed.lock();
+        if changed.overflowed || changed.names.contains(shard) {
+            return;
+        }
+        if changed.names.len() < CHANGED_MAX {
+            changed.names.insert(shard.clone());
+        } else {
+            *changed = Changed { names: BTreeSet::new(), overflowed: true };
+        }
+        self.notify.notify_one();
+    }
+}
+
+/// A subscription to the changes of all shards with a prefix. It ends when dropped.
+pub struct PrefixWatch(pub(crate) Arc<Subscription>);
+
+impl PrefixWatch {
+    /// Whether no change is waiting to be taken.
+    pub fn is_quiet(&self) -> bool {
+        let changed = self.0.changed.lock();
+        changed.names.is_empty() && !changed.overflowed
+    }
+
+    /// Takes up to `limit` names of changed shards. `None` means that too many changed, and that the caller
+    /// must now read the whole prefix again.
+    pub fn take(&self, limit: usize) -> Option<Vec<ShardName>> {
+        let mut changed = self.0.changed.lock();
+        if std::mem::take(&mut changed.overflowed) {
+            return None;
+        }
+        Some(std::iter::from_fn(|| changed.names.pop_first()).take(limit).collect())
+    }
+
+    /// Returns once a change is waiting. Cancel-safe.
+    pub async fn changed(&self) {
+        while self.is_quiet() {
+            self.0.notify.notified().await;
+        }
+    }
+}
