@@ -4,6 +4,7 @@ mod archive;
 mod diagnose;
 mod failover;
 mod health;
+mod memory;
 mod problem;
 mod report;
 
@@ -18,6 +19,7 @@ pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use failover::{FailoverStatus, LogPosition};
 pub use health::HealthStatus;
+pub use memory::MemoryStatus;
 pub use problem::{Problem, ProblemKind, Severity};
 pub use report::{
     LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use super::ProblemKind::{self, *};
 use super::{
-    ArchiveStatus, HealthStatus, NodeReport, NodeStatus, Problem, ReadLeaseState, Role, UpstreamStatus,
+    ArchiveStatus, HealthStatus, MemoryStatus, NodeReport, NodeStatus, Problem, ReadLeaseState, Role,
+    UpstreamStatus,
 };
 use crate::CommitMode;
 
 const LAG_MAX_MS: u64 = 1_000;
 const DISK_WAIT_MAX_MS: u64 = 5_000;
+/// The share of the memory quota from which little is left.
+const MEMORY_LOW_PERCENT: u128 = 90;
 /// The time allowed for uploads, in addition to two archive intervals.
 const UPLOAD_MAX_MS: u64 = 30_000;
 /// How long a single event, such as a rejected connection, remains a problem.
@@ -81,6 +84,9 @@ impl Findings<'_> {
 
     fn node(&mut self, report: &NodeReport) {
         self.disk(report);
+        if let Some(memory) = &report.memory {
+            self.memory(report.role, memory);
+        }
         if report.role == Role::Rw {
             self.quorum(report);
             self.members(report);
@@ -108,6 +114,23 @@ impl Findings<'_> {
         }
         if report.fsync_off {
             self.add(FsyncOff, "a host crash loses acknowledged writes");
+        }
+    }
+
+    fn memory(&mut self, role: Role, memory: &MemoryStatus) {
+        let MemoryStatus { used_bytes, quota_bytes, quota_source, exhausted } = memory;
+        let mib = |bytes: &u64| *bytes as f64 / f64::from(1 << 20);
+        let quota = format!("{:.1} MiB ({quota_source})", mib(quota_bytes));
+        let usage = format!("{:.1} MiB used of {quota}", mib(used_bytes));
+        match (exhausted, role) {
+            (true, Role::Rw) => self.add(MemoryFull, format!("appends are rejected: {usage}")),
+            (true, Role::Ro) => {
+                self.add(ReplicaTooSmall, format!("replication has stopped: the quota is {quota}"));
+            }
+            _ if u128::from(*used_bytes) * 100 > u128::from(*quota_bytes) * MEMORY_LOW_PERCENT => {
+                self.add(MemoryLow, usage);
+            }
+            _ => {}
         }
     }
 
@@ -144,6 +167,8 @@ impl Findings<'_> {
             (Some(failover), _) if failover.rollback_detected => {
                 self.add(RollbackDetected, "this RO has them and stays detached");
             }
+            // `ReplicaTooSmall` names the cause.
+            _ if ro.memory.as_ref().is_some_and(|memory| memory.exhausted) => {}
             _ if !upstream.connected => self.add(Detached, &upstream.why),
             (_, None) => self.add(Lagging, "it has not caught up since it started"),
             (_, Some(ms)) if ms > LAG_MAX_MS && !upstream.is_caught_up() => {

@@ -50,6 +50,10 @@ problem_kinds! {
         "Free disk space or file descriptors; the node resumes automatically.";
     DiskStalled, "disk-stalled", Critical, "The disk does not respond",
         "Check the device. To move the RW off it, stop the node and run `headwater promote`.";
+    MemoryFull, "memory-full", Critical, "The memory quota is exhausted",
+        "Truncate or delete shards, or restart the nodes with more memory or a higher `memory_quota`.";
+    ReplicaTooSmall, "replica-too-small", Critical, "The data does not fit in an RO's memory",
+        "Restart the RO with more memory or a higher `memory_quota`, or truncate or delete shards.";
     TooFewReplicas, "too-few-replicas", Critical, "Too few ROs to commit",
         "Start the missing ROs, or restore their network.";
     ArchiveGap, "archive-gap", Critical, "The archive has a gap",
@@ -58,6 +62,8 @@ problem_kinds! {
         "Restart the node with `fsync` on.";
     Unreachable, "unreachable", Warning, "The node is unreachable",
         "Check that it runs and listens at this address, and check firewalls and credentials.";
+    MemoryLow, "memory-low", Warning, "The memory quota is nearly exhausted",
+        "Truncate or delete shards, or give the nodes more memory.";
     ArchiveFailing, "archive-failing", Warning, "Archiving fails",
         "Check the archive's mount, credentials and free space.";
     ArchiveLate, "archive-late", Warning, "The archive is late",

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveStatus, FailoverStatus, HealthStatus, NodeStatus};
+use super::{ArchiveStatus, FailoverStatus, HealthStatus, MemoryStatus, NodeStatus};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -31,6 +31,9 @@ pub struct NodeReport {
     /// The state of its process, disk and dependencies.
     #[serde(default)]
     pub health: Option<HealthStatus>,
+    /// Its memory quota and usage.
+    #[serde(default)]
+    pub memory: Option<MemoryStatus>,
 }
 
 impl From<NodeStatus> for NodeReport {
@@ -42,6 +45,7 @@ impl From<NodeStatus> for NodeReport {
             failover: None,
             archive: None,
             health: None,
+            memory: None,
         }
     }
 }

@@ -1,0 +1,18 @@
+//! A node's memory quota and its use of it.
+
+use serde::{Deserialize, Serialize};
+
+/// The memory that a node's shards take, and may take.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemoryStatus {
+    /// The data and the overhead of all entries and shards. On the RW, it includes uncommitted writes.
+    pub used_bytes: u64,
+    /// The setting `memory_quota`, or its default.
+    pub quota_bytes: u64,
+    /// Where the quota comes from: the setting, or the limit that determined the default.
+    pub quota_source: String,
+    /// The RW rejects appends for lack of memory, or the RO has stopped replicating for that reason.
+    pub exhausted: bool,
+}
