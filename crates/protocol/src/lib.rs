@@ -20,6 +20,7 @@ pub mod response;
 pub mod v2;
 pub mod frame;
 pub mod replication;
+pub mod formats;
 pub mod regions;
 pub mod status;
 pub mod order;

@@ -1,0 +1,64 @@
+//! The log formats that nodes can read. The RW writes a record only if every node can read its format.
+//!
+//! Nodes exchange them in the JSON field `formats`, which version 0.1.0 ignores:
+//!
+//! | JSON object | Nodes in `formats` |
+//! | --- | --- |
+//! | `hello` | the RO |
+//! | `welcome`, the `members` command, the `members` file | the members on the accompanying list |
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The log format that every version reads.
+pub const FIRST: u32 = 1;
+/// The newest log format that this program reads. Format 2 adds commit records and tombstones.
+pub const NEWEST: u32 = 2;
+
+/// The newest log format that each node is known to read.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Formats(BTreeMap<Uuid, u32>);
+
+impl Formats {
+    /// What this program reports about itself when it runs as `node`.
+    pub fn own(node: Uuid) -> Formats {
+        Formats(BTreeMap::from([(node, NEWEST)]))
+    }
+
+    /// The newest format that `node` is known to read; [`FIRST`] if nothing is known.
+    pub fn of(&self, node: Uuid) -> u32 {
+        self.0.get(&node).map_or(FIRST, |format| FIRST.max(*format))
+    }
+
+    /// Whether no node is listed.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl FromIterator<(Uuid, u32)> for Formats {
+    fn from_iter<I: IntoIterator<Item = (Uuid, u32)>>(nodes: I) -> Formats {
+        Formats(nodes.into_iter().filter(|(_, format)| *format > FIRST).collect())
+    }
+}
+
+/// A JSON object of version 0.1.0, extended by the field `formats`.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WithFormats<T> {
+    /// The object's other fields.
+    #[serde(flatten)]
+    pub value: T,
+    /// Empty if the field is absent.
+    #[serde(default, skip_serializing_if = "Formats::is_empty")]
+    pub formats: Formats,
+}
+
+impl<T> WithFormats<T> {
+    /// Adds `formats` to `value`, which must serialize as an object.
+    pub fn new(value: T, formats: Formats) -> WithFormats<T> {
+        WithFormats { value, formats }
+    }
+}
