@@ -53,7 +53,7 @@ problem_kinds! {
     MemoryFull, "memory-full", Critical, "The memory quota is exhausted",
         "Truncate or delete shards, or restart the nodes with more memory or a higher `memory_quota`.";
     ReplicaTooSmall, "replica-too-small", Critical, "The data does not fit in an RO's memory",
-        "Restart the RO with more memory or a higher `memory_quota`, or truncate or delete shards.";
+        "Restart the RO with more memory or a higher `memory_quota`.";
     TooFewReplicas, "too-few-replicas", Critical, "Too few ROs to commit",
         "Start the missing ROs, or restore their network.";
     ArchiveGap, "archive-gap", Critical, "The archive has a gap",
