@@ -1,3 +1,5 @@
+mod v2;
+
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::ClientError;
 use crate::nodes::{Nodes, STATUS_TIMEOUT};
-use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
+use crate::operation::{self, Cas, Head, Message, Operation, Scan, Shards, Truncated};
 use crate::session::Session;
 use crate::socket::expiry;
 use crate::watch::{Cursor, Watch};
@@ -131,6 +133,10 @@ impl Client {
         Client { commit: mode.into(), ..self.clone() }
     }
 
+    pub(crate) fn commit_mode(&self) -> Option<CommitMode> {
+        self.commit
+    }
+
     pub(crate) fn identity(&self) -> &Identity {
         &self.options.identity
     }
@@ -184,13 +190,28 @@ impl Client {
     /// Appends `data` after the current head. Returns its seqno and the end LSN of its record.
     ///
     /// After an indeterminate error, the entry may be in the log, so a retry can duplicate it.
+    /// [`Client::append_once`] is safe to repeat.
     pub async fn append(&self, shard: &ShardName, data: Bytes) -> Result<(Seqno, Lsn), ClientError> {
+        self.append_traced(shard, data, |_| {}).await
+    }
+
+    /// Like [`Client::append`], but passes the expected head of each compare-and-set to `attempt` before sending it.
+    ///
+    /// After an indeterminate error, only the last attempt can take effect. Repeating that
+    /// [compare-and-set](Client::compare_and_set) cannot duplicate the entry.
+    pub async fn append_traced(
+        &self,
+        shard: &ShardName,
+        data: Bytes,
+        mut attempt: impl FnMut(Option<Seqno>),
+    ) -> Result<(Seqno, Lsn), ClientError> {
         let expires = self.expiry();
         // A guess is enough: the compare-and-set checks it.
         let head = |consistency| operation::head(shard, consistency);
         let mut expected =
             self.read(Consistency::Eventual, head, expires).await?.entry.map(|entry| entry.seqno);
         loop {
+            attempt(expected);
             let write = || operation::compare_and_set(shard, expected, data.clone(), self.commit);
             match self.write(write, expires).await? {
                 Cas::Committed(seqno, lsn) => return Ok((seqno, lsn)),
@@ -253,10 +274,10 @@ impl Client {
         readers.iter().map(|node| node.address.clone()).collect()
     }
 
-    async fn read<T>(
+    pub(crate) async fn read<T, R: Message>(
         &self,
         asked: Consistency,
-        operation: impl Fn(Consistency) -> Operation<T>,
+        operation: impl Fn(Consistency) -> Operation<T, R>,
         expires: Instant,
     ) -> Result<T, ClientError> {
         self.nodes.refresh();
@@ -266,6 +287,7 @@ impl Client {
         loop {
             let began = Instant::now();
             let readers = self.nodes.readers(self.options.read_from, self.options.forward_to_rw);
+            let mut too_old = 0;
             for (at, node) in readers.iter().enumerate() {
                 let left = expires.saturating_duration_since(Instant::now());
                 if left.is_zero() && error.is_some() {
@@ -288,6 +310,13 @@ impl Client {
                         self.session.observe(lsn.unwrap_or_default());
                         return Ok(answer);
                     }
+                    Err(failure) if failure.is_old_protocol() => {
+                        too_old += 1;
+                        if too_old == readers.len() {
+                            return Err(failure);
+                        }
+                        error.get_or_insert(failure);
+                    }
                     Err(failure) if failure.is_of_the_node() => {
                         // That there was too little time for this one tells less than what was said before.
                         if error.is_none() || Instant::now() < attempt_expires {
@@ -304,13 +333,13 @@ impl Client {
         }
     }
 
-    async fn write<T>(
+    pub(crate) async fn write<T, R: Message>(
         &self,
-        operation: impl Fn() -> Operation<T>,
+        operation: impl Fn() -> Operation<T, R>,
         expires: Instant,
     ) -> Result<T, ClientError> {
         let mut retries = Retries::until(expires);
-        let mut hint_followed = false;
+        let (mut hint_followed, mut rw_confirmed) = (false, false);
         // It may have been succeeded: a write that it does not answer is not sent again, so the next one must find out.
         if let Some(failed_at) = self.nodes.rw().and_then(|rw| rw.failed_at()) {
             self.nodes.learn_since(failed_at, expires).await;
@@ -335,6 +364,8 @@ impl Client {
                     self.nodes.follow_hint(rw);
                     continue;
                 }
+                // Nothing was sent, so the node could not say whether it is still the RW.
+                error if error.is_old_protocol() && !rw_confirmed => rw_confirmed = true,
                 error if !may_write_again(error) => return Err(error.clone()),
                 _ => {}
             }
@@ -364,9 +395,9 @@ impl Client {
 /// Whether a write that failed so certainly did not happen, and may succeed on the same cluster soon.
 fn may_write_again(error: &ClientError) -> bool {
     match error {
-        // There is room when somebody makes some, and there are ROs when somebody starts some; who had the write refused for that wants
-        // to know.
+        // These last until an operator acts, so the caller should know at once.
         ClientError::Refused(Error::DiskFull | Error::TooFewReplicas { .. }) => false,
+        error if error.is_memory_quota() || error.is_old_protocol() => false,
         ClientError::Refused(Error::NotWritable { .. }) | ClientError::NotHeadwater { .. } => true,
         error => error.is_transient() && error.kind() == ErrorKind::Determinate,
     }

@@ -1,3 +1,5 @@
+mod v2;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -5,9 +7,10 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::v2::Response as AnyResponse;
 use headwater_protocol::{Consistency, Lsn, Malformed, Seqno, ShardName};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -18,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
 use crate::ClientError;
-use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
+use crate::operation::{self, Cas, Head, Message, Operation, Scan, Shards, Truncated};
 use crate::socket::{self, Frames, Writer, expiry};
 use crate::watch::Watch;
 
@@ -56,6 +59,8 @@ impl Drop for Owner {
 struct Shared {
     address: String,
     identity: Identity,
+    /// The negotiated protocol version.
+    version: u16,
     socket: Writer,
     calls: Mutex<Calls>,
     outbox: Mutex<Outbox>,
@@ -70,7 +75,7 @@ struct Shared {
 #[derive(Default)]
 struct Calls {
     last_id: u64,
-    waiting: HashMap<u64, oneshot::Sender<Result<Response, Malformed>>>,
+    waiting: HashMap<u64, oneshot::Sender<Result<AnyResponse, Malformed>>>,
     lost: Option<String>,
 }
 
@@ -107,10 +112,11 @@ impl Connection {
         address: &str,
         timeout: Duration,
     ) -> Result<Connection, ClientError> {
-        let (read, write) = socket::open(address, identity, expiry(timeout)).await?;
+        let (read, write, version) = socket::open(address, identity, expiry(timeout)).await?;
         let shared = Arc::new(Shared {
             address: address.into(),
             identity: identity.clone(),
+            version,
             socket: write,
             calls: Mutex::default(),
             outbox: Mutex::default(),
@@ -136,15 +142,23 @@ impl Connection {
     /// A refusal is [`ClientError::Refused`]. Once a write was sent, [`ClientError::ConnectionLost`],
     /// [`ClientError::Timeout`] and [`ClientError::Malformed`] are indeterminate.
     pub async fn call(&self, request: Request, deadline: Duration) -> Result<Response, ClientError> {
-        operation::check(&request)?;
+        self.exchange(request, deadline).await
+    }
+
+    async fn exchange<R: Message>(&self, request: R, deadline: Duration) -> Result<R::Response, ClientError> {
+        request.check()?;
         let shared = &*self.0.shared;
+        // An older node would close the connection, and fail every request in flight.
+        if R::VERSION > shared.version {
+            return Err(ClientError::old_protocol(&shared.address, shared.version));
+        }
         let expires = expiry(deadline);
-        let is_write = operation::is_write(&request);
+        let is_write = request.is_write();
         let address = || shared.address.clone();
         let timeout =
             |in_flight_write| ClientError::Timeout { address: address(), after: deadline, in_flight_write };
 
-        let units = operation::bytes(&request).clamp(REQUEST_BYTES_MIN, IN_FLIGHT_BYTES_MAX) / ROOM_BYTES;
+        let units = request.bytes().clamp(REQUEST_BYTES_MIN, IN_FLIGHT_BYTES_MAX) / ROOM_BYTES;
         let units = u32::try_from(units).expect("a request is bounded by FRAME_BYTES_MAX");
         let _room = timeout_at(expires, shared.room.acquire_many(units))
             .await
@@ -157,13 +171,13 @@ impl Connection {
 
         let unreachable = |why| ClientError::Unreachable { address: address(), why };
         let mut call = Call::register(shared).map_err(unreachable)?;
-        let mut frame = BytesMut::with_capacity(operation::bytes(&request) + 128);
-        RequestFrame { id: call.id, deadline_ms: node_deadline_ms(expires), request }.encode(&mut frame);
+        let mut frame = BytesMut::with_capacity(request.bytes() + 128);
+        request.encode(call.id, node_deadline_ms(expires), &mut frame);
         shared.send(frame).map_err(unreachable)?;
 
         match timeout_at(expires, &mut call.answer).await {
-            Ok(Ok(Ok(Response::Error(error)))) => Err(ClientError::Refused(error)),
-            Ok(Ok(Ok(response))) => Ok(response),
+            Ok(Ok(Ok(AnyResponse::V1(Response::Error(error))))) => Err(ClientError::Refused(error)),
+            Ok(Ok(Ok(response))) => R::response(response).ok_or_else(|| self.mismatched(is_write)),
             Ok(Ok(Err(malformed))) => Err(self.malformed(malformed.to_string(), is_write)),
             Ok(Err(_)) => {
                 let why = shared.calls.lock().lost.clone().unwrap_or_default();
@@ -178,17 +192,20 @@ impl Connection {
         ClientError::Malformed { address: self.address().into(), why, in_flight_write }
     }
 
+    fn mismatched(&self, in_flight_write: bool) -> ClientError {
+        self.malformed("it belongs to another request".into(), in_flight_write)
+    }
+
     /// Carries out one operation; gives its answer and the LSN that it reflects, where it does.
-    pub(crate) async fn perform<T>(
+    pub(crate) async fn perform<T, R: Message>(
         &self,
-        operation: Operation<T>,
+        operation: Operation<T, R>,
         deadline: Duration,
     ) -> Result<(T, Option<Lsn>), ClientError> {
-        let is_write = operation::is_write(&operation.request);
-        let response = self.call(operation.request, deadline).await?;
-        let lsn = operation::reflected(&response);
-        let answer = (operation.answer)(response)
-            .ok_or_else(|| self.malformed("it belongs to another request".into(), is_write))?;
+        let is_write = operation.request.is_write();
+        let response = self.exchange(operation.request, deadline).await?;
+        let lsn = R::reflected(&response);
+        let answer = (operation.answer)(response).ok_or_else(|| self.mismatched(is_write))?;
         Ok((answer, lsn))
     }
 
@@ -293,7 +310,7 @@ fn node_deadline_ms(expires: Instant) -> u32 {
 struct Call<'a> {
     shared: &'a Shared,
     id: u64,
-    answer: oneshot::Receiver<Result<Response, Malformed>>,
+    answer: oneshot::Receiver<Result<AnyResponse, Malformed>>,
 }
 
 impl Call<'_> {
@@ -380,7 +397,7 @@ impl Shared {
                 Ok(frame) => frame,
                 Err(why) => return why,
             };
-            let answer = Response::decode(frame.kind, frame.body);
+            let answer = AnyResponse::decode(frame.kind, frame.body);
             let broken =
                 answer.as_ref().err().filter(|malformed| !malformed.is_argument()).map(ToString::to_string);
             // None waits where the call was given up.

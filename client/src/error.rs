@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use headwater_protocol::{Error, ErrorKind, Seqno};
+use headwater_protocol::text::Name;
+use headwater_protocol::{Error, ErrorKind, Seqno, ShardName};
 use thiserror::Error;
 
 /// Why an operation failed. [`ClientError::kind`] tells whether it may still have taken effect.
@@ -81,7 +82,42 @@ fn unknown_outcome(in_flight_write: bool) -> &'static str {
 /// Marks the [`ClientError::Malformed`] that reports a changed history. The enum is exhaustive, so it cannot gain a variant.
 const HISTORY_CHANGED: &str = "history changed under the watch";
 
+/// Marks the [`ClientError::NotHeadwater`] for a request that the node's protocol version lacks.
+const OLD_PROTOCOL: &str = "is too old for this request";
+
 impl ClientError {
+    pub(crate) fn old_protocol(address: &str, version: u16) -> ClientError {
+        let why = format!("{OLD_PROTOCOL}: it only supports protocol version {version}; upgrade that node");
+        ClientError::NotHeadwater { address: address.into(), why }
+    }
+
+    pub(crate) fn is_old_protocol(&self) -> bool {
+        matches!(self, ClientError::NotHeadwater { why, .. } if why.starts_with(OLD_PROTOCOL))
+    }
+
+    /// Whether the request needs a newer release on the node that the message names. Nothing was written.
+    pub fn is_upgrade_needed(&self) -> bool {
+        self.is_old_protocol() || matches!(self, ClientError::Refused(error) if error.is_upgrade_needed())
+    }
+
+    /// Whether a write or watch failed because its shard is deleted.
+    pub fn is_shard_deleted(&self) -> bool {
+        matches!(self, ClientError::Refused(error) if error.is_shard_deleted())
+    }
+
+    /// Whether the RW rejected a write because of its memory quota. That persists until data is removed.
+    pub fn is_memory_quota(&self) -> bool {
+        matches!(self, ClientError::Refused(error) if error.is_memory_quota())
+    }
+
+    pub(crate) fn prefix_history_changed(address: &str, shard: &ShardName) -> ClientError {
+        let why = format!(
+            "{HISTORY_CHANGED}: a change to shard {} was lost or replaced in a failover or rollback. Start again with a new cursor",
+            Name(shard.as_str())
+        );
+        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+    }
+
     pub(crate) fn history_changed(address: &str, seqno: Seqno) -> ClientError {
         let why = format!(
             "{HISTORY_CHANGED}: entry {seqno} was lost or replaced in a failover or rollback. Read the shard again and start a new watch"

@@ -1,9 +1,11 @@
 //! The request and the result type of each operation.
 
-use bytes::Bytes;
+pub(crate) mod v2;
+
+use bytes::{Bytes, BytesMut};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, ShardName};
@@ -13,7 +15,7 @@ use crate::ClientError;
 /// The result of a head read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The entry with the largest seqno; none if the shard was never written.
+    /// The entry with the largest seqno; none if the shard was never written, or is deleted.
     pub entry: Option<Entry>,
     /// The log position that the result reflects.
     pub reflects: Reflects,
@@ -24,7 +26,7 @@ pub struct Head {
 pub struct Scan {
     /// The entries, ascending, without gaps.
     pub entries: Vec<Entry>,
-    /// Whether more entries follow, beyond the count or size limit.
+    /// Whether more entries follow, beyond the count or size limit. In a tail, whether more precede.
     pub more: bool,
     /// The log position that the result reflects.
     pub reflects: Reflects,
@@ -55,19 +57,44 @@ pub enum Cas {
     },
 }
 
-/// The result of a truncation.
+/// The result of a truncation or deletion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Truncated {
     /// The number of entries removed.
     pub removed: u64,
-    /// A read at this LSN or later sees the truncation.
+    /// A read at this LSN or later sees the change.
     pub lsn: Lsn,
 }
 
 /// A request, and how its answer is read: none where a node must not answer so.
-pub(crate) struct Operation<T> {
-    pub(crate) request: Request,
-    pub(crate) answer: fn(Response) -> Option<T>,
+pub(crate) struct Operation<T, R: Message = Request> {
+    pub(crate) request: R,
+    pub(crate) answer: fn(R::Response) -> Option<T>,
+}
+
+/// A request of one protocol version. Dispatch is static, so version 1 requests pay nothing for later versions.
+pub(crate) trait Message {
+    type Response;
+
+    /// The protocol version that a connection needs for it.
+    const VERSION: u16;
+
+    /// Whether it changes anything: if so, it may have happened once it was sent.
+    fn is_write(&self) -> bool;
+
+    /// Its size, as far as that grows with the caller's arguments.
+    fn bytes(&self) -> usize;
+
+    /// Rejects a request that exceeds the protocol's limits.
+    fn check(&self) -> Result<(), ClientError>;
+
+    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut);
+
+    /// The response, unless it belongs to a later version.
+    fn response(response: headwater_protocol::v2::Response) -> Option<Self::Response>;
+
+    /// The LSN that a response reflects, if any.
+    fn reflected(response: &Self::Response) -> Option<Lsn>;
 }
 
 pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Head> {
@@ -83,10 +110,14 @@ pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Hea
 pub(crate) fn scan(shard: &ShardName, from: Seqno, limit: u32, consistency: Consistency) -> Operation<Scan> {
     Operation {
         request: Request::Scan { shard: shard.clone(), from, limit, bytes_max: SCAN_BYTES_MAX, consistency },
-        answer: |response| match response {
-            Response::Scan { entries, more, reflects } => Some(Scan { entries, more, reflects }),
-            _ => None,
-        },
+        answer: scanned,
+    }
+}
+
+fn scanned(response: Response) -> Option<Scan> {
+    match response {
+        Response::Scan { entries, more, reflects } => Some(Scan { entries, more, reflects }),
+        _ => None,
     }
 }
 
@@ -162,51 +193,77 @@ pub(crate) fn order(order: &Order) -> Operation<Obeyed> {
     }
 }
 
-/// Whether it changes anything: if so, it may have happened once it was sent.
-pub(crate) fn is_write(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. } | Request::Order(_)
-    )
-}
+impl Message for Request {
+    type Response = Response;
 
-/// Bytes of the request that grow with what the caller gave.
-pub(crate) fn bytes(request: &Request) -> usize {
-    match request {
-        Request::CompareAndSet { data, .. } | Request::Begin { data, .. } => data.len(),
-        _ => 0,
+    const VERSION: u16 = 1;
+
+    fn is_write(&self) -> bool {
+        matches!(
+            self,
+            Request::CompareAndSet { .. }
+                | Request::Begin { .. }
+                | Request::Truncate { .. }
+                | Request::Order(_)
+        )
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Request::CompareAndSet { data, .. } | Request::Begin { data, .. } => data.len(),
+            _ => 0,
+        }
+    }
+
+    fn check(&self) -> Result<(), ClientError> {
+        match self {
+            Request::CompareAndSet { data, .. } | Request::Begin { data, .. }
+                if data.len() > ENTRY_BYTES_MAX =>
+            {
+                let why = format!("the entry has {} bytes, but the limit is {ENTRY_BYTES_MAX}", data.len());
+                Err(ClientError::InvalidArgument(why))
+            }
+            Request::Shards { prefix, after, .. } => check_range(prefix, after),
+            Request::CompareAndSet { commit: Some(mode), .. }
+            | Request::Begin { commit: Some(mode), .. }
+            | Request::Truncate { commit: Some(mode), .. } => check_mode(*mode),
+            _ => Ok(()),
+        }
+    }
+
+    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+        RequestFrame { id, deadline_ms, request: self }.encode(out);
+    }
+
+    fn response(response: headwater_protocol::v2::Response) -> Option<Response> {
+        match response {
+            headwater_protocol::v2::Response::V1(response) => Some(response),
+            _ => None,
+        }
+    }
+
+    fn reflected(response: &Response) -> Option<Lsn> {
+        match response {
+            Response::Head { reflects, .. }
+            | Response::Scan { reflects, .. }
+            | Response::Shards { reflects, .. } => Some(reflects.lsn),
+            Response::Committed { lsn, .. }
+            | Response::Mismatch { lsn, .. }
+            | Response::Truncated { lsn, .. }
+            | Response::Watched { lsn, .. } => Some(*lsn),
+            Response::WatchEnded | Response::Status(_) | Response::Obeyed(_) | Response::Error(_) => None,
+        }
     }
 }
 
-/// Refuses what no frame can carry.
-pub(crate) fn check(request: &Request) -> Result<(), ClientError> {
-    let invalid = |why: String| Err(ClientError::InvalidArgument(why));
-    match request {
-        Request::CompareAndSet { data, .. } | Request::Begin { data, .. } if data.len() > ENTRY_BYTES_MAX => {
-            invalid(format!("the entry has {} bytes, but the limit is {ENTRY_BYTES_MAX}", data.len()))
-        }
-        Request::Shards { prefix, after, .. } if prefix.len().max(after.len()) > SHARD_NAME_BYTES_MAX => {
-            invalid(format!("`prefix` and `after` must not exceed {SHARD_NAME_BYTES_MAX} bytes"))
-        }
-        Request::CompareAndSet { commit: Some(mode), .. }
-        | Request::Begin { commit: Some(mode), .. }
-        | Request::Truncate { commit: Some(mode), .. } => {
-            mode.checked().map(drop).map_err(|e| ClientError::InvalidArgument(e.to_string()))
-        }
-        _ => Ok(()),
+fn check_range(prefix: &str, after: &str) -> Result<(), ClientError> {
+    if prefix.len().max(after.len()) > SHARD_NAME_BYTES_MAX {
+        let why = format!("`prefix` and `after` must not exceed {SHARD_NAME_BYTES_MAX} bytes");
+        return Err(ClientError::InvalidArgument(why));
     }
+    Ok(())
 }
 
-/// The LSN that an answer reflects, where it reflects one.
-pub(crate) fn reflected(response: &Response) -> Option<Lsn> {
-    match response {
-        Response::Head { reflects, .. }
-        | Response::Scan { reflects, .. }
-        | Response::Shards { reflects, .. } => Some(reflects.lsn),
-        Response::Committed { lsn, .. }
-        | Response::Mismatch { lsn, .. }
-        | Response::Truncated { lsn, .. }
-        | Response::Watched { lsn, .. } => Some(*lsn),
-        Response::WatchEnded | Response::Status(_) | Response::Obeyed(_) | Response::Error(_) => None,
-    }
+fn check_mode(mode: CommitMode) -> Result<(), ClientError> {
+    mode.checked().map(drop).map_err(|error| ClientError::InvalidArgument(error.to_string()))
 }

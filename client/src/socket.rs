@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use headwater_protocol::frame::{self, CLIENT, Frame, VERSIONS};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::text::Name;
-use headwater_security::{GreetingError, Identity, Stream, greet};
+use headwater_security::{GreetingError, Identity, Stream, negotiate};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -33,12 +33,12 @@ pub(crate) fn expiry(deadline: Duration) -> Instant {
     Instant::now() + deadline.min(Duration::from_secs(365 * 86_400))
 }
 
-/// Connects to `host:port`, and finds out whether a node is there that lets us in. Every error is determinate.
+/// Connects to `host:port` and performs the handshake. Also returns the negotiated version. Every error is determinate.
 pub(crate) async fn open(
     address: &str,
     identity: &Identity,
     expires: Instant,
-) -> Result<(Reader, Writer), ClientError> {
+) -> Result<(Reader, Writer, u16), ClientError> {
     if !address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
         return Err(ClientError::InvalidArgument(format!("expected host:port, found {}", Name(address))));
     }
@@ -47,10 +47,10 @@ pub(crate) async fn open(
         .await
         .map_err(|_| unreachable("the connection timed out".into()))?
         .map_err(|e| unreachable(e.to_string()))?;
-    let greeted = timeout_at(expires, greet(stream, address, CLIENT, identity))
+    let greeted = timeout_at(expires, negotiate(stream, address, CLIENT, identity))
         .await
         .map_err(|_| unreachable("the handshake timed out".into()))?;
-    let stream = greeted.map_err(|error| match error {
+    let (stream, version) = greeted.map_err(|error| match error {
         GreetingError::Io(error) => unreachable(error.to_string()),
         GreetingError::NotAdmitted(why) => ClientError::NotAdmitted { address: address.into(), why },
         GreetingError::Stranger(_) => ClientError::NotHeadwater {
@@ -67,11 +67,11 @@ pub(crate) async fn open(
     Ok(match stream {
         Stream::Plain(stream) => {
             let (reader, writer) = stream.into_split();
-            (Reader::Plain(reader), Writer::Plain(writer))
+            (Reader::Plain(reader), Writer::Plain(writer), version)
         }
         Stream::Encrypted(stream) => {
             let (reader, writer) = tokio::io::split(stream);
-            (Reader::Encrypted(reader), Writer::Encrypted(writer.into()))
+            (Reader::Encrypted(reader), Writer::Encrypted(writer.into()), version)
         }
     })
 }

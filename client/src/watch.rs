@@ -1,6 +1,7 @@
 mod cursor;
+pub(crate) mod failover;
 mod follow;
-mod subscription;
+pub(crate) mod subscription;
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::{Client, ClientError};
-pub(crate) use cursor::Cursor;
+pub(crate) use cursor::{Cursor, RECENT_BYTES_MAX, RECENT_ENTRIES_MAX};
 use subscription::Subscription;
 
 /// An ordered stream of a shard's entries.

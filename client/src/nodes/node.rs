@@ -13,7 +13,7 @@ use tracing::debug;
 use uuid::Uuid;
 
 use super::pin::ClusterPin;
-use crate::operation::Operation;
+use crate::operation::{Message, Operation};
 use crate::{ClientError, Connection};
 
 /// How long a failed node is tried last. It doubles with each further failure, because each one delays a request.
@@ -72,9 +72,9 @@ impl Node {
     }
 
     /// Executes one operation. Nothing is sent on a connection until its cluster id has been checked.
-    pub(crate) async fn perform<T>(
+    pub(crate) async fn perform<T, R: Message>(
         &self,
-        operation: Operation<T>,
+        operation: Operation<T, R>,
         expires: Instant,
     ) -> Result<(T, Option<Lsn>), ClientError> {
         let began = Instant::now();
@@ -107,6 +107,8 @@ impl Node {
         match error {
             // It is there and says why: another would not do better.
             ClientError::Refused(Error::Overloaded(_) | Error::DiskFull | Error::TooFewReplicas { .. }) => {}
+            // It still serves the requests of its own version.
+            _ if error.is_old_protocol() => {}
             _ if Instant::now() >= expires && began + FAIR > expires => {}
             _ if error.is_of_the_node() => {
                 debug!(node = self.address, %error, "node failed; backing off");

@@ -10,8 +10,8 @@ use headwater_protocol::{Consistency, Entry, Seqno, ShardName};
 use crate::ClientError;
 
 /// The entries that are compared on resuming. The last one alone may be equal in two histories.
-const RECENT_ENTRIES_MAX: u32 = 1000;
-const RECENT_BYTES_MAX: u32 = 1 << 20;
+pub(crate) const RECENT_ENTRIES_MAX: u32 = 1000;
+pub(crate) const RECENT_BYTES_MAX: u32 = 1 << 20;
 // One scan returns all of them.
 const _: () = assert!(RECENT_ENTRIES_MAX <= SCAN_ENTRIES_MAX && RECENT_BYTES_MAX <= SCAN_BYTES_MAX);
 

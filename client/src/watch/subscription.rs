@@ -4,20 +4,22 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use headwater_protocol::frame::Frame;
-use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeReport;
-use headwater_protocol::{Consistency, Error, Seqno};
+use headwater_protocol::{Consistency, Error, Seqno, v2};
 use headwater_security::Identity;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Batch, Cursor};
+use crate::operation::Message;
 use crate::socket::{self, Frames, Writer, expiry};
 use crate::{ClientError, operation};
 
-/// Request ids. At most one call is in flight beside the watch.
+/// Request ids. At most one call and one probe are in flight beside the watch.
 const WATCH_ID: u64 = 1;
 const CALL_ID: u64 = 2;
+const PROBE_ID: u64 = 3;
 
 /// How long a node may take to accept the connection.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,8 +40,18 @@ pub(super) enum Event {
     Status(Box<NodeReport>),
 }
 
-pub(super) struct Subscription {
+/// What a node sends.
+pub(crate) enum Received {
+    /// The response to a probe.
+    Status(Box<NodeReport>),
+    /// Part of the watch, or the response to a call. Never an error.
+    Response(v2::Response),
+}
+
+pub(crate) struct Subscription {
     address: String,
+    /// The negotiated protocol version.
+    version: u16,
     frames: Frames,
     socket: Writer,
     /// When the next probe is due; none while one is in flight.
@@ -47,14 +59,14 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) async fn open(identity: &Identity, address: &str) -> Result<Subscription, ClientError> {
-        let (read, socket) = socket::open(address, identity, expiry(OPEN_TIMEOUT)).await?;
+    pub(crate) async fn open(identity: &Identity, address: &str) -> Result<Subscription, ClientError> {
+        let (read, socket, version) = socket::open(address, identity, expiry(OPEN_TIMEOUT)).await?;
         let probe_at = Some(expiry(PROBE_INTERVAL));
-        Ok(Subscription { address: address.into(), frames: Frames::new(read), socket, probe_at })
+        Ok(Subscription { address: address.into(), version, frames: Frames::new(read), socket, probe_at })
     }
 
     /// The node's status. Only before [`Subscription::start`].
-    pub(super) async fn report(&mut self) -> Result<NodeReport, ClientError> {
+    pub(crate) async fn report(&mut self) -> Result<NodeReport, ClientError> {
         let response = self.call(Request::Status).await?;
         self.parse_report(response)
     }
@@ -74,8 +86,7 @@ impl Subscription {
 
     /// Requests the entries from the cursor on.
     pub(super) async fn start(&self, cursor: &Cursor) -> Result<(), ClientError> {
-        let request = Request::Watch { shard: cursor.shard.clone(), from: cursor.next()? };
-        self.send(RequestFrame { id: WATCH_ID, deadline_ms: 0, request }).await
+        self.send_watch(Request::Watch { shard: cursor.shard.clone(), from: cursor.next()? }).await
     }
 
     /// The next entries, however long the node is silent.
@@ -88,13 +99,18 @@ impl Subscription {
     /// The next entries or status. Probes the node, and fails if it stays silent.
     pub(super) async fn next_event(&mut self, cursor: &mut Cursor) -> Result<Event, ClientError> {
         cursor.next()?;
+        match self.receive().await? {
+            Received::Status(report) => Ok(Event::Status(report)),
+            Received::Response(response) => self.parse_batch(response, cursor).map(Event::Entries),
+        }
+    }
+
+    /// The next message. Probes the node, and fails if it stays silent.
+    pub(crate) async fn receive(&mut self) -> Result<Received, ClientError> {
         let response = loop {
+            self.probe_if_due().await?;
             match self.probe_at {
                 None => break self.owed_response().await?,
-                Some(due) if due <= Instant::now() => {
-                    self.probe_at = None;
-                    self.send_call(Request::Status).await?;
-                }
                 Some(due) => {
                     if let Ok(frame) = timeout_at(due, self.frames.next()).await {
                         break self.decode(frame)?;
@@ -102,30 +118,58 @@ impl Subscription {
                 }
             }
         };
-        if matches!(response, Response::Status(_)) {
-            self.probe_at = Some(expiry(PROBE_INTERVAL));
-            return Ok(Event::Status(self.parse_report(response)?.into()));
+        self.classify(response)
+    }
+
+    pub(crate) async fn probe_if_due(&mut self) -> Result<(), ClientError> {
+        match self.probe_at.take_if(|due| *due <= Instant::now()) {
+            Some(_) => self.send(PROBE_ID, CALL_DEADLINE_MS, Request::Status).await,
+            None => Ok(()),
         }
-        self.parse_batch(response, cursor).map(Event::Entries)
+    }
+
+    /// The next message while a call is in flight. Fails if the node stays silent.
+    pub(crate) async fn receive_owed(&mut self) -> Result<Received, ClientError> {
+        let response = self.owed_response().await?;
+        self.classify(response)
+    }
+
+    fn classify(&mut self, response: v2::Response) -> Result<Received, ClientError> {
+        match response {
+            v2::Response::V1(status @ Response::Status(_)) => {
+                self.probe_at = Some(expiry(PROBE_INTERVAL));
+                Ok(Received::Status(self.parse_report(status)?.into()))
+            }
+            response => Ok(Received::Response(response)),
+        }
     }
 
     async fn call(&mut self, request: Request) -> Result<Response, ClientError> {
         self.send_call(request).await?;
-        self.owed_response().await
+        let response = self.owed_response().await?;
+        Request::response(response).ok_or_else(|| self.malformed("it belongs to another request"))
     }
 
-    async fn send_call(&self, request: Request) -> Result<(), ClientError> {
-        self.send(RequestFrame { id: CALL_ID, deadline_ms: CALL_DEADLINE_MS, request }).await
+    pub(crate) async fn send_watch(&self, request: impl Message) -> Result<(), ClientError> {
+        self.send(WATCH_ID, 0, request).await
     }
 
-    /// Needs no timeout: the two small requests that can be in flight fit the socket's buffer.
-    async fn send(&self, request: RequestFrame) -> Result<(), ClientError> {
+    pub(crate) async fn send_call(&self, request: impl Message) -> Result<(), ClientError> {
+        self.send(CALL_ID, CALL_DEADLINE_MS, request).await
+    }
+
+    /// Needs no timeout: the three small requests that can be in flight fit the socket's buffer.
+    async fn send<R: Message>(&self, id: u64, deadline_ms: u32, request: R) -> Result<(), ClientError> {
+        request.check()?;
+        if R::VERSION > self.version {
+            return Err(ClientError::old_protocol(&self.address, self.version));
+        }
         let mut frame = BytesMut::new();
-        request.encode(&mut frame);
+        request.encode(id, deadline_ms, &mut frame);
         self.socket.write_all(&frame).await.map_err(|error| self.lost(error.to_string()))
     }
 
-    async fn owed_response(&mut self) -> Result<Response, ClientError> {
+    async fn owed_response(&mut self) -> Result<v2::Response, ClientError> {
         match self.frames.next_unless_silent(SILENCE_MAX).await {
             Some(frame) => self.decode(frame),
             None => Err(ClientError::Timeout {
@@ -136,12 +180,12 @@ impl Subscription {
         }
     }
 
-    fn decode(&self, frame: Result<Frame, String>) -> Result<Response, ClientError> {
+    fn decode(&self, frame: Result<Frame, String>) -> Result<v2::Response, ClientError> {
         let frame = frame.map_err(|why| self.lost(why))?;
-        match Response::decode(frame.kind, frame.body).map_err(|error| self.malformed(error))? {
-            Response::Error(error) => Err(error.into()),
+        match v2::Response::decode(frame.kind, frame.body).map_err(|error| self.malformed(error))? {
+            v2::Response::V1(Response::Error(error)) => Err(error.into()),
             // The client never unwatches, so the node has ended it.
-            Response::WatchEnded => Err(Error::Stopping.into()),
+            v2::Response::V1(Response::WatchEnded) => Err(Error::Stopping.into()),
             response => Ok(response),
         }
     }
@@ -150,15 +194,15 @@ impl Subscription {
         (operation::status().answer)(response).ok_or_else(|| self.malformed("it is not a status"))
     }
 
-    fn parse_batch(&self, response: Response, cursor: &mut Cursor) -> Result<Batch, ClientError> {
-        let Response::Watched { entries, lsn } = response else {
+    fn parse_batch(&self, response: v2::Response, cursor: &mut Cursor) -> Result<Batch, ClientError> {
+        let v2::Response::V1(Response::Watched { entries, lsn }) = response else {
             return Err(self.malformed(format!("{response:?} is not a response to a watch")));
         };
         cursor.advance(&entries).map_err(|why| self.malformed(why))?;
         Ok(Batch { entries, lsn })
     }
 
-    fn malformed(&self, why: impl ToString) -> ClientError {
+    pub(crate) fn malformed(&self, why: impl ToString) -> ClientError {
         ClientError::Malformed { address: self.address.clone(), why: why.to_string(), in_flight_write: false }
     }
 

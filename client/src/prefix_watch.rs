@@ -1,0 +1,161 @@
+//! A watch of all shards with a prefix.
+//!
+//! A node streams shard states. The client compares each with its cursor, and scans for the entries in between.
+
+mod cursor;
+mod follow;
+mod states;
+
+use std::collections::VecDeque;
+
+use headwater_protocol::text::Name;
+use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
+use thiserror::Error;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use crate::{Client, ClientError};
+pub use cursor::PrefixCursor;
+use cursor::Step;
+
+/// A stream of the entries and deletions of all shards with a prefix.
+///
+/// - Each shard's entries come in order, without repeats or silent gaps, also across nodes and from a saved
+///   [cursor](PrefixWatch::cursor).
+/// - Between two [`PrefixEvent::Complete`], shards come in name order, not in commit order.
+/// - A slow consumer causes backpressure. Memory is a few scan pages, plus some bytes per shard.
+///
+/// It resumes on another node as a [`Watch`](crate::Watch) does. It first checks that the node has reached every
+/// position of the cursor. It also compares the last entries that it delivered (up to 1,000 or 1 MiB), and the last
+/// one of each shard that has changed since. A difference that a strong read confirms ends the watch with an error
+/// for which [`ClientError::is_history_changed`] holds.
+///
+/// Dropping it ends the watch.
+pub struct PrefixWatch {
+    batches: mpsc::Receiver<Result<Batch, ClientError>>,
+    steps: VecDeque<Step>,
+    /// Has passed exactly the events that were returned, and the gaps that were skipped.
+    cursor: PrefixCursor,
+    /// The step of a gap that was reported but not skipped.
+    gap: Option<Step>,
+    client: Client,
+    task: JoinHandle<()>,
+}
+
+/// What a [`PrefixWatch`] delivers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum PrefixEvent {
+    /// A shard's next entry.
+    Entry {
+        /// The shard.
+        shard: ShardName,
+        /// The entry.
+        entry: Entry,
+    },
+    /// A shard was deleted. If it is recreated before the watch sees its tombstone, the watch delivers only the new
+    /// entries, as it would after a truncation.
+    Deleted {
+        /// The shard.
+        shard: ShardName,
+        /// Its last head.
+        head: Seqno,
+    },
+    /// The events so far are exactly the prefix's changes up to `lsn`, so they include all of an atomic commit or
+    /// none of it. One such event may cover many commits. The first also says that the watch has caught up with
+    /// its node.
+    Complete {
+        /// The log position.
+        lsn: Lsn,
+    },
+}
+
+/// Entries that a watch cannot deliver, because they were truncated or deleted first.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error(
+    "entries {first} to {last} of shard {} were truncated or deleted before delivery{}",
+    Name(shard.as_str()),
+    if *maybe_unwritten { ", or the shard was created above them" } else { "" }
+)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The shard.
+    pub shard: ShardName,
+    /// The first missing seqno.
+    pub first: Seqno,
+    /// The last missing seqno.
+    pub last: Seqno,
+    /// Whether the shard is new to the watch, or recreated. It may then have begun above these seqnos; nodes do not
+    /// record that.
+    pub maybe_unwritten: bool,
+}
+
+/// Why a [`PrefixWatch`] stopped.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum PrefixWatchError {
+    /// Entries are missing. [`PrefixWatch::skip_gap`] continues after them.
+    #[error(transparent)]
+    Gap(Gap),
+    /// The watch has ended. Unless the history has changed, a new watch can continue from its cursor.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+struct Batch {
+    steps: Vec<Step>,
+    lsn: Lsn,
+}
+
+impl Drop for PrefixWatch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl PrefixWatch {
+    pub(crate) fn start(client: Client, cursor: PrefixCursor) -> PrefixWatch {
+        let (out, batches) = mpsc::channel(1);
+        let task = tokio::spawn(follow::run(client.clone(), cursor.clone(), out));
+        PrefixWatch { batches, steps: VecDeque::new(), cursor, gap: None, client, task }
+    }
+
+    /// Waits for the next event; `None` after an error, except for a skipped gap. This method is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<PrefixEvent, PrefixWatchError>> {
+        while self.gap.is_none() {
+            let Some(step) = self.steps.pop_front() else {
+                match self.batches.recv().await? {
+                    Ok(batch) => {
+                        self.client.observe(batch.lsn);
+                        self.steps = batch.steps.into();
+                    }
+                    Err(error) => return Some(Err(error.into())),
+                }
+                continue;
+            };
+            if let Step::Gap(gap) = &step {
+                let error = PrefixWatchError::Gap(gap.clone());
+                self.gap = Some(step);
+                return Some(Err(error));
+            }
+            self.cursor.apply(&step);
+            if let Step::Event(event, _) = step {
+                return Some(Ok(event));
+            }
+        }
+        None
+    }
+
+    /// Accepts the loss that the last [`PrefixWatchError::Gap`] reported, and moves the cursor past it. Does nothing
+    /// if there is no such gap.
+    pub fn skip_gap(&mut self) {
+        if let Some(gap) = self.gap.take() {
+            self.cursor.apply(&gap);
+        }
+    }
+
+    /// The position after the last event that [`PrefixWatch::next`] returned.
+    pub fn cursor(&self) -> &PrefixCursor {
+        &self.cursor
+    }
+}

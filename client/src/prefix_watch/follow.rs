@@ -1,0 +1,178 @@
+//! The task behind a prefix watch: checks a node's history, and turns its shard states into steps.
+
+use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::cursor::{Step, checksum};
+use super::states::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, Snapshot, StateStream};
+use super::{Batch, PrefixCursor, PrefixEvent};
+use crate::watch::failover::{Failover, Resumable};
+use crate::{Client, ClientError};
+
+type Batches = mpsc::Sender<Result<Batch, ClientError>>;
+
+/// Forwards steps until the watch fails, or no node can serve it within the client's deadline. The consumer aborts
+/// this task when it is dropped.
+pub(super) async fn run(client: Client, cursor: PrefixCursor, out: Batches) {
+    let batch = Batch { steps: Vec::new(), lsn: Lsn::ZERO };
+    let mut follower = Follower { cursor, out, batch, batch_bytes: 0, moves: 0, completed_at: None };
+    if let Err(error) = Failover::run(client, &mut follower).await {
+        let _ = follower.out.send(Err(error)).await;
+    }
+}
+
+struct Follower {
+    /// Has passed every step that was sent or is in `batch`.
+    cursor: PrefixCursor,
+    out: Batches,
+    batch: Batch,
+    batch_bytes: usize,
+    /// The number of steps so far.
+    moves: u64,
+    /// The value of `moves` after the last [`PrefixEvent::Complete`].
+    completed_at: Option<u64>,
+}
+
+impl Resumable for Follower {
+    async fn follow_node(&mut self, failover: &mut Failover, address: &str) -> Result<(), ClientError> {
+        let (mut stream, mut snapshot) = self.subscribe(failover, address).await?;
+        let (opened, moves) = (Instant::now(), self.moves);
+        let error = loop {
+            let delivered = self.deliver(&mut stream, snapshot).await;
+            self.flush().await;
+            if let Err(error) = delivered {
+                break error;
+            }
+            match stream.next(failover, address).await {
+                Ok(next) => snapshot = next,
+                Err(error) => break error,
+            }
+        };
+        failover.node_lost(opened, self.moves != moves);
+        Err(error)
+    }
+}
+
+impl Follower {
+    /// Starts the stream on a node whose first snapshot includes everything that the cursor has passed. An earlier
+    /// snapshot could count as complete while the consumer has part of a later commit.
+    async fn subscribe(
+        &self,
+        failover: &mut Failover,
+        address: &str,
+    ) -> Result<(StateStream, Snapshot), ClientError> {
+        let mut is_strong = !self.cursor.has_started();
+        loop {
+            let (subscription, role) = failover.open(address).await?;
+            let mut stream = StateStream::new(subscription);
+            if is_strong {
+                stream.catch_up().await.inspect_err(|error| failover.strong_read_failed(role, error))?;
+            }
+            stream.start(self.cursor.prefix()).await?;
+            let snapshot = stream.next(failover, address).await?;
+            match self.first_difference(&mut stream, &snapshot).await? {
+                None => return Ok((stream, snapshot)),
+                Some(shard) if is_strong => return Err(ClientError::prefix_history_changed(address, &shard)),
+                // This node may lag, or hold the abandoned history. Only a strong read speaks for the cluster.
+                Some(_) => is_strong = true,
+            }
+        }
+    }
+
+    /// A shard in which this node lacks or contradicts something that the cursor has passed.
+    async fn first_difference(
+        &self,
+        stream: &mut StateStream,
+        snapshot: &Snapshot,
+    ) -> Result<Option<ShardName>, ClientError> {
+        if let Some(shard) = self.cursor.first_ahead(&snapshot.states) {
+            return Ok(Some(shard.clone()));
+        }
+        for (shard, mut ours) in self.cursor.checksums(&snapshot.states) {
+            while let (Some(&first), Some(&last)) = (ours.keys().next(), ours.keys().next_back()) {
+                let page = stream.scan(&shard, (seqno(first), seqno(last)), snapshot.lsn).await?;
+                let differs = |entry: &Entry| {
+                    ours.get(&entry.seqno.get()).is_some_and(|ours| *ours != checksum(&entry.data))
+                };
+                if page.iter().any(differs) {
+                    return Ok(Some(shard));
+                }
+                // Whatever the page skips was removed after the snapshot.
+                ours = ours.split_off(&(page.last().map_or(last, |entry| entry.seqno.get()) + 1));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn deliver(&mut self, stream: &mut StateStream, snapshot: Snapshot) -> Result<(), ClientError> {
+        let Snapshot { states, lsn } = snapshot;
+        self.batch.lsn = lsn;
+        if let Some(start) = self.cursor.start(&states) {
+            self.push(start).await;
+        }
+        for state in states.into_values() {
+            self.deliver_shard(stream, state, lsn).await?;
+        }
+        if self.completed_at != Some(self.moves) {
+            self.push(Step::Event(PrefixEvent::Complete { lsn }, lsn)).await;
+            self.completed_at = Some(self.moves);
+        }
+        Ok(())
+    }
+
+    /// Moves the cursor to the state's head, and never beyond it: later entries belong to a later snapshot.
+    async fn deliver_shard(
+        &mut self,
+        stream: &mut StateStream,
+        state: ShardInfo,
+        lsn: Lsn,
+    ) -> Result<(), ClientError> {
+        let (shard, head) = (&state.name, state.head);
+        while let Some(next) = self.cursor.pending(&state) {
+            let known_head =
+                || Vec::from_iter(state.head_data.clone().map(|data| Entry { seqno: head, data }));
+            let first = next.max(state.lo);
+            let entries = if state.deleted || (first == head && state.head_data.is_some()) {
+                known_head()
+            } else {
+                let page = stream.scan(shard, (first, head), lsn).await?;
+                if page.is_empty() { known_head() } else { page }
+            };
+            let available = entries.first().map_or(head.get() + 1, |entry| entry.seqno.get());
+            if available > next.get() {
+                self.push(self.cursor.gap(shard, next, seqno(available - 1))).await;
+            }
+            for entry in entries {
+                self.batch_bytes += entry.data.len();
+                self.push(Step::Event(PrefixEvent::Entry { shard: shard.clone(), entry }, state.lsn)).await;
+            }
+        }
+        if self.cursor.is_new_tombstone(&state) {
+            self.push(Step::Event(PrefixEvent::Deleted { shard: shard.clone(), head }, state.lsn)).await;
+        }
+        Ok(())
+    }
+
+    async fn push(&mut self, step: Step) {
+        self.cursor.apply(&step);
+        self.moves += 1;
+        self.batch.steps.push(step);
+        if self.batch.steps.len() >= PAGE_ENTRIES_MAX as usize || self.batch_bytes >= PAGE_BYTES_MAX as usize
+        {
+            self.flush().await;
+        }
+    }
+
+    async fn flush(&mut self) {
+        if !self.batch.steps.is_empty() {
+            let batch = Batch { steps: std::mem::take(&mut self.batch.steps), lsn: self.batch.lsn };
+            self.batch_bytes = 0;
+            let _ = self.out.send(Ok(batch)).await;
+        }
+    }
+}
+
+fn seqno(number: u64) -> Seqno {
+    Seqno::new(number).expect("it is at most a seqno that the cursor or the node holds")
+}

@@ -1,0 +1,130 @@
+//! One node's stream of shard states, and the reads that share its connection.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::status::NodeReport;
+use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardInfo, ShardName, v2};
+
+use crate::ClientError;
+use crate::operation::{self, Message};
+use crate::watch::failover::Failover;
+use crate::watch::subscription::{Received, Subscription};
+
+/// The limits of one scan, and of one batch for the consumer.
+pub(super) const PAGE_ENTRIES_MAX: u32 = 1000;
+pub(super) const PAGE_BYTES_MAX: u32 = 1 << 20;
+
+/// The head data that is buffered. Further heads are scanned for.
+const HEAD_BYTES_MAX: usize = 4 << 20;
+
+pub(super) type States = BTreeMap<ShardName, ShardInfo>;
+
+/// The shards that changed since the previous snapshot, as they are at `lsn`. The first snapshot has all shards.
+pub(super) struct Snapshot {
+    pub(super) states: States,
+    pub(super) lsn: Lsn,
+}
+
+/// States keep arriving during a scan. Each replaces its shard's previous one, which bounds the buffer.
+pub(super) struct StateStream {
+    subscription: Subscription,
+    buffered: States,
+    /// At least the size of the head data in `buffered`.
+    head_bytes: usize,
+    /// Set while `buffered` is a whole snapshot.
+    complete_at: Option<Lsn>,
+    /// The response to the last probe, until it is checked.
+    report: Option<Box<NodeReport>>,
+}
+
+impl StateStream {
+    pub(super) fn new(subscription: Subscription) -> StateStream {
+        StateStream { subscription, buffered: States::new(), head_bytes: 0, complete_at: None, report: None }
+    }
+
+    /// Waits until the node has every acknowledged write.
+    pub(super) async fn catch_up(&mut self) -> Result<(), ClientError> {
+        self.call(operation::v2::heads(&[], false, Consistency::Strong).request).await.map(drop)
+    }
+
+    pub(super) async fn start(&self, prefix: &str) -> Result<(), ClientError> {
+        self.subscription.send_watch(v2::Request::WatchPrefix { prefix: prefix.into() }).await
+    }
+
+    /// Waits for the next snapshot. Fails if the watch must leave the node.
+    pub(super) async fn next(&mut self, failover: &Failover, address: &str) -> Result<Snapshot, ClientError> {
+        loop {
+            // Also when a snapshot is ready: under constant load, one always is.
+            self.subscription.probe_if_due().await?;
+            if let Some(report) = self.report.take() {
+                failover.probed(address, &report)?;
+            }
+            if let Some(lsn) = self.complete_at.take() {
+                self.head_bytes = 0;
+                return Ok(Snapshot { states: std::mem::take(&mut self.buffered), lsn });
+            }
+            let received = self.subscription.receive().await?;
+            if self.absorb(received).is_some() {
+                return Err(self.subscription.malformed("it is not a response to a prefix watch"));
+            }
+        }
+    }
+
+    /// One page of the entries within `first..=last` that the shard still has, at `lsn` or later.
+    pub(super) async fn scan(
+        &mut self,
+        shard: &ShardName,
+        (first, last): (Seqno, Seqno),
+        lsn: Lsn,
+    ) -> Result<Vec<Entry>, ClientError> {
+        let scan = Request::Scan {
+            shard: shard.clone(),
+            from: first,
+            limit: (last.get() - first.get() + 1).min(PAGE_ENTRIES_MAX.into()) as u32,
+            bytes_max: PAGE_BYTES_MAX,
+            consistency: Consistency::AtLeast(lsn),
+        };
+        match self.call(scan).await? {
+            v2::Response::V1(Response::Scan { mut entries, .. })
+                if entries.first().is_none_or(|entry| entry.seqno >= first)
+                    && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
+            {
+                entries.retain(|entry| entry.seqno <= last);
+                Ok(entries)
+            }
+            _ => Err(self.subscription.malformed("it is not the result of the scan")),
+        }
+    }
+
+    async fn call(&mut self, request: impl Message) -> Result<v2::Response, ClientError> {
+        self.subscription.send_call(request).await?;
+        loop {
+            let received = self.subscription.receive_owed().await?;
+            if let Some(response) = self.absorb(received) {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Buffers states and probe results. Returns any other response.
+    fn absorb(&mut self, received: Received) -> Option<v2::Response> {
+        match received {
+            Received::Status(report) => self.report = Some(report),
+            Received::Response(v2::Response::Changed { shards, more, lsn }) => {
+                for mut state in shards {
+                    // A copy, because the original keeps a whole receive buffer alive.
+                    let kept = state.head_data.filter(|data| self.head_bytes + data.len() <= HEAD_BYTES_MAX);
+                    state.head_data = kept.as_deref().map(Bytes::copy_from_slice);
+                    self.head_bytes += kept.map_or(0, |data| data.len());
+                    self.buffered.insert(state.name.clone(), state);
+                }
+                self.complete_at = (!more).then_some(lsn);
+            }
+            Received::Response(response) => return Some(response),
+        }
+        None
+    }
+}

@@ -1,0 +1,178 @@
+//! Idempotent appends. A producer's shard holds one receipt per append, at the append's sequence number.
+//!
+//! The entry and its receipt are one atomic commit, conditional on the producer's head. Seqnos never repeat, so each
+//! sequence number commits at most once, however many attempts are in flight.
+
+use bytes::Bytes;
+use headwater_protocol::text::Name;
+use headwater_protocol::{Consistency, Entry, Error, ErrorKind, Lsn, Seqno, ShardName};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::client::Retries;
+use crate::{Client, ClientError, Commit, Outcome, operation};
+
+/// The number of receipts that a producer's shard keeps.
+pub const RECEIPTS_KEPT: u64 = 100;
+
+/// The result of [`Client::append_once`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Appended {
+    /// The entry's seqno; the same for every repetition.
+    pub seqno: Seqno,
+    /// A read at this LSN or later reflects the append.
+    pub lsn: Lsn,
+    /// Whether an earlier attempt wrote the entry.
+    pub repeated: bool,
+}
+
+/// An entry of a producer's shard, as JSON.
+#[derive(Serialize, Deserialize)]
+struct Receipt {
+    shard: String,
+    seqno: Seqno,
+    /// The hexadecimal XXH3-128 of the data.
+    checksum: String,
+}
+
+/// One idempotent append.
+struct Append<'a> {
+    client: &'a Client,
+    producer: &'a ShardName,
+    sequence: Seqno,
+    shard: &'a ShardName,
+    data: Bytes,
+    checksum: String,
+    expires: Instant,
+}
+
+impl Client {
+    /// Appends `data` to `shard` at most once for this `producer` and `sequence`. Repeating the call, from any process,
+    /// returns the first result, even if the entry was truncated or deleted since.
+    ///
+    /// `producer` names a shard for the receipts, which nothing else may write. Its first sequence number is
+    /// arbitrary, and each further one is the previous plus 1. The call fails without writing if `sequence` skips a
+    /// number, was used for another shard or other data, or is older than the last [`RECEIPTS_KEPT`].
+    ///
+    /// It retries unknown outcomes until the deadline. After an error, repeat the call: a determinate error only means
+    /// that this call wrote nothing. The entry and its receipt together must fit the RW's `entry_bytes_max`.
+    pub async fn append_once(
+        &self,
+        producer: &ShardName,
+        sequence: u64,
+        shard: &ShardName,
+        data: Bytes,
+    ) -> Result<Appended, ClientError> {
+        let sequence = Seqno::new(sequence).map_err(|_| {
+            ClientError::InvalidArgument(format!("a sequence number must be at most {}", Seqno::MAX))
+        })?;
+        if producer == shard {
+            return Err(ClientError::InvalidArgument("the producer needs a shard of its own".into()));
+        }
+        let (checksum, expires) = (format!("{:032x}", xxh3_128(&data)), self.expiry());
+        let append = Append { client: self, producer, sequence, shard, data, checksum, expires };
+        let mut retries = Retries::until(expires);
+        // Once an attempt may have committed, a later error must not claim that nothing was written.
+        let mut unknown = None;
+        loop {
+            match append.attempt().await {
+                Ok(Some(appended)) => return Ok(appended),
+                Ok(None) => {}
+                Err(error) if error.kind() == ErrorKind::Indeterminate && retries.pause().await => {
+                    unknown = Some(error);
+                }
+                Err(error) => return Err(unknown.unwrap_or(error)),
+            }
+        }
+    }
+}
+
+impl Append<'_> {
+    /// Finds the receipt or writes the entry. None if the producer's shard changed meanwhile.
+    async fn attempt(&self) -> Result<Option<Appended>, ClientError> {
+        let head = |consistency| operation::head(self.producer, consistency);
+        let last = self.client.read(Consistency::Strong, head, self.expires).await?.entry;
+        let Some(last) = last else { return self.write(None).await };
+        // The write truncates this shard, so it must not be one with other data.
+        self.parse(&last)?;
+        if last.seqno >= self.sequence {
+            self.find_receipt().await
+        } else if last.seqno.next() == Some(self.sequence) {
+            self.write(Some(last.seqno)).await
+        } else {
+            Err(self.invalid(format_args!("skips a number; the next one is {}", last.seqno.get() + 1)))
+        }
+    }
+
+    async fn write(&self, last_sequence: Option<Seqno>) -> Result<Option<Appended>, ClientError> {
+        // A guess is enough: the commit checks it.
+        let shards = std::slice::from_ref(self.shard);
+        let bounds = |consistency| operation::v2::heads(shards, false, consistency);
+        let guess = self.client.read(Consistency::Eventual, bounds, self.expires).await?.shards.pop();
+        let mut expected = guess.flatten().map(|shard| shard.head);
+        loop {
+            let seqno = expected.map_or(Some(Seqno::ZERO), Seqno::next).ok_or_else(|| {
+                ClientError::InvalidArgument(format!("no entry can follow the largest seqno, {}", Seqno::MAX))
+            })?;
+            match self.commit(&self.build(last_sequence, expected, seqno)).await? {
+                Outcome::Committed { lsn, .. } => return Ok(Some(Appended { seqno, lsn, repeated: false })),
+                Outcome::Conflict { condition, deleted: true, head, .. } => {
+                    let shard = if condition == 0 { self.producer } else { self.shard };
+                    return Err(Error::shard_deleted(shard, head.unwrap_or_default()).into());
+                }
+                Outcome::Conflict { condition: 1, head, .. } => expected = head,
+                _ => return Ok(None),
+            }
+        }
+    }
+
+    /// The producer's condition comes first, so a repetition is recognized whatever has happened to the other shard.
+    fn build(&self, last_sequence: Option<Seqno>, expected: Option<Seqno>, seqno: Seqno) -> Commit {
+        let receipt = Receipt { shard: self.shard.as_str().into(), seqno, checksum: self.checksum.clone() };
+        let receipt = serde_json::to_vec(&receipt).expect("a receipt has only strings and numbers");
+        let commit = Commit::new().if_head(self.producer, last_sequence).if_head(self.shard, expected);
+        let commit = commit.append(self.shard, self.data.clone());
+        if last_sequence.is_none() {
+            return commit.begin(self.producer, self.sequence, receipt);
+        }
+        let cut = Seqno::new(self.sequence.get().saturating_sub(RECEIPTS_KEPT - 1));
+        commit.append(self.producer, receipt).truncate(self.producer, cut.expect("it is at most a seqno"))
+    }
+
+    async fn commit(&self, commit: &Commit) -> Result<Outcome, ClientError> {
+        self.client.write(|| operation::v2::commit(commit, self.client.commit_mode()), self.expires).await
+    }
+
+    async fn find_receipt(&self) -> Result<Option<Appended>, ClientError> {
+        let scan = |consistency| operation::scan(self.producer, self.sequence, 1, consistency);
+        let page = self.client.read(Consistency::Strong, scan, self.expires).await?;
+        let Some(entry) = page.entries.first() else { return Ok(None) };
+        if entry.seqno != self.sequence {
+            return Err(self.invalid(format_args!("precedes the oldest receipt, {}", entry.seqno)));
+        }
+        let receipt = self.parse(entry)?;
+        if receipt.shard != self.shard.as_str() || receipt.checksum != self.checksum {
+            let (shard, seqno) = (Name(&receipt.shard), receipt.seqno);
+            return Err(
+                self.invalid(format_args!("was used for another entry: seqno {seqno} of shard {shard}"))
+            );
+        }
+        Ok(Some(Appended { seqno: receipt.seqno, lsn: page.reflects.lsn, repeated: true }))
+    }
+
+    fn parse(&self, entry: &Entry) -> Result<Receipt, ClientError> {
+        serde_json::from_slice(&entry.data).map_err(|_| {
+            let producer = Name(self.producer.as_str());
+            ClientError::InvalidArgument(format!(
+                "shard {producer} holds other data than receipts; choose another producer"
+            ))
+        })
+    }
+
+    fn invalid(&self, why: std::fmt::Arguments) -> ClientError {
+        let (sequence, producer) = (self.sequence, Name(self.producer.as_str()));
+        ClientError::InvalidArgument(format!("sequence number {sequence} of producer {producer} {why}"))
+    }
+}

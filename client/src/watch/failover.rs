@@ -1,0 +1,109 @@
+//! Which node serves a watch on a cluster, and when the watch moves to another.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use headwater_protocol::Error;
+use headwater_protocol::status::{NodeReport, Role};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::subscription::{OPEN_TIMEOUT, Subscription};
+use crate::ClientError;
+use crate::client::{Client, Retries};
+
+/// How old the client's survey may be at a probe. A superseded RW may not know of its successor; only other nodes do.
+const SURVEY_AGE_MAX: Duration = Duration::from_millis(1500);
+
+/// A watch that can continue on any node.
+pub(crate) trait Resumable {
+    /// Follows one node until it fails, or until the consumer is gone.
+    fn follow_node(
+        &mut self,
+        failover: &mut Failover,
+        address: &str,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send;
+}
+
+pub(crate) struct Failover {
+    client: Client,
+    retries: Retries,
+}
+
+impl Failover {
+    /// Runs a watch until its consumer is gone, it fails, or no node can serve it within the client's deadline.
+    pub(crate) async fn run(client: Client, watch: &mut impl Resumable) -> Result<(), ClientError> {
+        let mut this = Failover { retries: Retries::until(client.expiry()), client };
+        loop {
+            let mut began = Instant::now();
+            let mut last_error = this.client.no_node();
+            let (mut readers, mut tried) = (VecDeque::from(this.client.readers()), Vec::new());
+            let mut all_too_old = !readers.is_empty();
+            while let Some(address) = readers.pop_front() {
+                let Err(error) = watch.follow_node(&mut this, &address).await else { return Ok(()) };
+                if matches!(error, ClientError::Malformed { .. }) || !error.is_of_the_node() {
+                    return Err(error);
+                }
+                debug!(node = address, %error, "watch lost; resuming elsewhere");
+                all_too_old &= error.is_old_protocol();
+                last_error = error;
+                tried.push(address);
+                if began.elapsed() > OPEN_TIMEOUT {
+                    // The nodes may have changed meanwhile.
+                    (began, readers) = (Instant::now(), this.client.readers().into());
+                    readers.retain(|reader| !tried.contains(reader));
+                }
+            }
+            if all_too_old || !this.retries.pause().await {
+                return Err(last_error);
+            }
+            this.client.nodes().learn_since(began, this.client.expiry()).await;
+        }
+    }
+
+    /// Connects to a node that is fit to serve the watch.
+    ///
+    /// History checks must use this connection, which a node closes before it discards any of its log.
+    pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Role), ClientError> {
+        let mut subscription = Subscription::open(self.client.identity(), address).await?;
+        let report = subscription.report().await?;
+        self.check(address, &report)?;
+        Ok((subscription, report.role))
+    }
+
+    /// Notes a failed strong read. A watch outlasts an outage of the RW while an RO is up, even one that lags.
+    pub(crate) fn strong_read_failed(&mut self, role: Role, error: &ClientError) {
+        if role == Role::Ro && matches!(error, ClientError::Refused(Error::ReplicaBehind { .. })) {
+            self.retries.prolong(self.client.expiry());
+        }
+    }
+
+    /// Notes the loss of a node that had served the watch. The deadline runs from now, but the pauses keep growing
+    /// until a node delivers.
+    pub(crate) fn node_lost(&mut self, served_since: Instant, has_delivered: bool) {
+        if has_delivered {
+            self.retries = Retries::until(self.client.expiry());
+        } else if served_since.elapsed() > OPEN_TIMEOUT {
+            self.retries.prolong(self.client.expiry());
+        }
+    }
+
+    /// Handles the response to a probe. Fails if the watch must leave the node.
+    pub(crate) fn probed(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
+        self.client.nodes().refresh_after(SURVEY_AGE_MAX);
+        self.check(address, report)
+    }
+
+    /// Fails if the node is not in the pinned cluster, or has missed a promotion.
+    fn check(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
+        let nodes = self.client.nodes();
+        nodes.pin().admit(address, report.cluster_id)?;
+        let (epoch, rw_epoch) = (report.epoch, nodes.rw_epoch());
+        if rw_epoch >= epoch.next_term() {
+            let applied = report.positions.visible.or(report.positions.applied).unwrap_or_default();
+            let why = format!("{address} is in epoch {epoch}, which epoch {rw_epoch} has superseded");
+            return Err(Error::ReplicaBehind { applied, why }.into());
+        }
+        Ok(())
+    }
+}
