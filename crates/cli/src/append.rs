@@ -1,8 +1,11 @@
 use clap::Args;
 use headwater_client::ReadFrom;
-use headwater_protocol::ShardName;
+use headwater_protocol::text::Name;
+use headwater_protocol::{Seqno, ShardName};
+use serde_json::json;
 
-use crate::cas::committed;
+use crate::arguments::number_in;
+use crate::cas::{self, committed};
 use crate::cluster::{ClusterArgs, CommitArgs, shard_name};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -17,6 +20,12 @@ pub(crate) struct AppendArgs {
     shard: ShardName,
     #[command(flatten)]
     data: DataArgs,
+    /// Shard for this writer's receipts; with --sequence, makes the command safe to repeat
+    #[arg(long, value_name = "NAME", value_parser = shard_name, requires = "sequence")]
+    producer: Option<ShardName>,
+    /// Number of this append: the producer's previous one plus 1, or the same one to repeat it
+    #[arg(long, value_name = "N", value_parser = number_in(0..=Seqno::MAX.get()), requires = "producer")]
+    sequence: Option<u64>,
     #[command(flatten)]
     commit: CommitArgs,
 }
@@ -26,6 +35,19 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: AppendArgs) ->
     let data = args.data.read()?;
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let shard = &args.shard;
-    let (seqno, lsn) = client.append(shard, data).await.map_err(Failure::shard(shard))?;
-    committed(out, shard, seqno, lsn)
+    let Some((producer, sequence)) = args.producer.zip(args.sequence) else {
+        let mut expected = None;
+        let appended = client.append_traced(shard, data, |head| expected = head).await;
+        let (seqno, lsn) = appended.map_err(|error| cas::failed(shard, expected, error))?;
+        return committed(out, shard, seqno, lsn);
+    };
+    let done = client.append_once(&producer, sequence, shard, data).await.map_err(|error| {
+        Failure::shard(shard)(error).if_unknown("Repeat this command; it cannot write the entry twice", None)
+    })?;
+    let (seqno, lsn, repeated) = (done.seqno, done.lsn, done.repeated);
+    let json = json!({ "shard": shard, "committed": true, "seqno": seqno, "lsn": lsn, "repeated": repeated });
+    Ok(out.outcome(Exit::Done, &json, || {
+        let written = if repeated { "already written" } else { "written" };
+        format!("{written}: entry {seqno} of {}; LSN {lsn}", Name(shard.as_str()))
+    }))
 }

@@ -1,5 +1,5 @@
 use clap::Args;
-use headwater_client::{Cas, ReadFrom};
+use headwater_client::{Cas, ClientError, ReadFrom};
 use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use serde_json::json;
@@ -45,7 +45,8 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: CasArgs) -> Re
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let shard = &args.shard;
     let name = Name(shard.as_str());
-    let cas = client.compare_and_set(shard, args.expected.0, data).await.map_err(Failure::shard(shard))?;
+    let cas = client.compare_and_set(shard, args.expected.0, data).await;
+    let cas = cas.map_err(|error| failed(shard, args.expected.0, error))?;
     match cas {
         Cas::Committed(seqno, lsn) => committed(out, shard, seqno, lsn),
         Cas::Mismatch { head, lsn } => {
@@ -56,6 +57,18 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: CasArgs) -> Re
             }))
         }
     }
+}
+
+/// A failed compare-and-set. If its outcome is unknown, the message says how to settle it.
+pub(crate) fn failed(shard: &ShardName, expected: Option<Seqno>, error: ClientError) -> Failure {
+    let failure = Failure::shard(shard)(error);
+    let Some(seqno) = expected.map_or(Some(Seqno::ZERO), Seqno::next) else { return failure };
+    let expected = expected.map_or_else(|| "none".into(), |head| head.to_string());
+    let advice = format!(
+        "The entry can only become seqno {seqno}. To settle it, run `cas --expected {expected}` with the same shard \
+         and data, which cannot write it twice. After a mismatch, compare entry {seqno} with your data"
+    );
+    failure.if_unknown(advice, Some(seqno))
 }
 
 /// Reports a committed write.

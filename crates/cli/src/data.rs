@@ -1,9 +1,9 @@
-//! How entries are printed.
+//! How entries and shards are printed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_protocol::text::Message;
-use headwater_protocol::{Entry, Seqno};
+use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
 use serde::Serialize;
 
 use crate::units;
@@ -38,6 +38,33 @@ impl From<&Entry> for EntryJson {
             Err(_) => DataJson::Base64(STANDARD.encode(&entry.data)),
         };
         EntryJson { seqno: entry.seqno, bytes: entry.data.len(), data }
+    }
+}
+
+/// A shard's bounds and size in JSON. Bounds and LSN are null for a shard that was never written.
+#[derive(Serialize, Debug)]
+pub(crate) struct ShardJson<'a> {
+    shard: &'a ShardName,
+    /// Null for a deleted shard.
+    first: Option<Seqno>,
+    head: Option<Seqno>,
+    entries: u64,
+    bytes: u64,
+    deleted: bool,
+    changed_lsn: Option<Lsn>,
+}
+
+impl ShardJson<'_> {
+    pub(crate) fn new<'a>(shard: &'a ShardName, info: Option<&ShardInfo>) -> ShardJson<'a> {
+        ShardJson {
+            shard,
+            first: info.filter(|info| !info.deleted).map(|info| info.lo),
+            head: info.map(|info| info.head),
+            entries: info.map_or(0, ShardInfo::entries),
+            bytes: info.map_or(0, |info| info.data_bytes),
+            deleted: info.is_some_and(|info| info.deleted),
+            changed_lsn: info.map(|info| info.lsn),
+        }
     }
 }
 

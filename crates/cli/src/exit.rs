@@ -10,7 +10,7 @@ pub(crate) enum Exit {
     Failed = 1,
     /// The command line or the configuration is invalid. clap exits with this code too.
     Usage = 2,
-    /// A compare-and-set found another head than the expected one.
+    /// A compare-and-set found another head than the expected one, or a commit's condition failed.
     Mismatch = 3,
     /// A write may or may not have happened.
     Unknown = 4,
@@ -29,8 +29,8 @@ Exit codes:
     0  success
     1  full or partial failure; what failed did not happen and can be retried
     2  invalid command line or configuration
-    3  mismatch: the head is not the expected one
-    4  outcome unknown: the write may have happened; read the shard before retrying
+    3  mismatch: the head is not the expected one, or a condition does not hold
+    4  outcome unknown: the write may have happened, or still may; see the message before retrying
     5  not found: the shard does not exist, or the archive has nothing for that point
     6  corrupt WAL, checkpoint or archive; lost write, stale read or diverged nodes
   130  interrupted by a signal";

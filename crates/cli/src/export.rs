@@ -13,6 +13,7 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use headwater_client::ReadFrom;
 use headwater_protocol::Consistency;
+use headwater_protocol::text::Name;
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
@@ -56,7 +57,19 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         .await;
     destination.commit(&results)?;
     drop(progress);
-    let shards = names.iter().zip(&results).map(|(name, result)| ShardReport::new(name, result));
-    let report = Report::new(shards.collect(), started.elapsed());
+    let (mut shards, mut deleted) = (Vec::new(), Vec::new());
+    for (name, result) in names.into_iter().zip(results) {
+        match result.transpose() {
+            Some(result) => shards.push(ShardReport::new(&name, &result)),
+            None => {
+                out.note(format_args!(
+                    "shard {} was deleted during the export, and is left out",
+                    Name(name.as_str())
+                ));
+                deleted.push(name);
+            }
+        }
+    }
+    let report = Report::new(shards, deleted, started.elapsed());
     Ok(out.outcome(report.exit(), &report, || report.people(out, &args.dir)))
 }

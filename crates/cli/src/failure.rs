@@ -2,11 +2,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_archive::ArchiveError;
-use headwater_client::ClientError;
+use headwater_client::{ClientError, Gap};
 use headwater_harness::cluster::LaunchError;
 use headwater_protocol::text::Name;
-use headwater_protocol::{Error, ErrorKind, ShardName};
+use headwater_protocol::{Error, ErrorKind, Seqno, ShardName};
 use headwater_wal::OpenError;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::exit::Exit;
@@ -25,6 +26,19 @@ pub(crate) enum Failure {
         /// Why.
         source: ClientError,
     },
+    /// A failure, and what to do about it.
+    #[error("{failure}. {advice}")]
+    Advised {
+        /// It determines the error code and the exit code.
+        failure: Box<Failure>,
+        /// The next step.
+        advice: String,
+        /// The only seqno that an append of unknown outcome can have.
+        seqno: Option<Seqno>,
+    },
+    /// A prefix watch cannot deliver some entries.
+    #[error("{0}; pass --skip-gaps to continue")]
+    Gap(Gap),
     /// A file operation failed.
     #[error("cannot {op} {}: {source}", Name(&path.to_string_lossy()))]
     File {
@@ -81,12 +95,39 @@ impl Failure {
         move |source| Failure::File { op, path: path.to_owned(), source }
     }
 
+    /// Adds the next step, if a write's outcome is unknown.
+    pub(crate) fn if_unknown(self, advice: impl Into<String>, seqno: Option<Seqno>) -> Failure {
+        match self.exit() {
+            Exit::Unknown => Failure::Advised { failure: self.into(), advice: advice.into(), seqno },
+            _ => self,
+        }
+    }
+
+    /// The `error` object of `--json` output.
+    pub(crate) fn json(&self) -> Value {
+        let mut error =
+            json!({ "code": self.code(), "exit": self.exit() as u8, "message": self.to_string() });
+        let (field, value) = match self {
+            Failure::Advised { seqno: Some(seqno), .. } => ("seqno", json!(seqno)),
+            Failure::Client { source, .. } if source.is_shard_deleted() => ("reason", json!("shard-deleted")),
+            Failure::Client { source, .. } if source.is_memory_quota() => ("reason", json!("memory-quota")),
+            Failure::Client { source, .. } if source.is_upgrade_needed() => {
+                ("reason", json!("upgrade-needed"))
+            }
+            _ => return error,
+        };
+        error[field] = value;
+        error
+    }
+
     /// The exit code.
     pub(crate) fn exit(&self) -> Exit {
         match self {
             Failure::Usage(_) => Exit::Usage,
             Failure::Client { source, .. } if source.kind() == ErrorKind::Indeterminate => Exit::Unknown,
             Failure::Client { source: ClientError::Refused(Error::UnknownShard), .. } => Exit::Nothing,
+            Failure::Client { source, .. } if source.is_shard_deleted() => Exit::Nothing,
+            Failure::Advised { failure, .. } => failure.exit(),
             Failure::Wal(error) | Failure::Archive(ArchiveError::Open(error)) if is_damage(error) => {
                 Exit::Damaged
             }
@@ -96,6 +137,7 @@ impl Failure {
             Failure::Archive(ArchiveError::Nothing) => Exit::Nothing,
             Failure::Interrupted => Exit::Interrupted,
             Failure::Client { .. }
+            | Failure::Gap(_)
             | Failure::File { .. }
             | Failure::Wal(_)
             | Failure::Archive(_)
@@ -121,6 +163,8 @@ impl Failure {
                 ClientError::Malformed { .. } => "malformed",
                 ClientError::InvalidArgument(_) => "invalid-argument",
             },
+            Failure::Advised { failure, .. } => failure.code(),
+            Failure::Gap(_) => "gap",
             Failure::File { .. } => "file",
             Failure::Wal(_) => "wal",
             Failure::Archive(_) => "archive",

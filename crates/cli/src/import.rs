@@ -1,5 +1,6 @@
 //! `headwater import`: writes logs on disk to shards.
 
+mod batch;
 mod report;
 mod shard;
 
@@ -49,8 +50,9 @@ pub(crate) async fn import(out: Output, client: &Client, logs: &Logs) -> Report 
     let steps =
         logs.logs.iter().flat_map(|log| &log.versions).map(|versions| versions.sources.len() as u64).sum();
     let progress = out.progress("import", steps);
+    let limit = batch::BatchLimit::default();
     let shards = stream::iter(&logs.logs)
-        .map(|log| shard::import_log(client, log, &progress))
+        .map(|log| shard::import_log(client, log, &limit, &progress))
         .buffered(SHARDS_AT_ONCE)
         .collect()
         .await;

@@ -14,11 +14,14 @@ mod arguments;
 mod input;
 mod data;
 mod head;
+mod heads;
 mod scan;
 mod shards;
 mod cas;
 mod append;
 mod truncate;
+mod commit;
+mod delete;
 mod warnings;
 mod watch;
 mod logs;
@@ -64,6 +67,8 @@ struct Cli {
 enum Command {
     /// Show a shard's newest entry
     Head(head::HeadArgs),
+    /// Show the newest entries of several shards, all as of one LSN
+    Heads(heads::HeadsArgs),
     /// Show entries of a shard
     Scan(scan::ScanArgs),
     /// Compare-and-set: append an entry only if the shard's head is the expected one
@@ -72,9 +77,15 @@ enum Command {
     Append(append::AppendArgs),
     /// Remove a shard's oldest entries
     Truncate(truncate::TruncateArgs),
+    /// Apply conditions and writes on several shards, all or nothing
+    Commit(commit::CommitCommandArgs),
+    /// Delete a shard and all its entries
+    Delete(delete::DeleteArgs),
+    /// Reuse the name of a deleted shard, starting after its last seqno
+    Recreate(delete::RecreateArgs),
     /// List shards
     Shards(shards::ShardsArgs),
-    /// Follow a shard and print its entries as they commit
+    /// Follow a shard or a prefix, and print its entries as they commit
     Watch(watch::WatchArgs),
     /// Import an export directory or Delta Lake commit logs
     Import(import::ImportArgs),
@@ -146,10 +157,14 @@ fn main() -> ExitCode {
 async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Head(args) => head::run(out, cluster, args).await,
+        Command::Heads(args) => heads::run(out, cluster, args).await,
         Command::Scan(args) => scan::run(out, cluster, args).await,
         Command::Cas(args) => cas::run(out, cluster, args).await,
         Command::Append(args) => append::run(out, cluster, args).await,
         Command::Truncate(args) => truncate::run(out, cluster, args).await,
+        Command::Commit(args) => commit::run(out, cluster, args).await,
+        Command::Delete(args) => delete::delete(out, cluster, args).await,
+        Command::Recreate(args) => delete::recreate(out, cluster, args).await,
         Command::Shards(args) => shards::run(out, cluster, args).await,
         Command::Watch(args) => watch::run(out, cluster, args).await,
         Command::Import(args) => import::run(out, cluster, args).await,
@@ -217,6 +232,16 @@ mod tests {
             "headwater append s text --file f",
             "headwater cas s text",
             "headwater head s --raw --json",
+            "headwater append s text --producer p",
+            "headwater append s text --sequence 1",
+            "headwater scan s --last 1 --start 0",
+            "headwater scan s --last 1 --limit 1",
+            "headwater watch",
+            "headwater watch s --prefix p",
+            "headwater watch s --cursor f",
+            "headwater watch s --existing",
+            "headwater watch s --skip-gaps",
+            "headwater watch --prefix p --start 0",
         ] {
             parse(wrong).unwrap_err();
         }

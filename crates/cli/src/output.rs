@@ -111,9 +111,7 @@ impl Output {
 
     /// Reports a failure: as text on standard error, or as JSON on standard output.
     pub(crate) fn failure(self, failure: &Failure) {
-        let error =
-            json!({ "code": failure.code(), "exit": failure.exit() as u8, "message": failure.to_string() });
-        if !self.json || self.emit(&json!({ "error": error }), String::new).is_err() {
+        if !self.json || self.emit(&json!({ "error": failure.json() }), String::new).is_err() {
             match failure {
                 Failure::Launch(error) => error.to_string().lines().for_each(|line| self.note(line)),
                 _ => self.note(failure),

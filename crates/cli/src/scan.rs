@@ -24,6 +24,9 @@ pub(crate) struct ScanArgs {
     /// Maximum number of entries
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = crate::arguments::limit)]
     limit: u64,
+    /// Read the last N entries instead
+    #[arg(long, value_name = "N", value_parser = crate::arguments::limit, conflicts_with_all = ["start", "limit"])]
+    last: Option<u64>,
     /// Print only the entry data, byte for byte and without separators
     #[arg(long, conflicts_with = "json")]
     raw: bool,
@@ -36,8 +39,11 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> R
     let (client, consistency) = cluster.connect(&args.read).await?;
     let shard = &args.shard;
     let name = Name(shard.as_str());
-    let found =
-        entries(&client, shard, args.start, args.limit, consistency).await.map_err(Failure::shard(shard))?;
+    let found = match args.last {
+        Some(count) => last_entries(&client, shard, count, consistency).await,
+        None => entries(&client, shard, args.start, args.limit, consistency).await,
+    };
+    let found = found.map_err(Failure::shard(shard))?;
     let next = found.entries.last().and_then(|entry| entry.seqno.next()).filter(|_| found.more);
     if args.raw {
         found.entries.iter().try_for_each(|entry| out.raw(&entry.data))?;
@@ -77,6 +83,25 @@ pub(crate) struct Found {
     pub(crate) lsn: Lsn,
     /// How the last page was served.
     pub(crate) served: Served,
+}
+
+/// Reads the last `count` entries. If they exceed one response, scans for the earlier ones.
+async fn last_entries(
+    client: &Client,
+    shard: &ShardName,
+    count: u64,
+    consistency: Consistency,
+) -> Result<Found, ClientError> {
+    let mut tail = client.tail(shard, count.min(SCAN_ENTRIES_MAX.into()) as u32, consistency).await?;
+    let missing = count.saturating_sub(tail.entries.len() as u64);
+    if let Some(first) = tail.entries.first().map(|entry| entry.seqno).filter(|_| tail.more && missing > 0) {
+        let start = Seqno::new(first.get().saturating_sub(missing)).expect("it is at most a seqno");
+        let mut earlier =
+            entries(client, shard, start, first.get() - start.get(), consistency).await?.entries;
+        earlier.retain(|entry| entry.seqno < first);
+        tail.entries.splice(..0, earlier);
+    }
+    Ok(Found { entries: tail.entries, more: false, lsn: tail.reflects.lsn, served: tail.reflects.served })
 }
 
 /// Reads up to `limit` entries from `start`, page by page. Restarts if a concurrent truncate would leave a gap.

@@ -1,3 +1,5 @@
+mod long;
+
 use clap::Args;
 use headwater_client::{Client, ClientError, Shards};
 use headwater_protocol::limits::SHARDS_NAMES_MAX;
@@ -22,6 +24,12 @@ pub(crate) struct ShardsArgs {
     /// Maximum number of names
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = crate::arguments::limit)]
     limit: u64,
+    /// Also show each shard's bounds, size and last LSN
+    #[arg(long)]
+    long: bool,
+    /// Include deleted shards; implies --long
+    #[arg(long)]
+    deleted: bool,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -29,6 +37,9 @@ pub(crate) struct ShardsArgs {
 /// Lists shards.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ShardsArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
+    if args.long || args.deleted {
+        return long::run(out, &client, &args, consistency).await;
+    }
     let page = list(&client, &args.prefix, &args.after, args.limit, consistency)
         .await
         .map_err(Failure::of("cannot list shards"))?;
@@ -39,10 +50,14 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ShardsArgs) ->
         "served": page.reflects.served.name(),
     });
     out.emit(&json, || page.names.iter().map(|name| format!("{}\n", Name(name.as_str()))).collect())?;
-    if page.more && !out.is_json() {
+    note_more(out, page.more);
+    Ok(Exit::Done)
+}
+
+fn note_more(out: Output, more: bool) {
+    if more && !out.is_json() {
         out.note("more shards follow; raise --limit, or pass the last name to --after");
     }
-    Ok(Exit::Done)
 }
 
 /// Every shard whose name begins with `prefix`.

@@ -1,3 +1,6 @@
+mod cursor_file;
+mod prefix;
+
 use std::pin::pin;
 
 use clap::Args;
@@ -15,18 +18,21 @@ use crate::units;
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
 pub(crate) struct WatchArgs {
-    /// Shard name
-    #[arg(value_parser = shard_name)]
-    shard: ShardName,
+    /// Shard name; required unless --prefix is given
+    #[arg(value_parser = shard_name, required_unless_present = "prefix")]
+    #[arg(conflicts_with_all = ["prefix", "existing", "cursor", "skip_gaps"])]
+    shard: Option<ShardName>,
     /// First seqno to print [default: the next write]
-    #[arg(long = "start", value_name = "SEQNO", value_parser = seqno)]
+    #[arg(long = "start", value_name = "SEQNO", value_parser = seqno, conflicts_with = "prefix")]
     start: Option<Seqno>,
+    #[command(flatten)]
+    prefix: prefix::PrefixArgs,
 }
 
 /// Shows a shard's entries as each becomes visible, until it is interrupted.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> Result<Exit, Failure> {
+    let Some(shard) = &args.shard else { return prefix::run(out, cluster, args.prefix).await };
     let client = cluster.client(ReadFrom::Replicas).await?;
-    let shard = &args.shard;
     let of = || Failure::shard(shard);
     let watch = match args.start {
         Some(start) => client.watch(shard, start).await,

@@ -50,20 +50,21 @@ impl<'a> Destination<'a> {
         self.root.join(self.numbered(index))
     }
 
-    /// Completes the export, given each shard's result.
-    pub(super) fn commit(self, results: &[Result<Written, Failure>]) -> Result<(), Failure> {
+    /// Completes the export, given each shard's result. A deleted shard is left out.
+    pub(super) fn commit(self, results: &[Result<Option<Written>, Failure>]) -> Result<(), Failure> {
         self.flush()?;
         let (mut shards, mut failed) = (Vec::new(), Vec::new());
         for (index, result) in results.iter().enumerate() {
             let name = self.shards[index].as_str().to_owned();
             match result {
-                Ok(written) => shards.push(manifest::Shard {
+                Ok(Some(written)) => shards.push(manifest::Shard {
                     path: self.publish(index, &name),
                     name,
                     first: written.first,
                     last: written.last,
                     checksum: written.checksum.hex(),
                 }),
+                Ok(None) => {}
                 Err(_) => failed.push(name),
             }
         }

@@ -21,6 +21,8 @@ pub(super) struct Report {
     bytes: u64,
     seconds: f64,
     shards: Vec<ShardReport>,
+    /// Shards that were deleted during the export.
+    deleted: Vec<ShardName>,
 }
 
 #[derive(Serialize, Debug)]
@@ -48,7 +50,7 @@ impl ShardReport {
 }
 
 impl Report {
-    pub(super) fn new(shards: Vec<ShardReport>, took: Duration) -> Report {
+    pub(super) fn new(shards: Vec<ShardReport>, deleted: Vec<ShardName>, took: Duration) -> Report {
         let failed = shards.iter().filter(|shard| shard.error.is_some()).count() as u64;
         Report {
             exported: shards.len() as u64 - failed,
@@ -57,6 +59,7 @@ impl Report {
             bytes: shards.iter().map(|shard| shard.bytes).sum(),
             seconds: took.as_secs_f64(),
             shards,
+            deleted,
         }
     }
 

@@ -12,13 +12,13 @@ fn shards() -> [ShardName; 2] {
 }
 
 /// Writes one page per seqno to the shard with that index.
-fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Result<Written, Failure> {
+fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Result<Option<Written>, Failure> {
     let mut written = None;
     for seqno in seqnos {
         let page = [Entry { seqno: Seqno::new(*seqno).unwrap(), data: "x".into() }];
         written = Some(write_page(&shards()[index], &destination.shard_dir(index), written, &page)?);
     }
-    Ok(written.unwrap())
+    Ok(written)
 }
 
 #[test]

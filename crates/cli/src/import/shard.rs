@@ -1,16 +1,22 @@
 //! Writes one log to its shard.
 
-use headwater_client::{Cas, Client};
+use headwater_client::Client;
 use headwater_protocol::limits::SCAN_ENTRIES_MAX;
 use headwater_protocol::{Consistency, Seqno};
 
+use super::batch::{BatchLimit, Queue, Written};
 use super::report::{Outcome, ShardReport};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::logs::{Log, Versions};
 use crate::output::Progress;
 
-pub(super) async fn import_log(client: &Client, log: &Log, progress: &Progress) -> ShardReport {
+pub(super) async fn import_log(
+    client: &Client,
+    log: &Log,
+    limit: &BatchLimit,
+    progress: &Progress,
+) -> ShardReport {
     let mut report = ShardReport::new(log.name.clone());
     let versions = match &log.versions {
         Ok(versions) => versions,
@@ -22,7 +28,7 @@ pub(super) async fn import_log(client: &Client, log: &Log, progress: &Progress) 
     report.first = Some(versions.first);
     report.last = Some(versions.last());
     report.entries = versions.sources.len() as u64;
-    match import_versions(client, versions, progress, &mut report).await {
+    match import_versions(client, versions, limit, progress, &mut report).await {
         Ok(()) if report.added > 0 => report.outcome = Outcome::Imported,
         Ok(()) => report.outcome = Outcome::AlreadyThere,
         Err(failure) => {
@@ -37,6 +43,7 @@ pub(super) async fn import_log(client: &Client, log: &Log, progress: &Progress) 
 async fn import_versions(
     client: &Client,
     versions: &Versions,
+    limit: &BatchLimit,
     progress: &Progress,
     report: &mut ShardReport,
 ) -> Result<(), Failure> {
@@ -46,30 +53,52 @@ async fn import_versions(
     let begin = first_to_add(head, versions).map_err(Failure::Failed)?;
     compare(client, versions, begin).await?;
     progress.step(begin as u64);
-    for (index, source) in versions.sources.iter().enumerate().skip(begin) {
-        let seqno = versions.at(index);
-        let data = source.read()?;
-        let bytes = data.len() as u64;
-        let of = || Failure::of(format!("version {seqno}"));
-        if head.is_none() && seqno > Seqno::ZERO {
-            client.begin(shard, seqno, data).await.map_err(of())?;
-        } else {
-            match client.compare_and_set(shard, head, data).await.map_err(of())? {
-                Cas::Committed(..) => {}
-                Cas::Mismatch { head, .. } => {
-                    let found = head.map_or_else(|| "none".into(), |head| head.to_string());
-                    return Err(Failure::Failed(format!(
-                        "version {seqno}: the head changed to {found} during the import; stop other writers and retry"
-                    )));
-                }
-            }
+    let mut unread = versions.sources[begin..].iter();
+    let (mut index, mut queue) = (begin, Queue::default());
+    loop {
+        while limit.wants_more(&queue) {
+            let Some(source) = unread.next() else { break };
+            queue.push(source.read()?);
         }
-        head = Some(seqno);
-        report.added += 1;
-        report.bytes += bytes;
-        progress.step(1);
+        if queue.is_empty() {
+            return Ok(());
+        }
+        let first = versions.at(index);
+        let count = match limit.write(client, shard, head, first, &queue).await {
+            Ok(Written::Entries(count)) => count,
+            Ok(Written::Deleted) => return Err(deleted(client, versions).await),
+            Ok(Written::Mismatch(head)) => {
+                let found = head.map_or_else(|| "none".into(), |head| head.to_string());
+                return Err(Failure::Failed(format!(
+                    "version {first}: the head changed to {found} during the import; stop other writers and retry"
+                )));
+            }
+            Err(error) => {
+                let failure = Failure::of(format!("version {first}"))(error);
+                return Err(failure.if_unknown("Repeat the import; it adds only what is missing", None));
+            }
+        };
+        index += count;
+        head = Some(versions.at(index - 1));
+        report.added += count as u64;
+        report.bytes += queue.remove(count) as u64;
+        progress.step(count as u64);
     }
-    Ok(())
+}
+
+/// Says how to proceed with a deleted shard. An import never recreates one by itself.
+async fn deleted(client: &Client, versions: &Versions) -> Failure {
+    let bounds = client.bounds(std::slice::from_ref(&versions.shard), Consistency::Strong).await;
+    let head = bounds.ok().and_then(|mut bounds| bounds.shards.pop()?).map(|shard| shard.head);
+    let remedy = match head.and_then(Seqno::next).filter(|next| versions.source(*next).is_some()) {
+        Some(next) => {
+            format!(", or run `headwater recreate` with the data of version {next} and repeat the import")
+        }
+        None => String::new(),
+    };
+    Failure::Failed(format!(
+        "the shard was deleted, and its seqnos cannot be reused; import the log under another name or into another cluster{remedy}"
+    ))
 }
 
 /// The index of the first version that a shard with this head lacks.

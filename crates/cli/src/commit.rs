@@ -1,0 +1,97 @@
+//! `headwater commit`: an atomic commit from a JSON document.
+
+mod document;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_client::{Condition, Effect, Outcome, ReadFrom};
+use headwater_protocol::Seqno;
+use headwater_protocol::text::Name;
+use serde_json::json;
+
+use crate::cluster::{ClusterArgs, CommitArgs};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::units;
+
+const FORMAT_HELP: &str = r#"The document:
+  {"conditions": [{"if": "head", "shard": "a", "head": 7},
+                  {"if": "version", "shard": "b", "lsn": 4096},
+                  {"if": "prefix-unchanged", "prefix": "c/", "since": 4096}],
+   "operations": [{"op": "append", "shard": "a", "data": "text"},
+                  {"op": "begin", "shard": "d", "seqno": 5, "data_base64": "/wA="},
+                  {"op": "truncate", "shard": "a", "cut": 8},
+                  {"op": "delete", "shard": "b"},
+                  {"op": "recreate", "shard": "e", "seqno": 3, "data": "text"}]}
+A null head matches only a shard that was never written."#;
+
+/// Arguments of `commit`.
+#[derive(Args, Debug)]
+#[command(after_help = FORMAT_HELP)]
+pub(crate) struct CommitCommandArgs {
+    /// JSON document with the conditions and operations, or `-` for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    commit: CommitArgs,
+}
+
+/// Sends one atomic commit.
+pub(crate) async fn run(
+    out: Output,
+    cluster: &ClusterArgs,
+    args: CommitCommandArgs,
+) -> Result<Exit, Failure> {
+    let commit = document::read(&args.file)?;
+    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let outcome = client.commit(&commit).await.map_err(|error| {
+        let advice = "All operations take effect, or none. The commit is safe to repeat if it has a `head` condition \
+                      on a shard that it appends to";
+        Failure::of("cannot commit")(error).if_unknown(advice, None)
+    })?;
+    match &outcome {
+        Outcome::Committed { lsn, effects } => {
+            let results = commit.operations.iter().zip(effects).map(|(operation, effect)| match effect {
+                Effect::Appended(seqno) => json!({ "shard": operation.shard(), "seqno": seqno }),
+                Effect::Removed(removed) => json!({ "shard": operation.shard(), "removed": removed }),
+                _ => json!({ "shard": operation.shard() }),
+            });
+            let json = json!({ "committed": true, "effects": Vec::from_iter(results), "lsn": lsn });
+            Ok(out.outcome(Exit::Done, &json, || {
+                format!("committed {}; LSN {lsn}", units::of(effects.len() as u64, "operation", "operations"))
+            }))
+        }
+        &Outcome::Conflict { condition, head, deleted, lsn } => {
+            let state = match commit.conditions.get(condition as usize).ok_or_else(|| unexpected(&outcome))? {
+                Condition::PrefixUnchanged { prefix, since } => {
+                    format!("a shard with the prefix {} changed after LSN {since}", Name(prefix))
+                }
+                Condition::Version { shard, lsn } => {
+                    format!("the last change of {} is not at LSN {lsn}", Name(shard.as_str()))
+                }
+                other => describe_head(other.name(), head, deleted),
+            };
+            let json = json!({ "committed": false, "condition": condition, "head": head, "deleted": deleted, "lsn": lsn });
+            Ok(out.outcome(Exit::Mismatch, &json, || {
+                format!("not written: condition {condition} failed: {state}")
+            }))
+        }
+        _ => Err(unexpected(&outcome)),
+    }
+}
+
+/// The state of a shard whose head is not the expected one.
+pub(crate) fn describe_head(shard: &str, head: Option<Seqno>, deleted: bool) -> String {
+    match (Name(shard), head) {
+        (name, Some(head)) if deleted => format!("{name} was deleted at seqno {head}"),
+        (name, Some(head)) => format!("the head of {name} is {head}"),
+        (name, None) => format!("{name} does not exist"),
+    }
+}
+
+/// An outcome that does not fit the commit. The write may have happened.
+pub(crate) fn unexpected(outcome: &Outcome) -> Failure {
+    let error = headwater_protocol::Error::Unknown(format!("the RW sent an unexpected result: {outcome:?}"));
+    Failure::of("cannot commit")(error.into())
+}

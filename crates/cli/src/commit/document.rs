@@ -1,0 +1,176 @@
+//! The JSON form of an atomic commit. See `docs/cli.md`.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use headwater_client::{ClientError, Commit, Condition, Operation};
+use headwater_protocol::limits::ENTRY_BYTES_MAX;
+use headwater_protocol::text::Name;
+use headwater_protocol::{Lsn, Seqno, ShardName};
+use serde::Deserialize;
+
+use crate::cluster::shard_name;
+use crate::failure::Failure;
+use crate::units;
+
+/// Room for the largest commit in base64.
+const DOCUMENT_BYTES_MAX: u64 = 2 * ENTRY_BYTES_MAX as u64;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    #[serde(default)]
+    conditions: Vec<ConditionJson>,
+    #[serde(default)]
+    operations: Vec<OperationJson>,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "if", rename_all = "kebab-case", deny_unknown_fields)]
+enum ConditionJson {
+    Head {
+        shard: String,
+        /// Required, so that an omission does not mean null.
+        #[serde(deserialize_with = "Option::deserialize")]
+        head: Option<u64>,
+    },
+    Version {
+        shard: String,
+        lsn: Lsn,
+    },
+    PrefixUnchanged {
+        prefix: String,
+        since: Lsn,
+    },
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "op", rename_all = "kebab-case", deny_unknown_fields)]
+enum OperationJson {
+    Append { shard: String, data: Option<String>, data_base64: Option<String> },
+    Begin { shard: String, seqno: u64, data: Option<String>, data_base64: Option<String> },
+    Truncate { shard: String, cut: u64 },
+    Delete { shard: String },
+    Recreate { shard: String, seqno: u64, data: Option<String>, data_base64: Option<String> },
+}
+
+/// Reads a document from a file, or from standard input if `path` is `-`.
+pub(super) fn read(path: &Path) -> Result<Commit, Failure> {
+    let (input, path): (Box<dyn Read>, _) = if path.as_os_str() == "-" {
+        (Box::new(io::stdin().lock()), Path::new("standard input"))
+    } else {
+        (Box::new(File::open(path).map_err(Failure::file("read", path))?), path)
+    };
+    let mut json = Vec::new();
+    input.take(DOCUMENT_BYTES_MAX + 1).read_to_end(&mut json).map_err(Failure::file("read", path))?;
+    parse(&json).map_err(|why| Failure::of(Name(&path.to_string_lossy()))(ClientError::InvalidArgument(why)))
+}
+
+fn parse(json: &[u8]) -> Result<Commit, String> {
+    if json.len() as u64 > DOCUMENT_BYTES_MAX {
+        return Err(format!("the document exceeds {}; split the commit", units::bytes(DOCUMENT_BYTES_MAX)));
+    }
+    let document: Document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    if document.conditions.is_empty() && document.operations.is_empty() {
+        return Err("the document has neither conditions nor operations".into());
+    }
+    let mut commit = Commit::new();
+    commit.conditions = convert("condition", document.conditions, condition)?;
+    commit.operations = convert("operation", document.operations, operation)?;
+    Ok(commit)
+}
+
+fn convert<J, T>(what: &str, items: Vec<J>, item: fn(J) -> Result<T, String>) -> Result<Vec<T>, String> {
+    let numbered = items.into_iter().enumerate();
+    numbered.map(|(index, json)| item(json).map_err(|why| format!("{what} {index}: {why}"))).collect()
+}
+
+fn condition(json: ConditionJson) -> Result<Condition, String> {
+    Ok(match json {
+        ConditionJson::Head { shard, head } => {
+            Condition::Head { shard: shard_name(&shard)?, expected: head.map(to_seqno).transpose()? }
+        }
+        ConditionJson::Version { shard, lsn } => Condition::Version { shard: shard_name(&shard)?, lsn },
+        ConditionJson::PrefixUnchanged { prefix, since } => Condition::PrefixUnchanged { prefix, since },
+    })
+}
+
+fn operation(json: OperationJson) -> Result<Operation, String> {
+    let name = |shard: String| -> Result<ShardName, String> { shard_name(&shard) };
+    Ok(match json {
+        OperationJson::Append { shard, data, data_base64 } => {
+            Operation::Append { shard: name(shard)?, data: to_bytes(data, data_base64)? }
+        }
+        OperationJson::Begin { shard, seqno, data, data_base64 } => Operation::Begin {
+            shard: name(shard)?,
+            seqno: to_seqno(seqno)?,
+            data: to_bytes(data, data_base64)?,
+        },
+        OperationJson::Truncate { shard, cut } => {
+            Operation::Truncate { shard: name(shard)?, cut: to_seqno(cut)? }
+        }
+        OperationJson::Delete { shard } => Operation::Delete { shard: name(shard)? },
+        OperationJson::Recreate { shard, seqno, data, data_base64 } => Operation::Recreate {
+            shard: name(shard)?,
+            seqno: to_seqno(seqno)?,
+            data: to_bytes(data, data_base64)?,
+        },
+    })
+}
+
+fn to_seqno(number: u64) -> Result<Seqno, String> {
+    Seqno::new(number).map_err(|error| error.to_string())
+}
+
+fn to_bytes(text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into()),
+        (None, Some(base64)) => STANDARD
+            .decode(base64)
+            .map(Bytes::from)
+            .map_err(|error| format!("invalid `data_base64`: {error}")),
+        _ => Err("exactly one of `data` and `data_base64` is required".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_in_the_help_parses() {
+        let help = super::super::FORMAT_HELP;
+        let commit = parse(&help.as_bytes()[help.find('{').unwrap()..=help.rfind('}').unwrap()]).unwrap();
+        assert_eq!((commit.conditions.len(), commit.operations.len()), (3, 5));
+        assert_eq!(commit.operations[1].data(), b"\xff\0");
+    }
+
+    #[test]
+    fn invalid_documents_name_the_cause() {
+        for (json, cause) in [
+            ("{}", "neither conditions nor operations"),
+            (r#"{"condition": []}"#, "unknown field `condition`"),
+            (r#"{"operations": []} {}"#, "trailing characters"),
+            (r#"{"conditions": [{"if": "head", "shard": "a"}]}"#, "missing field `head`"),
+            (r#"{"conditions": [{"if": "head", "shard": "", "head": null}]}"#, "condition 0: a shard name"),
+            (r#"{"operations": [{"op": "delete", "shard": "a", "head": 1}]}"#, "unknown field `head`"),
+            (r#"{"operations": [{"op": "append", "shard": "a"}]}"#, "operation 0: exactly one"),
+            (
+                r#"{"operations": [{"op": "append", "shard": "a", "data": "", "data_base64": ""}]}"#,
+                "exactly one",
+            ),
+            (
+                r#"{"operations": [{"op": "append", "shard": "a", "data_base64": "*"}]}"#,
+                "invalid `data_base64`",
+            ),
+            (r#"{"operations": [{"op": "truncate", "shard": "a", "cut": 9223372036854775808}]}"#, "at most"),
+        ] {
+            let error = parse(json.as_bytes()).unwrap_err();
+            assert!(error.contains(cause), "{json}: {error}");
+        }
+    }
+}
