@@ -30,7 +30,7 @@ impl Feed {
         let snapshot = self.log.snapshot();
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
-                let (names, more) = self.log.names(&self.prefix, Some(after), SHARDS_NAMES_MAX);
+                let (names, more) = snapshot.names(&self.prefix, Some(after), SHARDS_NAMES_MAX, true);
                 self.listing = names.last().filter(|_| more).map(ShardName::to_string);
                 names
             }

@@ -80,8 +80,7 @@ impl SnapshotQuery {
             }
             Read::List { prefix, after, limit, with_deleted } => {
                 let snapshot = log.snapshot();
-                let list = if with_deleted { ShardLog::names } else { ShardLog::shards };
-                let (names, more) = list(log, &prefix, Some(after.as_str()), limit);
+                let (names, more) = snapshot.names(&prefix, Some(&after), limit, with_deleted);
                 let shards = names.iter().filter_map(|name| snapshot.info(name, |_| false)).collect();
                 v2::Response::List { shards, more, reflects: at(snapshot.lsn()) }
             }

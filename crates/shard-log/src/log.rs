@@ -13,9 +13,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::change::Change;
 use crate::map::{Map, hash_of};
 use crate::names::{Names, Tombstone};
+use crate::prefix_watch::PrefixWatch;
 use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
 use crate::watch::{Watch, Watches};
-use snapshot::Progress;
 pub use snapshot::Snapshot;
 
 /// Maps among which the shards are spread, each with its own lock. Many, so that a long scan holds up few other
@@ -29,7 +29,7 @@ const FREED_HERE: usize = 50_000;
 ///
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
-/// - Locks are taken in the order `progress`, `names`, `maps`. Only the applying thread holds several maps.
+/// - Locks are taken in the order `names`, then `maps` by ascending index.
 /// - `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
@@ -37,7 +37,6 @@ const FREED_HERE: usize = 50_000;
 pub struct ShardLog {
     maps: Box<[RwLock<Map>]>,
     names: RwLock<Names>,
-    progress: RwLock<Progress>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
@@ -62,7 +61,6 @@ impl ShardLog {
         ShardLog {
             maps: (0..MAPS).map(|_| RwLock::default()).collect(),
             names: RwLock::default(),
-            progress: RwLock::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
             format: AtomicU32::new(1),
@@ -127,17 +125,17 @@ impl ShardLog {
         }
         self.count(shard.size());
         let hash = hash_of(name.as_str());
-        let mut progress = self.progress.write();
-        progress.note(&name, lsn);
         let (mut names, mut map) = (self.names.write(), self.map(hash).write());
         // Dropped at the end, without the locks.
         let mut replaced = None;
+        names.deleted.remove(&name);
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),
         }
-        let watched = self.watches.any();
-        drop((map, names, progress));
+        map.changed = map.changed.max(lsn);
+        let watched = self.watches.note(&name);
+        drop((map, names));
         self.uncount(replaced.as_ref().map_or((0, 0), Shard::size));
         if watched {
             self.watches.wake(&name);
@@ -243,6 +241,12 @@ impl ShardLog {
         self.watches.add(shard)
     }
 
+    /// Subscribes to the changes of all shards with a prefix. A reader that subscribes before it takes a
+    /// [`Snapshot`] misses nothing. Every change costs one comparison per subscription.
+    pub fn watch_prefix(&self, prefix: &str) -> PrefixWatch {
+        PrefixWatch::new(self.watches.clone(), prefix)
+    }
+
     /// A digest of every shard's name, lowest seqno and entries, and of the tombstones, for comparing nodes at the same LSN. Equal
     /// states have equal digests, whichever changes produced them. It reads the whole state, and is valid
     /// only if nothing is applied meanwhile.
@@ -263,25 +267,19 @@ impl ShardLog {
     fn append(&self, name: ShardName, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<Applied, Violation> {
         let bytes = data.len() as u64;
         let hash = hash_of(name.as_str());
-        let mut progress = self.progress.write();
         let mut map = self.map(hash).write();
-        if let Some(shard) = map.get_mut(hash, name.as_str()) {
+        let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
+            map.changed = lsn;
+            let watched = self.watches.note(&name);
+            drop(map);
+            watched
         } else {
             drop(map);
-            let mut names = self.names.write();
-            if let Some(&Tombstone { head, .. }) = names.deleted.get(&name) {
-                return Err(Violation::NotNext { shard: name, seqno, head });
-            }
-            map = self.map(hash).write();
-            self.insert(&name, Shard::new(seqno, data, lsn), hash, &mut map, &mut names);
-        }
-        let watched = self.watches.any();
-        drop(map);
-        progress.note(&name, lsn);
-        drop(progress);
+            self.create(&name, Shard::new(seqno, data, lsn), hash)?
+        };
         self.count((1, bytes));
         if watched {
             self.watches.wake(&name);
@@ -289,17 +287,29 @@ impl ShardLog {
         Ok(Applied { removed: 0 })
     }
 
+    /// Adds a shard that was never written, and says whether any is watched.
+    #[inline(never)]
+    fn create(&self, name: &ShardName, shard: Shard, hash: u64) -> Result<bool, Violation> {
+        let Bounds { head: seqno, lsn, .. } = shard.bounds();
+        let mut names = self.names.write();
+        if let Some(&Tombstone { head, .. }) = names.deleted.get(name) {
+            return Err(Violation::NotNext { shard: name.clone(), seqno, head });
+        }
+        let mut map = self.map(hash).write();
+        self.insert(name, shard, hash, &mut map, &mut names);
+        map.changed = lsn;
+        Ok(self.watches.note(name))
+    }
+
     /// Adds a shard. The caller holds both locks, so no reader finds the shard without its name, or the reverse.
     fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
         map.insert(hash, name.clone(), shard);
-        names.deleted.remove(name);
         names.live.insert(name.clone());
     }
 
     fn truncate(&self, name: ShardName, cut: Seqno, lsn: Lsn) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
-        let mut progress = self.progress.write();
         let mut map = self.map(hash).write();
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
@@ -311,10 +321,9 @@ impl ShardLog {
         };
         let count = removed.len();
         self.uncount((count as u64, before.1 - shard.size().1));
-        let watched = self.watches.any();
+        map.changed = lsn;
+        let watched = self.watches.note(&name);
         drop(map);
-        progress.note(&name, lsn);
-        drop(progress);
         if watched {
             self.watches.wake(&name);
         }

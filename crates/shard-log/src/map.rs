@@ -1,5 +1,5 @@
 use hashbrown::HashTable;
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::shard::Shard;
@@ -14,6 +14,8 @@ use crate::shard::Shard;
 pub(crate) struct Map {
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
+    /// The LSN of the last change to one of its shards, including a deletion.
+    pub(crate) changed: Lsn,
 }
 
 impl Map {
@@ -39,7 +41,7 @@ impl Map {
 
     /// Removes a shard. The last one takes its index.
     pub(crate) fn remove(&mut self, hash: u64, name: &str) -> Option<Shard> {
-        let Map { shards, places } = self;
+        let Map { shards, places, .. } = self;
         let is_it = |place: &u32| shards[*place as usize].0.as_str() == name;
         let (place, _) = places.find_entry(hash, is_it).ok()?.remove();
         let (_, shard) = shards.swap_remove(place as usize);
@@ -72,7 +74,7 @@ pub(crate) fn hash_of(name: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use headwater_protocol::{Lsn, Seqno};
+    use headwater_protocol::Seqno;
 
     use super::*;
 

@@ -7,6 +7,8 @@ use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::watch::Watches;
+
 /// The names that a subscription remembers. Beyond that, the subscriber must list the prefix again.
 const CHANGED_MAX: usize = 100_000;
 
@@ -24,11 +26,6 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(prefix: &str) -> Subscription {
-        Subscription { prefix: prefix.into(), changed: Mutex::default(), notify: Notify::new() }
-    }
-
-    /// Notes a change. Called while snapshots are excluded, so a snapshot finds all of a commit's notes or none.
     pub(crate) fn note(&self, shard: &ShardName) {
         if !shard.as_str().starts_with(&self.prefix) {
             return;
@@ -47,19 +44,38 @@ impl Subscription {
 }
 
 /// A subscription to the changes of all shards with a prefix. It ends when dropped.
-pub struct PrefixWatch(pub(crate) Arc<Subscription>);
+pub struct PrefixWatch {
+    subscription: Arc<Subscription>,
+    watches: Arc<Watches>,
+}
+
+impl Drop for PrefixWatch {
+    fn drop(&mut self) {
+        self.watches.remove_prefix(&self.subscription);
+    }
+}
 
 impl PrefixWatch {
+    pub(crate) fn new(watches: Arc<Watches>, prefix: &str) -> PrefixWatch {
+        let subscription = Arc::new(Subscription {
+            prefix: prefix.into(),
+            changed: Mutex::default(),
+            notify: Notify::new(),
+        });
+        watches.add_prefix(subscription.clone());
+        PrefixWatch { subscription, watches }
+    }
+
     /// Whether no change is waiting to be taken.
     pub fn is_quiet(&self) -> bool {
-        let changed = self.0.changed.lock();
+        let changed = self.subscription.changed.lock();
         changed.names.is_empty() && !changed.overflowed
     }
 
     /// Takes up to `limit` names of changed shards. `None` means that too many changed, and that the caller
     /// must now read the whole prefix again.
     pub fn take(&self, limit: usize) -> Option<Vec<ShardName>> {
-        let mut changed = self.0.changed.lock();
+        let mut changed = self.subscription.changed.lock();
         if std::mem::take(&mut changed.overflowed) {
             return None;
         }
@@ -69,7 +85,7 @@ impl PrefixWatch {
     /// Returns once a change is waiting. Cancel-safe.
     pub async fn changed(&self) {
         while self.is_quiet() {
-            self.0.notify.notified().await;
+            self.subscription.notify.notified().await;
         }
     }
 }

@@ -6,22 +6,52 @@ use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::prefix_watch::Subscription;
+
 /// The shards that somebody watches.
 ///
-/// - `count` is the length of `shards`, readable without its lock.
+/// - `count` is the length of `shards` plus that of `prefixes`, readable without their locks.
 /// - A shard is there if and only if it has a [`Watch`].
 #[derive(Default)]
 pub(crate) struct Watches {
     count: AtomicUsize,
     shards: Mutex<HashMap<ShardName, watch::Sender<()>>>,
+    prefixes: Mutex<Vec<Arc<Subscription>>>,
 }
 
 impl Watches {
     pub(crate) fn add(self: &Arc<Watches>, shard: &ShardName) -> Watch {
         let mut shards = self.shards.lock();
+        let before = shards.len();
         let changes = shards.entry(shard.clone()).or_default().subscribe();
-        self.count.store(shards.len(), Ordering::Relaxed);
+        self.count.fetch_add(shards.len() - before, Ordering::Relaxed);
         Watch { shard: shard.clone(), changes: Some(changes), watches: Arc::clone(self) }
+    }
+
+    pub(crate) fn add_prefix(&self, subscription: Arc<Subscription>) {
+        self.prefixes.lock().push(subscription);
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_prefix(&self, subscription: &Arc<Subscription>) {
+        self.prefixes.lock().retain(|other| !Arc::ptr_eq(other, subscription));
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Tells the prefix watches that `shard` changes, and returns [`Watches::any`]. Call it under the shard's
+    /// lock, so that a snapshot finds either the change and the note, or neither.
+    #[inline]
+    pub(crate) fn note(&self, shard: &ShardName) -> bool {
+        let any = self.any();
+        if any {
+            self.note_prefixes(shard);
+        }
+        any
+    }
+
+    #[inline(never)]
+    fn note_prefixes(&self, shard: &ShardName) {
+        self.prefixes.lock().iter().for_each(|subscription| subscription.note(shard));
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the
@@ -67,7 +97,7 @@ impl Drop for Watch {
         self.changes = None;
         if shards.get(&self.shard).is_some_and(|changes| changes.receiver_count() == 0) {
             shards.remove(&self.shard);
-            self.watches.count.store(shards.len(), Ordering::Relaxed);
+            self.watches.count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

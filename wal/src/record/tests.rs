@@ -105,3 +105,50 @@ fn the_bytes_are_those_of_the_format() {
     expected.extend([0; 3]);
     assert_eq!(bytemuck::cast_slice::<u64, u8>(&words), expected);
 }
+
+fn steps() -> Vec<Step> {
+    use headwater_shard_log::StepKind;
+    let (name, seqno) = (|name| ShardName::new(name).unwrap(), |n| Seqno::new(n).unwrap());
+    vec![
+        Step::adding(StepKind::Append, name("ab"), seqno(5), Bytes::from_static(b"xyz")),
+        Step::removing(StepKind::Truncate, name("ab"), seqno(1), seqno(4)),
+        Step::removing(StepKind::Delete, name("c"), seqno(0), seqno(0)),
+        Step::adding(StepKind::Recreate, name("c"), seqno(1), Bytes::new()),
+    ]
+}
+
+#[test]
+fn the_bytes_of_a_commit_are_those_of_format_2() {
+    let words = lay_out(&Prepared::commit(&steps()), Lsn::ZERO, Lsn::ZERO, 0);
+    let body = [
+        &b"\x01\x02\0ab\x05\0\0\0\0\0\0\0\x03\0\0\0xyz"[..],
+        b"\x02\0\0\x01\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0",
+        b"\x03\x01\0c\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0",
+        b"\x04\0\0\x01\0\0\0\0\0\0\0\0\0\0\0",
+    ]
+    .concat();
+    let bytes = bytemuck::cast_slice::<u64, u8>(&words);
+    assert_eq!(bytes[..8], [74, 0, 0, 0, 6, 0, 0, 0]);
+    assert_eq!(bytes[HEADER_BYTES..HEADER_BYTES + 74], body);
+    let (head, rest) = words.split_first_chunk().unwrap();
+    let header = Header::decode(head, Lsn::ZERO, EPOCH).unwrap();
+    assert_eq!(header.record_v2(rest), Ok(RecordV2::Commit(steps())));
+    assert_eq!(header.record(rest), Err(Flaw::Kind(6)));
+}
+
+proptest! {
+    #[test]
+    fn a_commit_body_has_one_encoding(at: proptest::sample::Index, byte: u8, cut in 0..20usize) {
+        let encode = |steps: &[Step]| {
+            let mut body = vec![0; commit::bytes(steps)];
+            commit::encode(steps, &mut body);
+            body
+        };
+        let mut body = encode(&steps());
+        *at.get_mut(&mut body) = byte;
+        body.truncate(body.len() - cut.saturating_sub(10));
+        if let Some(decoded) = commit::decode(&body) {
+            prop_assert_eq!(encode(&decoded), body);
+        }
+    }
+}

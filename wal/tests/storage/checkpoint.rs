@@ -2,6 +2,7 @@
 
 mod beside;
 mod by_hand;
+mod commits;
 mod damage;
 
 use std::fs;

@@ -26,16 +26,14 @@ impl ShardLog {
         {
             // Every lock is taken before the first change and released after the last. A reader that has seen
             // one change therefore finds all the others.
-            let mut progress = self.progress.write();
             let mut names = self.names.write();
             let mut maps: Vec<_> = indexes.iter().map(|index| self.maps[*index].write()).collect();
-            let is_watched = self.watches.any();
             for (step, hash) in steps.into_iter().zip(hashes) {
-                progress.note(&step.shard, lsn);
-                if is_watched && watched.last() != Some(&step.shard) {
+                if watched.last() != Some(&step.shard) && self.watches.note(&step.shard) {
                     watched.push(step.shard.clone());
                 }
                 let map = &mut maps[indexes.partition_point(|index| *index < map_index(hash))];
+                map.changed = lsn;
                 removed.extend(self.apply_step(step, lsn, hash, map, &mut names)?);
             }
         }
@@ -58,12 +56,11 @@ impl ShardLog {
             return;
         }
         let hash = hash_of(name.as_str());
-        let mut progress = self.progress.write();
-        progress.note(&name, lsn);
-        let mut names = self.names.write();
-        let removed =
-            self.delete(&name, Tombstone { head, lsn }, hash, &mut self.map(hash).write(), &mut names);
-        drop((names, progress));
+        let (mut names, mut map) = (self.names.write(), self.map(hash).write());
+        let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
+        map.changed = map.changed.max(lsn);
+        self.watches.note(&name);
+        drop((map, names));
         self.watches.wake(&name);
         free(removed.len(), removed);
     }
@@ -99,6 +96,7 @@ impl ShardLog {
                     }
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
                 }
+                names.deleted.remove(&name);
                 self.insert(&name, Shard::new(seqno, data, lsn), hash, map, names);
             }
             (StepKind::Truncate | StepKind::Delete, None) => {

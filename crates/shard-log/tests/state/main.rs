@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod checkpoint;
+mod commits;
 mod concurrent;
 mod contract;
 mod freeing;

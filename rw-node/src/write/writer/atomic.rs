@@ -30,7 +30,8 @@ impl PrefixCheck {
             if snapshot.lsn() <= since {
                 return PrefixCheck { violation: None, changes };
             }
-            let (mut names, more) = log.names(prefix, after.as_ref().map(ShardName::as_str), PREFIX_PAGE);
+            let (mut names, more) =
+                snapshot.names(prefix, after.as_ref().map(ShardName::as_str), PREFIX_PAGE, true);
             let mut lsns = names.iter().filter_map(|name| Some(snapshot.info(name, |_| false)?.lsn));
             let violation = lsns.find(|lsn| *lsn > since);
             if violation.is_some() || !more {

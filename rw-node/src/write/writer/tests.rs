@@ -1,3 +1,5 @@
+mod commits;
+
 use std::sync::atomic::AtomicU64;
 
 use headwater_wal::{Wal, Words, spawn_flusher};

@@ -16,7 +16,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 /// The bytes of the file that is being written.
-fn creating(dir: &Path) -> u64 {
+pub(super) fn creating(dir: &Path) -> u64 {
     let file = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let mut file = file.filter(|path| path.extension().is_some_and(|extension| extension == "creating"));
     file.next().and_then(|path| fs::metadata(path).ok()).map_or(0, |metadata| metadata.len())

@@ -88,3 +88,42 @@ async fn l10_a_fetch_serves_a_read_whose_pending_record_never_commits() {
     let response = pair.fetching(pair.strong(&scan("a", 9, 5), pair.now())).await;
     assert_eq!((served(&response), seqnos(&response)), (Served::FetchedGlobal, vec![9]));
 }
+
+#[test]
+fn l9_a_pending_commit_holds_up_each_of_its_shards() {
+    use headwater_shard_log::{Step, StepKind};
+
+    let pair = Pair::holder();
+    let (name, seqno) = (|name| ShardName::new(name).unwrap(), |n| Seqno::new(n).unwrap());
+    pair.receive(append("a", 10), 200);
+    assert_eq!(pair.at_once(Query::barrier()), None, "a barrier covers appends too");
+    assert_eq!(pair.at_once(scan("a", 0, 3)), Some(Served::Page));
+
+    let steps = [
+        Step::adding(StepKind::Append, name("b"), Seqno::ZERO, Bytes::new()),
+        Step::removing(StepKind::Delete, name("a"), Seqno::ZERO, seqno(10)),
+    ];
+    pair.upstream().leased_table().unwrap().stamp_commit(&steps, Lsn::new(300));
+    for query in [head("b"), scan("a", 0, 3), Query::Shards(String::new(), String::new(), 10)] {
+        assert_eq!(pair.at_once(query), None);
+    }
+}
+
+#[test]
+fn r3_a_scan_from_beyond_a_deleted_head_waits_for_the_recreation() {
+    use headwater_shard_log::{Step, StepKind};
+
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    // The head ends a page, so the scan checks a page that holds no entry.
+    let head = u64::from(LAYOUT.page_entries) - 1;
+    pair.written("a", head);
+    pair.lease_until(u64::MAX);
+    let (name, seqno) = (ShardName::new("a").unwrap(), |n| Seqno::new(n).unwrap());
+    let far = 3 * u64::from(LAYOUT.page_entries);
+    let steps = [
+        Step::removing(StepKind::Delete, name.clone(), Seqno::ZERO, seqno(head)),
+        Step::adding(StepKind::Recreate, name, seqno(far), Bytes::new()),
+    ];
+    pair.upstream().leased_table().unwrap().stamp_commit(&steps, Lsn::new(100_000));
+    assert_eq!(pair.at_once(scan("a", far, 1)), None);
+}
