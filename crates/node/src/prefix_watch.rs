@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::limits::SHARDS_NAMES_MAX;
-use headwater_protocol::{Lsn, ShardName, v2};
+use headwater_protocol::{Error, Lsn, ShardName, v2};
 use headwater_shard_log::{PrefixWatch, ShardLog};
 
 use crate::snapshot_read::loading;
 
+/// Prefix watches per node. Every write is compared with each of them.
+const WATCHES_MAX: usize = 1024;
 /// The largest head that is sent with its data, which saves the client a scan.
 const HEAD_BYTES_MAX: usize = 4 << 10;
 /// The data in one response.
@@ -61,6 +63,10 @@ pub fn watch_prefix(
     prefix: String,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
 ) -> BoxStream<'static, v2::Response> {
+    if log.prefix_watches() >= WATCHES_MAX {
+        let refused = Error::Overloaded(format!("this node already serves {WATCHES_MAX} prefix watches"));
+        return stream::iter([refused.into()]).boxed();
+    }
     let feed = Feed { changes: log.watch_prefix(&prefix), log, prefix, listing: Some(String::new()) };
     stream::unfold(Some((feed, position)), |state| async move {
         let (mut feed, position) = state?;
@@ -74,4 +80,61 @@ pub fn watch_prefix(
         }
     })
     .boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use headwater_protocol::Seqno;
+    use headwater_shard_log::{Step, StepKind};
+
+    use super::*;
+
+    fn create(log: &ShardLog, shards: std::ops::Range<u32>, lsn: u64) {
+        let name = |n| ShardName::new(&format!("p/{n}")).unwrap();
+        let steps = shards.map(|n| Step::adding(StepKind::Append, name(n), Seqno::ZERO, Bytes::new()));
+        log.apply_commit(steps.collect(), Lsn::new(lsn)).unwrap();
+    }
+
+    /// The number of shards and the flag `more` of each response that is ready.
+    fn ready(watch: &mut BoxStream<'static, v2::Response>) -> Vec<(usize, bool)> {
+        let summary = |response| match response {
+            v2::Response::Changed { shards, more, .. } => (shards.len(), more),
+            other => panic!("{other:?}"),
+        };
+        std::iter::from_fn(|| watch.next().now_or_never().flatten()).map(summary).collect()
+    }
+
+    #[test]
+    fn a_response_without_more_never_splits_a_commit() {
+        let log = Arc::new(ShardLog::new());
+        create(&log, 0..10_001, 8);
+        let mut watch = watch_prefix(log.clone(), "p/".into(), || Some(Lsn::ZERO));
+        assert_eq!(ready(&mut watch), [(10_000, true), (1, false)]);
+        create(&log, 20_000..30_002, 16);
+        assert_eq!(ready(&mut watch), [(10_000, true), (2, false)]);
+    }
+
+    #[test]
+    fn watches_are_bounded_and_list_again_after_an_overflow() {
+        let log = Arc::new(ShardLog::new());
+        let start = || watch_prefix(log.clone(), "p/".into(), || Some(Lsn::ZERO));
+        let mut watch = start();
+        assert_eq!(ready(&mut watch), [(0, false)]);
+        let others: Vec<_> = (1..WATCHES_MAX).map(|_| log.watch_prefix("q/")).collect();
+        let refused = start().next().now_or_never().flatten().unwrap();
+        assert!(matches!(refused.error(), Some(Error::Overloaded(_))), "{refused:?}");
+        create(&log, 0..1000, 8);
+        assert_eq!(ready(&mut watch), [(0, true), (1000, false)]);
+        drop(others);
+        assert_eq!(ready(&mut start()), [(1000, false)]);
+    }
+
+    #[test]
+    fn r7_it_ends_while_a_checkpoint_is_inconsistent() {
+        let mut watch = watch_prefix(Arc::default(), String::new(), || None);
+        let ended = watch.next().now_or_never().flatten().unwrap();
+        assert!(matches!(ended.error(), Some(Error::ReplicaBehind { .. })), "{ended:?}");
+    }
 }

@@ -133,7 +133,7 @@ impl ShardLog {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),
         }
-        map.changed = map.changed.max(lsn);
+        map.changed_at(lsn);
         let watched = self.watches.note(&name);
         drop((map, names));
         self.uncount(replaced.as_ref().map_or((0, 0), Shard::size));
@@ -247,6 +247,11 @@ impl ShardLog {
         PrefixWatch::new(self.watches.clone(), prefix)
     }
 
+    /// The number of prefix subscriptions.
+    pub fn prefix_watches(&self) -> usize {
+        self.watches.prefixes()
+    }
+
     /// A digest of every shard's name, lowest seqno and entries, and of the tombstones, for comparing nodes at the same LSN. Equal
     /// states have equal digests, whichever changes produced them. It reads the whole state, and is valid
     /// only if nothing is applied meanwhile.
@@ -272,7 +277,7 @@ impl ShardLog {
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
-            map.changed = lsn;
+            map.changed_at(lsn);
             let watched = self.watches.note(&name);
             drop(map);
             watched
@@ -297,7 +302,7 @@ impl ShardLog {
         }
         let mut map = self.map(hash).write();
         self.insert(name, shard, hash, &mut map, &mut names);
-        map.changed = lsn;
+        map.changed_at(lsn);
         Ok(self.watches.note(name))
     }
 
@@ -321,7 +326,7 @@ impl ShardLog {
         };
         let count = removed.len();
         self.uncount((count as u64, before.1 - shard.size().1));
-        map.changed = lsn;
+        map.changed_at(lsn);
         let watched = self.watches.note(&name);
         drop(map);
         if watched {

@@ -15,10 +15,19 @@ pub(crate) struct Map {
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
     /// The LSN of the last change to one of its shards, including a deletion.
-    pub(crate) changed: Lsn,
+    changed: Lsn,
 }
 
 impl Map {
+    pub(crate) fn changed(&self) -> Lsn {
+        self.changed
+    }
+
+    /// Keeps the larger LSN: replay applies changes that are older than other shards of a checkpoint.
+    pub(crate) fn changed_at(&mut self, lsn: Lsn) {
+        self.changed = self.changed.max(lsn);
+    }
+
     /// The shard of that name, whose hash is `hash`.
     pub(crate) fn get(&self, hash: u64, name: &str) -> Option<&Shard> {
         self.place(hash, name).map(|place| &self.shards[place].1)

@@ -9,8 +9,10 @@ use tokio::sync::Notify;
 
 use crate::watch::Watches;
 
-/// The names that a subscription remembers. Beyond that, the subscriber must list the prefix again.
+/// The names that one subscription remembers, and that all share equally. Beyond its part, a subscriber must
+/// list the prefix again.
 const CHANGED_MAX: usize = 100_000;
+const ALL_CHANGED_MAX: usize = 1_000_000;
 
 /// The shards that changed since their names were last taken.
 #[derive(Default)]
@@ -26,7 +28,7 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn note(&self, shard: &ShardName) {
+    pub(crate) fn note(&self, shard: &ShardName, subscriptions: usize) {
         if !shard.as_str().starts_with(&self.prefix) {
             return;
         }
@@ -34,7 +36,7 @@ impl Subscription {
         if changed.overflowed || changed.names.contains(shard) {
             return;
         }
-        if changed.names.len() < CHANGED_MAX {
+        if changed.names.len() < CHANGED_MAX.min(ALL_CHANGED_MAX / subscriptions) {
             changed.names.insert(shard.clone());
         } else {
             *changed = Changed { names: BTreeSet::new(), overflowed: true };

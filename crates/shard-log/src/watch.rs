@@ -33,6 +33,10 @@ impl Watches {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub(crate) fn prefixes(&self) -> usize {
+        self.prefixes.lock().len()
+    }
+
     pub(crate) fn remove_prefix(&self, subscription: &Arc<Subscription>) {
         self.prefixes.lock().retain(|other| !Arc::ptr_eq(other, subscription));
         self.count.fetch_sub(1, Ordering::Relaxed);
@@ -51,7 +55,8 @@ impl Watches {
 
     #[inline(never)]
     fn note_prefixes(&self, shard: &ShardName) {
-        self.prefixes.lock().iter().for_each(|subscription| subscription.note(shard));
+        let prefixes = self.prefixes.lock();
+        prefixes.iter().for_each(|subscription| subscription.note(shard, prefixes.len()));
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the

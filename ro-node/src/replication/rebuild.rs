@@ -195,7 +195,8 @@ impl Rebuilder<'_> {
             return Err(RebuildError::Pledged);
         }
         // Before the first shard is replaced: from then on, reads must know that the state is of no single LSN.
-        self.state.positions.whole.store(whole.get(), Ordering::Release);
+        // It never falls, because shards that are newer than this checkpoint stay.
+        self.state.positions.whole.fetch_max(whole.get(), Ordering::AcqRel);
         // Should a node die after this, it starts from its old files, or from this one: never from both.
         let (about, info) = checkpoint::load(file, &self.state.log).map_err(RebuildError::State)?;
         if let Some(kept) = self.kept {

@@ -33,7 +33,7 @@ impl ShardLog {
                     watched.push(step.shard.clone());
                 }
                 let map = &mut maps[indexes.partition_point(|index| *index < map_index(hash))];
-                map.changed = lsn;
+                map.changed_at(lsn);
                 removed.extend(self.apply_step(step, lsn, hash, map, &mut names)?);
             }
         }
@@ -58,7 +58,7 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut names, mut map) = (self.names.write(), self.map(hash).write());
         let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
-        map.changed = map.changed.max(lsn);
+        map.changed_at(lsn);
         self.watches.note(&name);
         drop((map, names));
         self.watches.wake(&name);

@@ -25,7 +25,7 @@ impl ShardLog {
 impl Snapshot<'_> {
     /// The LSN of the newest change in the state.
     pub fn lsn(&self) -> Lsn {
-        self.maps.iter().map(|map| map.changed).max().unwrap_or_default()
+        self.maps.iter().map(|map| map.changed()).max().unwrap_or_default()
     }
 
     /// Like [`ShardLog::shards`] or, with `with_deleted`, like [`ShardLog::names`].

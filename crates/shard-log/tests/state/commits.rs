@@ -119,3 +119,12 @@ fn a_prefix_watch_notes_each_changed_shard_once_and_is_bounded() {
     assert_eq!(watch.take(9), None);
     assert!(watch.is_quiet());
 }
+
+#[test]
+fn replaying_older_changes_does_not_lower_a_snapshots_lsn() {
+    let log = ShardLog::new();
+    log.install(name("copied late"), Seqno::ZERO, Lsn::new(800), [Bytes::new()].into());
+    // Enough shards to share every map with it.
+    log.replay_commit((0..5000).map(|n| append(&n.to_string(), 0)).collect(), Lsn::new(8)).unwrap();
+    assert_eq!(log.snapshot().lsn(), Lsn::new(800));
+}

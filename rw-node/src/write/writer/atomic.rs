@@ -12,6 +12,8 @@ use crate::write::condition::CommitCondition;
 
 /// Shards that a prefix check reads while it pauses the applying thread.
 const PREFIX_PAGE: u32 = 1000;
+/// Shards that one commit's prefix checks may visit. They occupy a session thread meanwhile.
+const PREFIX_VISITS_MAX: usize = 1_000_000;
 
 /// The part of a prefix condition that is checked before the writer lock is taken, because it may visit many shards.
 struct PrefixCheck {
@@ -22,20 +24,26 @@ struct PrefixCheck {
 }
 
 impl PrefixCheck {
-    fn run(log: &ShardLog, prefix: &str, since: Lsn) -> PrefixCheck {
+    fn run(log: &ShardLog, prefix: &str, since: Lsn, visits: &mut usize) -> Result<PrefixCheck, Error> {
         let changes = log.watch_prefix(prefix);
         let mut after: Option<ShardName> = None;
         loop {
             let snapshot = log.snapshot();
             if snapshot.lsn() <= since {
-                return PrefixCheck { violation: None, changes };
+                return Ok(PrefixCheck { violation: None, changes });
             }
             let (mut names, more) =
                 snapshot.names(prefix, after.as_ref().map(ShardName::as_str), PREFIX_PAGE, true);
             let mut lsns = names.iter().filter_map(|name| Some(snapshot.info(name, |_| false)?.lsn));
             let violation = lsns.find(|lsn| *lsn > since);
             if violation.is_some() || !more {
-                return PrefixCheck { violation, changes };
+                return Ok(PrefixCheck { violation, changes });
+            }
+            *visits += names.len();
+            if *visits >= PREFIX_VISITS_MAX {
+                let why =
+                    format!("the commit's prefix conditions cover more than {PREFIX_VISITS_MAX} shards");
+                return Err(Error::InvalidArgument(why));
             }
             after = names.pop();
         }
@@ -76,11 +84,15 @@ impl Writer {
     fn decide(&self, commit: Commit, condition: CommitCondition) -> Result<(v2::Response, Lsn, bool), Error> {
         commit.check(self.entry_bytes_max)?;
         let Commit { conditions, operations, .. } = commit;
+        let mut visits = 0;
         let check = |condition: &Condition| match condition {
-            Condition::PrefixUnchanged { prefix, since } => Some(PrefixCheck::run(&self.log, prefix, *since)),
-            _ => None,
+            Condition::PrefixUnchanged { prefix, since } => {
+                PrefixCheck::run(&self.log, prefix, *since, &mut visits).map(Some)
+            }
+            _ => Ok(None),
         };
-        let prefix_checks: Vec<Option<PrefixCheck>> = conditions.iter().map(check).collect();
+        let prefix_checks: Vec<Option<PrefixCheck>> =
+            conditions.iter().map(check).collect::<Result<_, _>>()?;
 
         let mut state = self.state.lock();
         if state.refuses {
@@ -100,6 +112,11 @@ impl Writer {
                 (Condition::Version { shard, lsn }, _) => {
                     let shard = read(shard);
                     (shard.map_or(Lsn::ZERO, |shard| shard.lsn) == *lsn, shard, Lsn::ZERO)
+                }
+                (Condition::PrefixUnchanged { since, .. }, _) if *since > state.appender.wal().appended() => {
+                    return Err(Error::InvalidArgument(format!(
+                        "a prefix condition names LSN {since}, which is past the log's end"
+                    )));
                 }
                 (Condition::PrefixUnchanged { prefix, since }, Some(check)) => {
                     let violation = check.finish(&self.log, &state, prefix, *since);

@@ -134,3 +134,11 @@ fn version_and_prefix_conditions_see_every_kind_of_change() {
         assert_eq!((version(), prefix()), (*change.operations[0].shard() != shard, false), "{change:?}");
     }
 }
+
+#[test]
+fn a_prefix_condition_from_the_future_is_an_error() {
+    let test = unflushed(100, 64 << 10);
+    let mut commit = Commit::new();
+    commit.conditions.push(Condition::PrefixUnchanged { prefix: String::new(), since: Lsn::new(1 << 40) });
+    assert!(test.commit(commit).0.unwrap_err().to_string().contains("past the log's end"));
+}
