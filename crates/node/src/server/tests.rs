@@ -1,4 +1,5 @@
 use bytes::BytesMut;
+use headwater_protocol::frame::opening;
 use headwater_protocol::{Consistency, ShardName};
 
 use super::*;
