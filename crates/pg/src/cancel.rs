@@ -5,9 +5,39 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pgwire::messages::startup::SecretKey;
+use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::node::Cancel;
+use crate::error::{SqlError, sqlstate};
+
+/// Whether the client has asked to cancel its session's current statement.
+#[derive(Clone, Default)]
+pub(crate) struct Cancel(watch::Sender<bool>);
+
+impl Cancel {
+    pub(crate) fn request(&self) {
+        self.0.send_replace(true);
+    }
+
+    /// Discards a request whose statement has ended.
+    pub(crate) fn forget(&self) {
+        self.0.send_replace(false);
+    }
+
+    pub(crate) fn check(&self) -> Result<(), SqlError> {
+        if *self.0.borrow() { Err(cancelled()) } else { Ok(()) }
+    }
+
+    /// Returns once there is a request.
+    pub(crate) async fn requested(&self) {
+        // It ends only by the value: the sender is `self`.
+        let _ = self.0.subscribe().wait_for(|is_requested| *is_requested).await;
+    }
+}
+
+pub(crate) fn cancelled() -> SqlError {
+    SqlError::new(sqlstate::CANCELLED, "canceling statement due to user request")
+}
 
 /// The open sessions of one listener.
 #[derive(Default)]
@@ -47,7 +77,7 @@ impl CancelRegistry {
         if let Some((expected, cancel)) = self.sessions.lock().get(&id)
             && secret.as_i32() == Some(*expected)
         {
-            cancel.say();
+            cancel.request();
         }
     }
 }

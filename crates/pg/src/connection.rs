@@ -1,66 +1,47 @@
-//! The message loop of one connection: runs the simple and extended query protocols, and responds in request
-//! order.
+//! The message loop of one connection, and the simple query protocol. It responds in request order.
+
+mod copy;
+mod extended;
+mod output;
 
 use std::io;
-use std::sync::Arc;
 
-use bytes::BufMut;
-use pgwire::messages::data::{FieldDescription, NoData, ParameterDescription, RowDescription};
-use pgwire::messages::extendedquery::{
-    Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
-    TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT,
-};
-use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
-
-use sqlparser::ast::Statement;
+use sqlparser::ast;
 
 use crate::error::{SqlError, sqlstate};
+use crate::execute::Outcome;
 use crate::node::stopping;
 use crate::parse::parse;
-use crate::read::{Row, Rows};
-use crate::session::{Outcome, Prepared, Session, no_statement};
+use crate::rows::RESULT_BYTES;
+use crate::session::{Run, Session};
+use crate::statement::{Access, Statement};
 use crate::store::Store;
-use crate::value::{Format, Value};
 use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire};
+use extended::Portal;
+use output::{described, tag_of};
 
-/// Bytes of a statement whose parsing takes long enough to be in others' way.
+/// Parsing a longer statement would delay other sessions.
 const LONG_BYTES: usize = 64 << 10;
-
-/// Portals may hold so much more than messages do: rows that are given the newest first are read all at once.
-const RESULT_BYTES: usize = 32 << 20;
-
-/// A statement with its parameters, and how far it is carried out.
-struct Portal {
-    /// None for an empty statement.
-    prepared: Option<Arc<Prepared>>,
-    parameters: Vec<Option<Value>>,
-    formats: Vec<Format>,
-    progress: Progress,
-}
-
-enum Progress {
-    Bound,
-    /// It gives more rows; the tag's first word.
-    Gives(Rows, &'static str),
-    Done,
-}
 
 struct Connection {
     wire: Wire,
     session: Session,
     portals: Store<Portal>,
-    /// A message of the extended protocol failed: those up to the next `Sync` are passed over.
+    /// A message of the extended protocol failed, so those up to the next `Sync` are skipped.
     skips: bool,
+    /// Whether nothing has arrived since the last `ReadyForQuery`.
+    is_idle: bool,
     /// Why the connection ends now, if it does.
     ends: Option<SqlError>,
 }
 
-/// Why a message is not answered as it should be.
+/// Why a message was not processed.
 enum Failure {
-    /// The client is told.
+    /// The client gets this error.
     Sql(SqlError),
-    /// There is no client any more.
+    /// The connection is lost.
     Io(io::Error),
 }
 
@@ -76,26 +57,26 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Serves a client who has been let in, until he leaves or the node stops.
+/// Serves an authenticated client until it leaves or the node stops. An open transaction is then discarded.
 pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     let stop = session.node.shared.stop.clone();
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
-    let mut connection = Connection { wire, session, portals, skips: false, ends: None };
+    let mut connection = Connection { wire, session, portals, skips: false, is_idle: true, ends: None };
     loop {
         while let Some(incoming) = connection.wire.take() {
+            connection.is_idle = false;
             match incoming {
                 Incoming::Message(PgWireFrontendMessage::Terminate(_), _) => return Ok(()),
                 Incoming::Message(message, bytes) => connection.answer(message, bytes).await?,
                 Incoming::TooLong(kind) => connection.too_long(kind).await?,
                 Incoming::Garbled(why) => {
-                    let why = SqlError::new(sqlstate::PROTOCOL_VIOLATION, why);
-                    return connection.wire.end(why, FAREWELL_MAX).await;
+                    connection.ends = Some(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))
                 }
             }
             if let Some(why) = connection.ends {
                 return connection.wire.end(why, FAREWELL_MAX).await;
             }
-            // What he has sent ahead was not begun.
+            // Pipelined messages are not started.
             if stop.is_stopped() {
                 return connection.wire.end(stopping(), FAREWELL_MAX).await;
             }
@@ -108,12 +89,34 @@ pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
             biased;
             () = stop.stopped() => return connection.wire.end(stopping(), FAREWELL_MAX).await,
             read = connection.wire.read() => read?,
+            why = idle_timeout(&connection.session), if connection.is_idle => {
+                return connection.wire.end(why, FAREWELL_MAX).await;
+            }
         };
-        // What was cancelled while the client had nothing under way is over.
+        // A cancel request that arrived between statements has no effect.
         connection.session.node.cancel.forget();
         if !goes_on {
             return Ok(());
         }
+    }
+}
+
+/// Returns the reason to close an idle session, once its timeout has passed.
+fn idle_timeout(session: &Session) -> impl Future<Output = SqlError> + use<> {
+    let (timeout, code, name) = match session.status {
+        TransactionStatus::Idle => (session.settings.idle_timeout, sqlstate::IDLE_SESSION, "idle-session"),
+        _ => (
+            session.settings.idle_in_transaction_timeout,
+            sqlstate::IDLE_IN_TRANSACTION,
+            "idle-in-transaction",
+        ),
+    };
+    async move {
+        match timeout {
+            Some(timeout) => tokio::time::sleep(timeout).await,
+            None => std::future::pending().await,
+        }
+        SqlError::new(code, format!("terminating connection due to {name} timeout"))
     }
 }
 
@@ -122,13 +125,14 @@ impl Connection {
         let answered = match message {
             PgWireFrontendMessage::Sync(_) => {
                 self.skips = false;
-                return self.ready().await;
+                let committed = self.session.end_implicit().await;
+                return self.ready(committed.map_err(Failure::Sql)).await;
             }
             _ if self.skips => return Ok(()),
             PgWireFrontendMessage::Query(query) => {
                 let answered = self.query(&query.query).await;
-                self.settle(answered)?;
-                return if self.ends.is_none() { self.ready().await } else { Ok(()) };
+                self.session.is_in_batch = false;
+                return self.ready(answered).await;
             }
             PgWireFrontendMessage::Parse(parse) => self.parse(parse, bytes).await,
             PgWireFrontendMessage::Bind(bind) => self.bind(bind, bytes),
@@ -139,290 +143,120 @@ impl Connection {
                 Ok(())
             }
             PgWireFrontendMessage::Flush(_) => self.wire.flush().await.map_err(Failure::Io),
-            // What is left of a COPY that was refused.
+            // The rest of a COPY that failed.
             PgWireFrontendMessage::CopyData(_)
             | PgWireFrontendMessage::CopyDone(_)
             | PgWireFrontendMessage::CopyFail(_) => Ok(()),
             _ => Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "unexpected message").into()),
         };
         self.skips = answered.is_err();
-        self.settle(answered)
+        self.report(answered)
     }
 
-    /// Tells the client what failed.
-    fn settle(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
+    /// After an error, fails the transaction and informs the client.
+    fn report(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
         match answered {
-            Ok(()) => Ok(()),
-            Err(Failure::Io(error)) => Err(error),
+            Ok(()) => {}
+            Err(Failure::Io(error)) => return Err(error),
             Err(Failure::Sql(error)) => {
-                let error = self.session.failed(error);
+                self.session.fail();
                 self.put_asides();
                 if self.session.is_misplaced(&error) {
                     self.ends = Some(error);
                 } else {
                     self.wire.put(PgWireBackendMessage::ErrorResponse(error.response(false)));
                 }
-                Ok(())
+            }
+        }
+        Ok(())
+    }
+
+    async fn too_long(&mut self, kind: u8) -> io::Result<()> {
+        match kind {
+            _ if self.skips => Ok(()),
+            // The rest of a COPY that failed.
+            b'd' => Ok(()),
+            b'Q' => self.ready(Err(self.exceeds_limit())).await,
+            _ => {
+                self.skips = true;
+                self.report(Err(self.exceeds_limit()))
             }
         }
     }
 
-    async fn too_long(&mut self, kind: u8) -> io::Result<()> {
-        if self.skips {
+    fn exceeds_limit(&self) -> Failure {
+        let why = format!("message exceeds the limit of {} bytes", self.wire.message_bytes_max);
+        SqlError::new(sqlstate::LIMIT_EXCEEDED, why).into()
+    }
+
+    /// Ends a simple query or a pipeline, with its result.
+    async fn ready(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
+        self.report(answered)?;
+        if self.ends.is_some() {
             return Ok(());
         }
-        let bytes_max = self.wire.message_bytes_max;
-        let error = SqlError::new(
-            sqlstate::LIMIT_EXCEEDED,
-            format!("message exceeds the limit of {bytes_max} bytes"),
-        );
-        let error = self.session.failed(error);
-        self.wire.put(PgWireBackendMessage::ErrorResponse(error.response(false)));
-        if kind == b'Q' {
-            return self.ready().await;
-        }
-        self.skips = true;
-        Ok(())
-    }
-
-    /// A transaction that nobody began ends here, and with it its portals. The client need not wait for what it asked next.
-    async fn ready(&mut self) -> io::Result<()> {
-        self.session.synchronized();
-        if self.session.transaction == TransactionStatus::Idle {
+        if self.session.status == TransactionStatus::Idle {
             self.portals.clear();
         }
-        self.wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(self.session.transaction)));
-        // Whatever was to be cancelled is over; what comes next may be here already.
+        self.session.report_settings();
+        self.put_asides();
+        self.wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(self.session.status)));
+        self.is_idle = true;
+        // The next statement may be here already, and no cancel request so far was meant for it.
         self.session.node.cancel.forget();
         self.wire.flush().await
-    }
-
-    fn put_asides(&mut self) {
-        for message in self.session.asides.drain(..) {
-            self.wire.put(message);
-        }
     }
 
     /// The simple protocol: statements in one text, results as text.
     async fn query(&mut self, sql: &str) -> Result<(), Failure> {
         let trees = parsed(sql)?;
         if trees.is_empty() {
+            self.session.end_implicit().await?;
             self.wire.put(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
         }
-        for tree in &trees {
+        self.session.is_in_batch = trees.len() > 1;
+        for (number, tree) in (1..).zip(&trees) {
             let prepared = self.session.prepare(tree, &[]).await?;
             if !prepared.parameters.is_empty() {
                 return Err(SqlError::new("42P02", "there is no parameter $1").into());
             }
-            let outcome = self.session.run(&prepared, &[]).await?;
-            let formats = vec![Format::Text; prepared.columns.as_ref().map_or(0, Vec::len)];
-            if let Some(columns) = &prepared.columns {
-                self.wire.put(described(columns, &formats));
+            let copied = self.copy_in(&prepared).await?;
+            // As in PostgreSQL, a query is described before it runs, and anything else only if it succeeds.
+            let mut description = prepared.columns.as_ref().map(|columns| described(columns, &[]));
+            if matches!(prepared.statement, Statement::Table(Access::Select(_))) {
+                description.take().into_iter().for_each(|message| self.wire.put(message));
             }
-            match outcome {
-                Outcome::Done(tag) => self.complete(tag),
+            let is_last = number == trees.len();
+            let run =
+                Run { prepared: &prepared, arguments: &[], copied: &copied, is_last, rows_max: u64::MAX };
+            let tag = match self.run(run).await? {
+                Outcome::Done(tag) => tag,
                 Outcome::Rows(mut rows, tag) => {
-                    let (given, _) = self.give(&mut rows, &formats, 0).await?;
-                    self.complete(tag_of(tag, given));
+                    description.into_iter().for_each(|message| self.wire.put(message));
+                    tag_of(tag, self.put_rows(&mut rows, tag, &[], u64::MAX).await?)
                 }
+            };
+            // The last statement must not report success before the commit has succeeded.
+            if is_last {
+                self.session.end_implicit().await?;
             }
+            self.complete(tag);
         }
         Ok(())
     }
 
-    async fn parse(&mut self, message: Parse, bytes: usize) -> Result<(), Failure> {
-        let name = message.name.unwrap_or_default();
-        if !name.is_empty() && self.session.statements.get(&name).is_some() {
-            return Err(
-                SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into()
-            );
-        }
-        let prepared = match &*parsed(&message.query)? {
-            [] => None,
-            [tree] => Some(Arc::new(self.session.prepare(tree, &message.type_oids).await?)),
-            _ => {
-                let why = "cannot insert multiple commands into a prepared statement";
-                return Err(SqlError::new(sqlstate::SYNTAX, why).into());
+    /// Runs a statement, and sends the data of `COPY TO`.
+    async fn run(&mut self, run: Run<'_>) -> Result<Outcome, Failure> {
+        match (self.session.run(run).await?, &run.prepared.statement) {
+            (Outcome::Rows(rows, _), Statement::Table(Access::CopyOut(select))) => {
+                Box::pin(self.copy_out(rows, select.outputs.columns.len())).await
             }
-        };
-        self.session.statements.put(name, bytes, prepared)?;
-        self.wire.put(PgWireBackendMessage::ParseComplete(ParseComplete::new()));
-        Ok(())
-    }
-
-    fn bind(&mut self, message: Bind, bytes: usize) -> Result<(), Failure> {
-        let statement = message.statement_name.unwrap_or_default();
-        let prepared =
-            self.session.statements.get(&statement).ok_or_else(|| no_statement(&statement))?.clone();
-        let kinds = prepared.as_ref().map_or(&[][..], |prepared| &prepared.parameters);
-        if kinds.len() != message.parameters.len() {
-            let (given, needed) = (message.parameters.len(), kinds.len());
-            let why = format!(
-                "bind message supplies {given} parameters, but prepared statement \"{statement}\" requires {needed}"
-            );
-            return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why).into());
+            (outcome, _) => Ok(outcome),
         }
-        let mut parameters = Vec::with_capacity(kinds.len());
-        for (place, (kind, value)) in kinds.iter().zip(&message.parameters).enumerate() {
-            let format = Format::at(&message.parameter_format_codes, place)?;
-            parameters.push(value.as_ref().map(|value| Value::read(*kind, format, value)).transpose()?);
-        }
-        let columns = prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()).map_or(0, Vec::len);
-        let formats = (0..columns).map(|place| Format::at(&message.result_column_format_codes, place));
-        let formats = formats.collect::<Result<_, _>>()?;
-        let portal = Portal { prepared, parameters, formats, progress: Progress::Bound };
-        self.portals.put(message.portal_name.unwrap_or_default(), bytes, portal)?;
-        self.wire.put(PgWireBackendMessage::BindComplete(BindComplete::new()));
-        Ok(())
-    }
-
-    fn describe(&mut self, message: &Describe) -> Result<(), Failure> {
-        let name = message.name.as_deref().unwrap_or_default();
-        let (prepared, formats) = match message.target_type {
-            TARGET_TYPE_BYTE_STATEMENT => {
-                let prepared = self.session.statements.get(name).ok_or_else(|| no_statement(name))?;
-                let types = prepared.as_ref().map_or_else(Vec::new, |prepared| prepared.types.clone());
-                self.wire.put(PgWireBackendMessage::ParameterDescription(ParameterDescription::new(types)));
-                (prepared, &[][..])
-            }
-            TARGET_TYPE_BYTE_PORTAL => {
-                let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
-                (&portal.prepared, &*portal.formats)
-            }
-            _ => return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "invalid DESCRIBE message").into()),
-        };
-        let description = match prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()) {
-            Some(columns) => described(columns, formats),
-            None => PgWireBackendMessage::NoData(NoData::new()),
-        };
-        self.wire.put(description);
-        Ok(())
-    }
-
-    async fn execute(&mut self, message: &Execute) -> Result<(), Failure> {
-        let name = message.name.as_deref().unwrap_or_default();
-        let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
-        let Some(prepared) = portal.prepared.clone() else {
-            self.wire.put(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
-            return Ok(());
-        };
-        let begins = matches!(portal.progress, Progress::Bound);
-        let (mut rows, tag) = match std::mem::replace(&mut portal.progress, Progress::Done) {
-            Progress::Bound => match self.session.run(&prepared, &portal.parameters).await? {
-                Outcome::Done(tag) => {
-                    self.complete(tag);
-                    return Ok(());
-                }
-                Outcome::Rows(rows, tag) => (rows, tag),
-            },
-            Progress::Gives(rows, tag) => (rows, tag),
-            Progress::Done => {
-                return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
-            }
-        };
-        let formats = std::mem::take(&mut portal.formats);
-        let (given, is_cut) = self.give(&mut rows, &formats, message.max_rows).await?;
-        if !is_cut {
-            self.complete(tag_of(tag, given));
-            rows = Rows::none();
-        } else {
-            if begins {
-                self.portals.grow(name, rows.bytes())?;
-            }
-            self.wire.put(PgWireBackendMessage::PortalSuspended(PortalSuspended::new()));
-        }
-        if let Some(portal) = self.portals.get_mut(name) {
-            (portal.formats, portal.progress) = (formats, Progress::Gives(rows, tag));
-        }
-        Ok(())
-    }
-
-    fn close(&mut self, message: &Close) {
-        let name = message.name.as_deref().unwrap_or_default();
-        match message.target_type {
-            TARGET_TYPE_BYTE_PORTAL => self.portals.remove(name),
-            _ => self.session.statements.remove(name),
-        }
-        self.wire.put(PgWireBackendMessage::CloseComplete(CloseComplete::new()));
-    }
-
-    /// Sends rows, `rows_max` at most if that is not 0. Gives how many, and whether that cut them.
-    async fn give(
-        &mut self,
-        rows: &mut Rows,
-        formats: &[Format],
-        rows_max: i32,
-    ) -> Result<(u64, bool), Failure> {
-        let rows_max = u64::try_from(rows_max).ok().filter(|rows_max| *rows_max > 0).unwrap_or(u64::MAX);
-        let mut given = 0;
-        while given < rows_max {
-            let page = rows.page(&mut self.session.node, rows_max - given).await?;
-            if page.is_empty() {
-                return Ok((given, false));
-            }
-            given += page.len() as u64;
-            for row in page {
-                self.put_row(&row, formats);
-                if self.wire.out.len() > OUT_BYTES {
-                    self.wire.flush().await?;
-                    self.session.node.cancel.check()?;
-                    if self.session.node.shared.stop.is_stopped() {
-                        return Err(stopping().into());
-                    }
-                }
-            }
-        }
-        Ok((given, true))
-    }
-
-    /// Written here and not by the messages' encoder, which would take a copy of the data.
-    fn put_row(&mut self, row: &Row, formats: &[Format]) {
-        let out = &mut self.wire.out;
-        out.put_u8(b'D');
-        let start = out.len();
-        out.put_i32(0);
-        out.put_u16(u16::try_from(row.len()).expect("the token limit bounds the number of columns"));
-        for (value, format) in row.iter().zip(formats) {
-            match value {
-                Some(value) => value.write(*format, self.session.settings.bytea_output, out),
-                None => out.put_i32(-1),
-            }
-        }
-        let length = i32::try_from(out.len() - start).expect("a row is bounded by an entry's largest size");
-        (&mut out[start..start + 4]).put_i32(length);
-    }
-
-    fn complete(&mut self, tag: String) {
-        self.put_asides();
-        self.wire.put(PgWireBackendMessage::CommandComplete(CommandComplete::new(tag)));
     }
 }
 
-/// What is long is parsed while other sessions go on elsewhere.
-fn parsed(sql: &str) -> Result<Vec<Statement>, SqlError> {
+/// Parses; a long text does not block other sessions meanwhile.
+fn parsed(sql: &str) -> Result<Vec<ast::Statement>, SqlError> {
     if sql.len() > LONG_BYTES { tokio::task::block_in_place(|| parse(sql)) } else { parse(sql) }
-}
-
-fn tag_of(word: &str, rows: u64) -> String {
-    if word == "SELECT" { format!("SELECT {rows}") } else { word.into() }
-}
-
-fn no_portal(name: &str) -> SqlError {
-    SqlError::new(sqlstate::NO_PORTAL, format!("portal \"{name}\" does not exist"))
-}
-
-/// Without formats they are not known yet, and said to be text.
-fn described(columns: &[(String, pgwire::api::Type)], formats: &[Format]) -> PgWireBackendMessage {
-    let field = |(place, (name, of_type)): (usize, &(String, pgwire::api::Type))| {
-        let size = match of_type.oid() {
-            16 => 1,
-            23 => 4,
-            20 => 8,
-            _ => -1,
-        };
-        let format = i16::from(formats.get(place) == Some(&Format::Binary));
-        FieldDescription::new(name.clone(), 0, 0, of_type.oid(), size, -1, format)
-    };
-    let fields = columns.iter().enumerate().map(field).collect();
-    PgWireBackendMessage::RowDescription(RowDescription::new(fields))
 }

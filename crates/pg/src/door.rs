@@ -14,7 +14,7 @@ use tracing::debug;
 
 use crate::cancel::CancelRegistry;
 use crate::connection;
-use crate::node::Shared;
+use crate::node::{Shared, UpdateQueues};
 use crate::startup::{Arrival, StartupContext, welcome};
 use crate::wire::{FAREWELL_MAX, Wire};
 
@@ -46,7 +46,9 @@ pub fn serve(
         stop: stop.clone(),
         identity: host.identity.clone(),
         deadline: host.common.deadline,
+        entry_bytes_max,
         rw: Mutex::default(),
+        updates: UpdateQueues::default(),
     });
     let startup = StartupContext {
         shared,

@@ -1,44 +1,83 @@
+use std::fmt::Display;
+
 use headwater_protocol::Error;
 use headwater_protocol::text::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
 /// The codes by which PostgreSQL's clients know what went wrong.
 pub(crate) mod sqlstate {
+    pub(crate) const SUCCESS: &str = "00000";
+    pub(crate) const WARNING: &str = "01000";
     pub(crate) const PROTOCOL_VIOLATION: &str = "08P01";
     pub(crate) const NOT_SUPPORTED: &str = "0A000";
+    pub(crate) const OUT_OF_RANGE: &str = "22003";
     pub(crate) const NEGATIVE_LIMIT: &str = "2201W";
     pub(crate) const BAD_ENCODING: &str = "22021";
-    pub(crate) const OUT_OF_RANGE: &str = "22003";
     pub(crate) const BAD_PARAMETER: &str = "22023";
+    pub(crate) const BAD_ESCAPE: &str = "22025";
     pub(crate) const BAD_TEXT: &str = "22P02";
     pub(crate) const BAD_BINARY: &str = "22P03";
+    pub(crate) const BAD_COPY: &str = "22P04";
     pub(crate) const NOT_NULL: &str = "23502";
     pub(crate) const UNIQUE: &str = "23505";
     pub(crate) const CHECK: &str = "23514";
+    pub(crate) const ACTIVE_TRANSACTION: &str = "25001";
     pub(crate) const READ_ONLY: &str = "25006";
+    pub(crate) const NO_TRANSACTION: &str = "25P01";
     pub(crate) const FAILED_TRANSACTION: &str = "25P02";
+    pub(crate) const IDLE_IN_TRANSACTION: &str = "25P03";
     pub(crate) const NO_STATEMENT: &str = "26000";
     pub(crate) const NOT_AUTHORIZED: &str = "28000";
     pub(crate) const WRONG_PASSWORD: &str = "28P01";
+    pub(crate) const HAS_DEPENDENTS: &str = "2BP01";
     pub(crate) const NO_PORTAL: &str = "34000";
+    pub(crate) const NO_SAVEPOINT: &str = "3B001";
+    pub(crate) const NO_DATABASE: &str = "3D000";
     pub(crate) const NO_SCHEMA: &str = "3F000";
     pub(crate) const RETRY: &str = "40001";
     pub(crate) const UNKNOWN_OUTCOME: &str = "40003";
     pub(crate) const DENIED: &str = "42501";
     pub(crate) const SYNTAX: &str = "42601";
+    pub(crate) const DUPLICATE_COLUMN: &str = "42701";
+    pub(crate) const AMBIGUOUS_COLUMN: &str = "42702";
     pub(crate) const NO_COLUMN: &str = "42703";
-    pub(crate) const NO_SETTING: &str = "42704";
+    pub(crate) const NO_OBJECT: &str = "42704";
+    pub(crate) const GROUPING: &str = "42803";
     pub(crate) const WRONG_TYPE: &str = "42804";
-    pub(crate) const AMBIGUOUS_PARAMETER: &str = "42P08";
     pub(crate) const NO_TABLE: &str = "42P01";
+    pub(crate) const DATABASE_EXISTS: &str = "42P04";
     pub(crate) const SCHEMA_EXISTS: &str = "42P06";
     pub(crate) const TABLE_EXISTS: &str = "42P07";
+    pub(crate) const AMBIGUOUS_PARAMETER: &str = "42P08";
+    pub(crate) const BAD_COLUMN_REFERENCE: &str = "42P10";
     pub(crate) const DISK_FULL: &str = "53100";
+    pub(crate) const OUT_OF_MEMORY: &str = "53200";
     pub(crate) const LIMIT_EXCEEDED: &str = "54000";
     pub(crate) const TOO_COMPLEX: &str = "54001";
+    pub(crate) const TOO_MANY_COLUMNS: &str = "54011";
+    pub(crate) const WRONG_STATE: &str = "55000";
+    pub(crate) const IN_USE: &str = "55006";
     pub(crate) const CANCELLED: &str = "57014";
     pub(crate) const STOPPING: &str = "57P01";
     pub(crate) const CANNOT_CONNECT_NOW: &str = "57P03";
+    pub(crate) const IDLE_SESSION: &str = "57P05";
+    pub(crate) const CORRUPT: &str = "XX001";
+}
+
+/// Why a statement failed, where that decides what the session does next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Cause {
+    Other,
+    /// The transaction lost a race. Only a new transaction can succeed.
+    Conflict,
+    /// The data changed during a read. Without a snapshot, the statement can be retried.
+    Moved,
+    /// The node is not the RW.
+    NotRw,
+    /// The node found that a write does not fit its shard.
+    Invalid,
+    /// The commit is too large, or some member could not read it.
+    Unwritable,
 }
 
 /// What a client is told instead of a result.
@@ -51,17 +90,47 @@ pub(crate) struct SqlError {
     pub(crate) hint: Option<String>,
     /// The character of the statement that it is about, from 1.
     pub(crate) position: Option<u64>,
+    pub(crate) cause: Cause,
 }
 
 impl SqlError {
     pub(crate) fn new(code: &'static str, message: impl Into<String>) -> SqlError {
-        SqlError { code, message: message.into(), detail: None, hint: None, position: None }
+        SqlError {
+            code,
+            message: message.into(),
+            detail: None,
+            hint: None,
+            position: None,
+            cause: Cause::Other,
+        }
     }
 
     /// Something that PostgreSQL takes and Headwater does not.
     pub(crate) fn unsupported(what: impl Into<String>) -> SqlError {
         SqlError::new(sqlstate::NOT_SUPPORTED, what)
             .hint("Headwater supports a subset of SQL; docs/postgres.md lists the statements.")
+    }
+
+    /// Another transaction changed `what`.
+    pub(crate) fn conflict(what: impl Display) -> SqlError {
+        SqlError::new(sqlstate::RETRY, "could not serialize access due to concurrent update")
+            .detail(format!("Another transaction changed {what}."))
+            .hint("Nothing was written. Retry the transaction.")
+            .cause(Cause::Conflict)
+    }
+
+    pub(crate) fn moved(why: &str) -> SqlError {
+        SqlError::new(sqlstate::RETRY, why).cause(Cause::Moved)
+    }
+
+    /// The warning for a first write that succeeds without its marker row.
+    pub(crate) fn marker_not_stored(why: &str) -> SqlError {
+        SqlError::new(sqlstate::WARNING, format!("the marker row at -1 was not stored: {why}"))
+    }
+
+    pub(crate) fn cause(mut self, cause: Cause) -> SqlError {
+        self.cause = cause;
+        self
     }
 
     pub(crate) fn detail(mut self, detail: impl Into<String>) -> SqlError {
@@ -90,7 +159,7 @@ impl SqlError {
     }
 
     fn fields(self, severity: &str) -> Vec<(u8, String)> {
-        let SqlError { code, message, detail, hint, position } = self;
+        let SqlError { code, message, detail, hint, position, cause: _ } = self;
         let mut fields =
             vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', code.into()), (b'M', message)];
         let more = [(b'D', detail), (b'H', hint), (b'P', position.map(|position| position.to_string()))];
@@ -106,6 +175,8 @@ impl From<Error> for SqlError {
     fn from(error: Error) -> SqlError {
         let code = match &error {
             Error::Unknown(_) => sqlstate::UNKNOWN_OUTCOME,
+            _ if error.is_memory_quota() => sqlstate::OUT_OF_MEMORY,
+            _ if error.is_upgrade_needed() => sqlstate::WRONG_STATE,
             Error::Overloaded(_) | Error::ReplicaBehind { .. } | Error::TooFewReplicas { .. } => {
                 sqlstate::RETRY
             }
@@ -125,6 +196,11 @@ impl From<Error> for SqlError {
             Error::Unknown(_) => {
                 sql.hint("The write may have committed, or may still commit. Check before retrying.")
             }
+            _ if error.is_memory_quota() => sql.hint("Delete rows or drop tables to free memory."),
+            _ if error.is_upgrade_needed() => sql
+                .hint("Upgrade every member. Until then, a transaction can make only one append, truncate or catalog change.")
+                .cause(Cause::Unwritable),
+            _ if code == sqlstate::BAD_PARAMETER => sql.cause(Cause::Invalid),
             _ => sql,
         }
     }

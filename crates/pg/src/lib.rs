@@ -1,17 +1,23 @@
 //! The PostgreSQL endpoint: the wire protocol, and the subset of SQL that a shard log can execute.
 //!
-//! A statement is parsed (`parse`), matched to one operation (`statement`), and executed as requests to the
-//! node's current role (`read`, `write`). `docs/postgres.md` lists the statements and their results.
+//! A statement is parsed (`parse`), matched to a supported form (`statement`), and executed (`execute`) in a
+//! `transaction`, which buffers its writes for one atomic commit. `docs/postgres.md` describes the results.
 
 mod error;
+mod decimal;
 mod value;
+mod scalar;
+mod filter;
 mod parse;
+mod table;
+mod catalog;
 mod statement;
 mod settings;
 mod node;
-mod tables;
-mod read;
-mod write;
+mod transaction;
+mod rows;
+mod execute;
+mod copy;
 mod views;
 mod session;
 mod store;

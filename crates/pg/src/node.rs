@@ -1,5 +1,12 @@
-//! A session's requests to the node, with authorization, timeouts and cancellation.
+//! A session's access to the node: authorization, timeouts and cancellation.
 
+mod catalog;
+mod requests;
+
+pub(crate) use catalog::CatalogCache;
+pub(crate) use requests::{State, number_of, seqno_of};
+
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,116 +15,174 @@ use headwater_node::{Call, Current, Stop};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::{Error, Lsn};
-use headwater_security::{Identity, Principal};
+use headwater_protocol::text::Name;
+use headwater_protocol::{Error, Lsn, v2};
+use headwater_security::{Identity, Principal, Role};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
-use crate::error::{SqlError, sqlstate};
+use crate::cancel::{Cancel, cancelled};
+use crate::error::{Cause, SqlError, sqlstate};
+use crate::settings::{Settings, SynchronousCommit};
 
-/// How long the RW may take to say where its own door is.
+/// How long the RW may take to report its PostgreSQL address.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
-/// What every session of a door asks.
+/// What all sessions of a listener share.
 pub(crate) struct Shared {
     pub(crate) current: Current,
     pub(crate) stop: Stop,
-    /// Who the node is to others.
+    /// The node's credentials for other nodes.
     pub(crate) identity: Identity,
     /// How long a request may take.
     pub(crate) deadline: Duration,
-    /// The RW's native address, and where PostgreSQL's clients reach it, as far as was ever learnt.
+    /// The limit on an entry, and on a commit.
+    pub(crate) entry_bytes_max: usize,
+    /// The RW's native and PostgreSQL addresses, as last seen.
     pub(crate) rw: Mutex<Option<(String, String)>>,
+    pub(crate) updates: UpdateQueues,
 }
 
-/// The node, and who asks it.
+/// Queues autocommit updates of the same row, so that none starves in retries. Correctness does not depend on it.
+#[derive(Default)]
+pub(crate) struct UpdateQueues {
+    hasher: RandomState,
+    queues: [tokio::sync::Mutex<()>; 32],
+}
+
+impl UpdateQueues {
+    pub(crate) fn of(&self, key: &[u8]) -> &tokio::sync::Mutex<()> {
+        &self.queues[self.hasher.hash_one(key) as usize % self.queues.len()]
+    }
+}
+
+/// The node, as one session uses it.
 pub(crate) struct Node {
     pub(crate) shared: Arc<Shared>,
     pub(crate) principal: Principal,
     pub(crate) cancel: Cancel,
-    /// How long a request may take, if the session says so.
-    pub(crate) timeout: Option<Duration>,
-    /// What the newest of all answers reflects.
+    pub(crate) catalog: CatalogCache,
+    /// The newest LSN that any response reflected.
     pub(crate) lsn: Lsn,
-}
-
-/// A client's word that he wants no answer any more to what his session is at.
-#[derive(Clone, Default)]
-pub(crate) struct Cancel(watch::Sender<bool>);
-
-impl Cancel {
-    pub(crate) fn say(&self) {
-        self.0.send_replace(true);
-    }
-
-    /// It was about what is over.
-    pub(crate) fn forget(&self) {
-        self.0.send_replace(false);
-    }
-
-    /// Fails if he said so.
-    pub(crate) fn check(&self) -> Result<(), SqlError> {
-        if *self.0.borrow() { Err(cancelled()) } else { Ok(()) }
-    }
-
-    /// Returns when he does.
-    async fn said(&self) {
-        // It ends only by the value: the sender is `self`.
-        let _ = self.0.subscribe().wait_for(|is_said| *is_said).await;
-    }
+    /// Whether the node was the RW when last seen.
+    pub(crate) is_rw: bool,
+    /// When `statement_timeout` ends the current statement.
+    expires: Option<Instant>,
+    synchronous_commit: SynchronousCommit,
 }
 
 impl Node {
-    /// Executes a request with the user's permissions.
-    pub(crate) async fn ask(&mut self, mut request: Request) -> Result<Response, SqlError> {
-        self.principal.authorize(&mut request)?;
-        self.ask_for_door(request).await
+    pub(crate) fn new(shared: Arc<Shared>, principal: Principal, cancel: Cancel, database: String) -> Node {
+        Node {
+            shared,
+            principal,
+            cancel,
+            catalog: CatalogCache::new(database),
+            lsn: Lsn::ZERO,
+            is_rw: false,
+            expires: None,
+            synchronous_commit: SynchronousCommit::On,
+        }
     }
 
-    /// Executes a request without authorization, for the listener's own needs.
+    /// Applies the session's settings to the requests of a statement that starts now.
+    pub(crate) fn start_statement(&mut self, settings: &Settings) {
+        self.expires = settings.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        self.synchronous_commit = settings.synchronous_commit;
+    }
+
+    /// The deadline of a request that starts at `now`.
+    pub(crate) fn deadline(&self, now: Instant) -> Instant {
+        let deadline = now + self.shared.deadline;
+        self.expires.map_or(deadline, |expires| expires.min(deadline))
+    }
+
+    /// Fails if the statement was cancelled or has timed out.
+    pub(crate) fn check_interrupts(&self) -> Result<(), SqlError> {
+        if self.expires.is_some_and(|expires| expires <= Instant::now()) {
+            return Err(timed_out());
+        }
+        self.cancel.check()
+    }
+
+    /// Checks that the user has `role` for the shard, or for all shards with the prefix.
     ///
-    /// A write is waited for whatever the client or the node wants meanwhile: it may have happened. It ends by its deadline.
-    pub(crate) async fn ask_for_door(&mut self, request: Request) -> Result<Response, SqlError> {
-        let is_write = matches!(
-            request,
-            Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. }
-        );
-        let arrival = Instant::now();
-        let patience = self.timeout.map_or(self.shared.deadline, |timeout| timeout.min(self.shared.deadline));
-        let call = Call { request, arrival, deadline: arrival + patience };
-        let answer = self.shared.current.ask(call);
-        let response = if is_write {
-            let response = answer.await;
-            // It was about this one. What asks for more on its behalf must not fail, as if nothing had been written.
-            self.cancel.forget();
-            response
+    /// Requests are not authorized one by one, since they also name the catalog and markers. Every path from a
+    /// statement to a table's shards must call this.
+    pub(crate) fn permit(&self, role: Role, name: &str) -> Result<(), SqlError> {
+        let Principal { name: user, role: granted, shards } = &self.principal;
+        let why = if *granted < role {
+            format!("has the role {}, but this statement requires {}", granted.name(), role.name())
+        } else if !name.starts_with(shards) {
+            format!("can access only shards with the prefix {}", Name(shards))
         } else {
-            // Answers may be there at once, one after the other: then nobody waits below.
-            self.cancel.check()?;
-            tokio::select! {
-                biased;
-                response = answer => response,
-                () = self.cancel.said() => return Err(cancelled()),
-                () = self.shared.stop.stopped() => return Err(stopping()),
-            }
+            return Ok(());
         };
-        match response {
-            Response::Error(Error::NotWritable { rw }) => Err(self.not_writable(rw).await),
-            // What the shard's state is: for a statement that is an outcome.
-            outcome @ Response::Error(
-                Error::UnknownShard | Error::CutAboveHead { .. } | Error::NotEmpty { .. },
-            ) => Ok(outcome),
-            Response::Error(error) => Err(error.into()),
+        Err(Error::Denied(format!("user {} {why}", Name(user))).into())
+    }
+
+    /// Executes a request of protocol version 1.
+    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response, SqlError> {
+        let is_write = matches!(request, Request::CompareAndSet { .. } | Request::Truncate { .. });
+        let arrival = Instant::now();
+        let call = Call { request, arrival, deadline: self.deadline(arrival) };
+        match self.wait(self.shared.current.ask(call), is_write).await? {
+            Response::Error(error) => Err(self.failure(error).await),
             response => {
-                self.lsn = self.lsn.max(reflected(&response));
+                self.lsn = self.lsn.max(match &response {
+                    Response::Head { reflects, .. } | Response::Scan { reflects, .. } => reflects.lsn,
+                    Response::Committed { lsn, .. }
+                    | Response::Mismatch { lsn, .. }
+                    | Response::Truncated { lsn, .. } => *lsn,
+                    _ => Lsn::ZERO,
+                });
                 Ok(response)
             }
         }
     }
 
-    /// What the node says of itself.
+    async fn ask_v2(&mut self, request: v2::Request) -> Result<v2::Response, SqlError> {
+        let is_write = matches!(request, v2::Request::Commit { .. });
+        let arrival = Instant::now();
+        let response = self.shared.current.ask_v2(request, arrival, self.deadline(arrival));
+        match self.wait(response, is_write).await? {
+            v2::Response::V1(Response::Error(error)) => Err(self.failure(error).await),
+            response => {
+                self.lsn = self.lsn.max(match &response {
+                    v2::Response::Heads { reflects, .. } | v2::Response::List { reflects, .. } => {
+                        reflects.lsn
+                    }
+                    v2::Response::Commit(outcome) => outcome.lsn(),
+                    _ => Lsn::ZERO,
+                });
+                Ok(response)
+            }
+        }
+    }
+
+    /// Waits for a response. Nothing interrupts a write, which may have happened; it ends by its deadline.
+    pub(crate) async fn wait<T>(
+        &self,
+        response: impl Future<Output = T>,
+        is_write: bool,
+    ) -> Result<T, SqlError> {
+        if is_write {
+            let response = response.await;
+            // Reads that follow on its behalf must not fail, as if nothing had been written.
+            self.cancel.forget();
+            return Ok(response);
+        }
+        // Responses that are ready at once would never reach the other branches.
+        self.check_interrupts()?;
+        tokio::select! {
+            biased;
+            response = response => Ok(response),
+            () = self.cancel.requested() => Err(cancelled()),
+            () = self.shared.stop.stopped() => Err(stopping()),
+        }
+    }
+
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
-        match self.ask_for_door(Request::Status).await? {
+        match self.ask(Request::Status).await? {
             Response::Status(json) => serde_json::from_slice(&json).map_err(|error| {
                 SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
             }),
@@ -125,16 +190,19 @@ impl Node {
         }
     }
 
-    /// Says where writes go, as a PostgreSQL client needs it.
-    async fn not_writable(&self, rw: String) -> SqlError {
-        let error = SqlError::new(sqlstate::READ_ONLY, "cannot write on a read-only node");
+    /// Converts an error. On an RO, it adds the RW's PostgreSQL address.
+    async fn failure(&self, error: Error) -> SqlError {
+        let Error::NotWritable { rw } = error else { return error.into() };
+        let error =
+            SqlError::new(sqlstate::READ_ONLY, "cannot write on a read-only node").cause(Cause::NotRw);
         if rw.is_empty() {
             return error.hint("This node does not know the read-write node yet. Retry later.");
         }
         let known = self.shared.rw.lock().clone().filter(|(native, _)| *native == rw).map(|(_, pg)| pg);
         let pg = match known {
             Some(pg) => Some(pg),
-            None => look_up(&rw, &self.shared.identity).await,
+            // Boxed, or the future of every request would have its size.
+            None => Box::pin(look_up(&rw, &self.shared.identity)).await,
         };
         match pg {
             Some(pg) => {
@@ -152,20 +220,8 @@ async fn look_up(rw: &str, identity: &Identity) -> Option<String> {
     connection.status(LOOK_UP_MAX).await.ok()?.doors.pg
 }
 
-fn reflected(response: &Response) -> Lsn {
-    match response {
-        Response::Head { reflects, .. }
-        | Response::Scan { reflects, .. }
-        | Response::Shards { reflects, .. } => reflects.lsn,
-        Response::Committed { lsn, .. }
-        | Response::Mismatch { lsn, .. }
-        | Response::Truncated { lsn, .. } => *lsn,
-        _ => Lsn::ZERO,
-    }
-}
-
-fn cancelled() -> SqlError {
-    SqlError::new(sqlstate::CANCELLED, "canceling statement due to user request")
+pub(crate) fn timed_out() -> SqlError {
+    SqlError::new(sqlstate::CANCELLED, "canceling statement due to statement timeout")
 }
 
 pub(crate) fn stopping() -> SqlError {
@@ -185,13 +241,14 @@ mod tests {
             stop: Stop::default(),
             identity: Identity::default(),
             deadline: Duration::from_secs(10),
+            entry_bytes_max: 0,
             rw: Mutex::default(),
+            updates: UpdateQueues::default(),
         };
-        let (shared, principal, cancel) = (Arc::new(shared), Principal::anybody(), Cancel::default());
-        let mut node = Node { shared, principal, cancel, timeout: None, lsn: Lsn::ZERO };
-        node.cancel.say();
+        let mut node = Node::new(Arc::new(shared), Principal::anybody(), Cancel::default(), String::new());
+        node.cancel.request();
         let write = Request::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO, commit: None };
-        // Nobody plays a role here.
+        // The node has no role.
         node.ask(write).await.unwrap_err();
         node.cancel.check().unwrap();
     }

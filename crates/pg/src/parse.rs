@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use crate::error::{SqlError, sqlstate};
 
-/// Words and signs of one statement. Its tree can be as deep as it has words, and is shown and dropped by recursion.
+/// The limit on a statement's [`depth_bound`]. Its tree is displayed and dropped by recursion.
 const TOKENS_MAX: usize = 200;
 /// Characters that can begin a word or a sign, wherever they stand, also in a literal: each may cost a hundred times its own memory.
 const BEGINNINGS_MAX: usize = 256 << 10;
@@ -28,7 +28,10 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
             .at(position(sql, error.location))
     })?;
     let tokens = without_key_locks(tokens);
-    if tokens.split(|token| token.token == Token::SemiColon).any(|statement| statement.len() > TOKENS_MAX) {
+    if tokens
+        .split(|token| token.token == Token::SemiColon)
+        .any(|statement| depth_bound(statement) > TOKENS_MAX)
+    {
         return Err(too_complex());
     }
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens);
@@ -47,6 +50,39 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
     })
 }
 
+/// An upper bound on the depth of a statement's tree: its number of tokens. The rows of a `VALUES` list are
+/// siblings, so only the longest one counts.
+fn depth_bound(tokens: &[TokenWithSpan]) -> usize {
+    let (mut bound, mut rest) = (0, tokens);
+    while let [first, after @ ..] = rest {
+        (bound, rest) = (bound + 1, after);
+        if !matches!(&first.token, Token::Word(word) if word.keyword == Keyword::VALUES) {
+            continue;
+        }
+        let mut longest = 0;
+        while let Some(length) = parenthesized(rest) {
+            (longest, rest) = (length.max(longest), &rest[length..]);
+            match rest {
+                [comma, after @ ..] if comma.token == Token::Comma => rest = after,
+                _ => break,
+            }
+        }
+        bound += longest;
+    }
+    bound
+}
+
+/// If the tokens start with a parenthesis, their number up to the matching one, or to the end.
+fn parenthesized(tokens: &[TokenWithSpan]) -> Option<usize> {
+    tokens.first().filter(|first| first.token == Token::LParen)?;
+    let mut open = 0;
+    let end = tokens.iter().position(|token| {
+        open += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        open == 0
+    });
+    Some(end.map_or(tokens.len(), |end| end + 1))
+}
+
 fn too_complex() -> SqlError {
     SqlError::new(sqlstate::TOO_COMPLEX, "the statement is too long or nested too deeply")
 }
@@ -60,8 +96,8 @@ fn beginnings(sql: &str) -> usize {
     sql.as_bytes().iter().copied().filter(begins).count()
 }
 
-/// `FOR KEY SHARE` and `FOR NO KEY UPDATE` become `FOR SHARE` and `FOR UPDATE`, which the parser knows. Every statement here is atomic, so what a
-/// lock says beyond that makes no difference.
+/// `FOR KEY SHARE` and `FOR NO KEY UPDATE` become `FOR SHARE` and `FOR UPDATE`, which the parser knows. All lock strengths
+/// have the same effect here.
 fn without_key_locks(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let keyword = |token: Option<&TokenWithSpan>| match token.map(|token| &token.token) {

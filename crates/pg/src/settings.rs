@@ -6,13 +6,18 @@ use std::time::Duration;
 use headwater_protocol::Consistency;
 use headwater_settings::{duration, keyword};
 
+mod options;
+
 use crate::error::{SqlError, sqlstate};
 use crate::value::ByteaOutput;
 
-/// Settings that a client may change, as PostgreSQL writes their names, with their defaults. Those without a use here are taken and shown.
-const CHANGEABLE: [(&str, &str); 21] = [
+/// Settings that a client may change, as PostgreSQL writes their names, with their defaults.
+///
+/// Some concern only types and features that no supported statement has, such as dates, XML or locks.
+const CHANGEABLE: [(&str, &str); 22] = [
     ("application_name", ""),
     ("bytea_output", "hex"),
+    ("check_function_bodies", "on"),
     ("client_encoding", "UTF8"),
     ("client_min_messages", "notice"),
     ("DateStyle", "ISO, MDY"),
@@ -31,7 +36,7 @@ const CHANGEABLE: [(&str, &str); 21] = [
     ("statement_timeout", "0"),
     ("synchronous_commit", "on"),
     ("TimeZone", "UTC"),
-    ("transaction_isolation", "read committed"),
+    ("xmloption", "content"),
 ];
 
 /// Bytes that a value may have: each prepared statement keeps some.
@@ -51,6 +56,38 @@ pub(crate) const REPORTED: [&str; 7] = [
     "TimeZone",
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Isolation {
+    #[default]
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+/// The names of the isolation levels. As in PostgreSQL, `read uncommitted` behaves like `read committed`.
+pub(crate) const ISOLATION_LEVELS: [&str; 4] =
+    ["read uncommitted", "read committed", "repeatable read", "serializable"];
+
+impl Isolation {
+    /// The behavior of one of [`ISOLATION_LEVELS`].
+    pub(crate) fn of(level: &str) -> Isolation {
+        match level {
+            "repeatable read" => Isolation::RepeatableRead,
+            "serializable" => Isolation::Serializable,
+            _ => Isolation::ReadCommitted,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SynchronousCommit {
+    /// `local` or `off`: every commit waits for the RW's flush.
+    Local,
+    On,
+    RemoteWrite,
+    RemoteApply,
+}
+
 /// A session's settings.
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -63,6 +100,14 @@ pub(crate) struct Settings {
     pub(crate) bytea_output: ByteaOutput,
     /// `default_transaction_read_only`
     pub(crate) reads_only: bool,
+    /// `default_transaction_isolation`: one of [`ISOLATION_LEVELS`].
+    pub(crate) isolation: &'static str,
+    /// `synchronous_commit`
+    pub(crate) synchronous_commit: SynchronousCommit,
+    /// `idle_session_timeout`
+    pub(crate) idle_timeout: Option<Duration>,
+    /// `idle_in_transaction_session_timeout`
+    pub(crate) idle_in_transaction_timeout: Option<Duration>,
     /// [`SEARCH_PATH`]
     pub(crate) search_path: Vec<String>,
 }
@@ -75,6 +120,10 @@ impl Default for Settings {
             timeout: None,
             bytea_output: ByteaOutput::default(),
             reads_only: false,
+            isolation: "read committed",
+            synchronous_commit: SynchronousCommit::On,
+            idle_timeout: None,
+            idle_in_transaction_timeout: None,
             search_path: vec!["public".into()],
         }
     }
@@ -97,24 +146,18 @@ impl Settings {
             return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
         }
         let value = if name == SEARCH_PATH { value } else { value.trim_matches('"') };
-        let invalid = || {
-            SqlError::new(
-                sqlstate::BAD_PARAMETER,
-                format!("invalid value for parameter \"{name}\": \"{value}\""),
-            )
-        };
+        let invalid = || invalid(name, value);
+        let one_of = |words: &[&'static str]| one_of(name, value, words);
+        let timeout = || time(value).map(|time| (!time.is_zero()).then_some(time)).ok_or_else(invalid);
         let mut shown = value.to_owned();
         match name {
             "headwater.consistency" => {
                 self.consistency = value.parse().map_err(|error| invalid().hint(format!("{error}")))?;
             }
-            "statement_timeout" => {
-                self.timeout = Some(time(value).ok_or_else(invalid)?).filter(|time| !time.is_zero());
-            }
+            "statement_timeout" => self.timeout = timeout()?,
             "bytea_output" => {
-                let output =
-                    keyword(value, &["hex", "escape"]).map_err(|error| invalid().hint(error.to_string()))?;
-                self.bytea_output = if output == "hex" { ByteaOutput::Hex } else { ByteaOutput::Escape };
+                shown = one_of(&["hex", "escape"])?.into();
+                self.bytea_output = if shown == "hex" { ByteaOutput::Hex } else { ByteaOutput::Escape };
             }
             // As PostgreSQL compares them: asyncpg has it in quotes. SQL_ASCII is no conversion.
             "client_encoding" => match &*value.replace(|c: char| !c.is_alphanumeric(), "").to_uppercase() {
@@ -131,17 +174,32 @@ impl Settings {
                 self.reads_only = switch(value).ok_or_else(invalid)?;
                 shown = on_off(self.reads_only).into();
             }
-            "synchronous_commit" if switch(value).is_none() => {
-                keyword(value, &["on", "off", "local", "remote_write", "remote_apply"])
-                    .map_err(|error| invalid().hint(error.to_string()))?;
+            "synchronous_commit" => {
+                let levels = ["on", "off", "local", "remote_write", "remote_apply"];
+                shown = switch(value).map_or_else(|| one_of(&levels), |is_on| Ok(on_off(is_on)))?.into();
+                self.synchronous_commit = match &*shown {
+                    "on" => SynchronousCommit::On,
+                    "remote_write" => SynchronousCommit::RemoteWrite,
+                    "remote_apply" => SynchronousCommit::RemoteApply,
+                    _ => SynchronousCommit::Local,
+                };
             }
-            "default_transaction_isolation" | "transaction_isolation" => {
-                keyword(value, &["read uncommitted", "read committed", "repeatable read", "serializable"])
-                    .map_err(|error| invalid().hint(error.to_string()))?;
+            "default_transaction_isolation" => {
+                self.isolation = one_of(&ISOLATION_LEVELS)?;
+                shown = self.isolation.into();
             }
-            "idle_in_transaction_session_timeout" | "idle_session_timeout" | "lock_timeout" => {
-                time(value).ok_or_else(invalid)?;
+            "client_min_messages" => {
+                let debug = ["debug5", "debug4", "debug3", "debug2", "debug1", "debug"];
+                shown =
+                    one_of(&[&debug[..], &["log", "info", "notice", "warning", "error"]].concat())?.into();
             }
+            "xmloption" => shown = one_of(&["content", "document"])?.into(),
+            "check_function_bodies" | "jit" | "row_security" => {
+                shown = on_off(switch(value).ok_or_else(invalid)?).into()
+            }
+            "idle_session_timeout" => self.idle_timeout = timeout()?,
+            "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = timeout()?,
+            "lock_timeout" => drop(timeout()?),
             SEARCH_PATH => self.search_path = schemas(value),
             _ => {}
         }
@@ -149,47 +207,55 @@ impl Settings {
         Ok(name)
     }
 
-    /// A warning if the setting's value requests something that the node does not do.
-    pub(crate) fn warning(&self, name: &str) -> Option<SqlError> {
-        let (name, value) = self.get(name)?;
-        let hint = match name {
-            "synchronous_commit" if keyword(value, &["remote_write", "remote_apply"]).is_ok() => {
-                "The node setting `commit` decides which replicas a write waits for."
-            }
-            "idle_in_transaction_session_timeout" | "idle_session_timeout" if !time(value)?.is_zero() => {
-                "Idle sessions are not closed."
-            }
-            _ => return None,
-        };
-        Some(SqlError::new("01000", format!("parameter \"{name}\" has no effect")).hint(hint))
-    }
-
-    /// The [warnings](Settings::warning) of all settings.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = SqlError> {
-        self.changed.keys().filter_map(|name| self.warning(name))
+    /// Whether `client_min_messages` lets a `NOTICE` or a `WARNING` through.
+    pub(crate) fn sends(&self, severity: &str) -> bool {
+        match self.changed.get("client_min_messages").map(|level| &**level) {
+            Some("error") => false,
+            Some("warning") => severity == "WARNING",
+            _ => true,
+        }
     }
 
     /// Takes the settings among a client's first words: those of their own, and what `options` has (`-c name=value`, `--name=value`).
     pub(crate) fn start(&mut self, words: &BTreeMap<String, String>) -> Result<(), SqlError> {
         for (name, value) in words {
             match &**name {
-                "user" | "database" | "replication" => {}
+                "user" | "database" => {}
+                "replication" if switch(value) == Some(false) => {}
+                "replication" => {
+                    return Err(SqlError::unsupported("replication connections are not supported"));
+                }
                 "options" => {
-                    for (name, value) in options(value)? {
-                        self.set(&name, &value)?;
+                    for (name, value) in options::parse(value)? {
+                        self.start_with(&name, &value)?;
                     }
                 }
                 // Extensions of the protocol, which are refused elsewhere.
                 name if name.starts_with("_pq_.") => {}
-                name => drop(self.set(name, value)?),
+                name => self.start_with(name, value)?,
             }
         }
         Ok(())
     }
+
+    /// No transaction is open at the start, so a transaction's isolation level means the default.
+    fn start_with(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
+        let is_level = name.eq_ignore_ascii_case("transaction_isolation");
+        self.set(if is_level { "default_transaction_isolation" } else { name }, value).map(drop)
+    }
+}
+
+pub(crate) fn invalid(name: &str, value: &str) -> SqlError {
+    SqlError::new(sqlstate::BAD_PARAMETER, format!("invalid value for parameter \"{name}\": \"{value}\""))
+}
+
+/// The one of `words` that a setting's value is.
+pub(crate) fn one_of(name: &str, value: &str, words: &[&'static str]) -> Result<&'static str, SqlError> {
+    keyword(value, words).map_err(|error| invalid(name, value).hint(error.to_string()))
 }
 
 pub(crate) fn unknown(name: &str) -> SqlError {
-    SqlError::new(sqlstate::NO_SETTING, format!("unrecognized configuration parameter \"{name}\""))
+    SqlError::new(sqlstate::NO_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
 fn changeable(name: &str) -> Option<(&'static str, &'static str)> {
@@ -214,7 +280,7 @@ fn schemas(list: &str) -> Vec<String> {
 }
 
 /// A switch, with PostgreSQL's abbreviations.
-fn switch(text: &str) -> Option<bool> {
+pub(crate) fn switch(text: &str) -> Option<bool> {
     match text.trim() {
         "t" | "T" | "y" | "Y" => Some(true),
         "f" | "F" | "n" | "N" => Some(false),
@@ -231,96 +297,9 @@ fn time(text: &str) -> Option<Duration> {
     })
 }
 
-/// Settings as on a server's command line; a backslash keeps a space from ending one.
-fn options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
-    let mut words = vec![String::new()];
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => words.last_mut().into_iter().for_each(|word| word.extend(characters.next())),
-            ' ' => words.push(String::new()),
-            other => words.last_mut().into_iter().for_each(|word| word.push(other)),
-        }
-    }
-    let mut words = words.into_iter().filter(|word| !word.is_empty());
-    let mut options = Vec::new();
-    while let Some(word) = words.next() {
-        let option = match word.strip_prefix("--").or_else(|| word.strip_prefix("-c")) {
-            Some("") => words.next().unwrap_or_default(),
-            Some(option) => option.to_owned(),
-            None => word,
-        };
-        let (name, value) = option.split_once('=').ok_or_else(|| {
-            SqlError::new(sqlstate::SYNTAX, format!("options: expected -c name=value, not \"{option}\""))
-        })?;
-        options.push((name.replace('-', "_"), value.to_owned()));
-    }
-    Ok(options)
-}
-
 pub(crate) fn on_off(is_on: bool) -> &'static str {
     if is_on { "on" } else { "off" }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_clients_first_words_set_what_set_does() {
-        let mut settings = Settings::default();
-        let words = [
-            ("user", "u"),
-            ("datestyle", "ISO"),
-            ("client_encoding", "utf-8"),
-            ("options", "--search-path=a,\\ \"B\" -c statement_timeout=5s -cbytea_output=escape"),
-        ];
-        settings.start(&words.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
-        assert_eq!(settings.search_path, ["a", "B"]);
-        assert_eq!(settings.timeout, Some(Duration::from_secs(5)));
-        assert_eq!(settings.bytea_output, ByteaOutput::Escape);
-        assert_eq!(settings.get("DATESTYLE"), Some(("DateStyle", "ISO")));
-        assert_eq!(settings.get("client_encoding"), Some(("client_encoding", "UTF8")));
-    }
-
-    #[test]
-    fn what_has_no_such_value_is_refused() {
-        let mut settings = Settings::default();
-        assert_eq!(settings.search_path, ["public"]);
-        for (name, value, code) in [
-            ("headwater.consistency", "weak", sqlstate::BAD_PARAMETER),
-            ("client_encoding", "latin1", sqlstate::BAD_PARAMETER),
-            ("statement_timeout", "soon", sqlstate::BAD_PARAMETER),
-            ("standard_conforming_strings", "off", sqlstate::NOT_SUPPORTED),
-            ("default_transaction_read_only", "perhaps", sqlstate::BAD_PARAMETER),
-            ("synchronous_commit", "remote", sqlstate::BAD_PARAMETER),
-            ("transaction_isolation", "snapshot", sqlstate::BAD_PARAMETER),
-            ("lock_timeout", "soon", sqlstate::BAD_PARAMETER),
-            ("work_memory", "1", sqlstate::NO_SETTING),
-        ] {
-            assert_eq!(settings.set(name, value).unwrap_err().code, code, "{name}");
-        }
-    }
-
-    #[test]
-    fn a_time_without_a_unit_is_in_milliseconds() {
-        let times = ["5000", "5000.0", "5 S", "-1", "inf"].map(|text| time(text).map(|time| time.as_secs()));
-        assert_eq!(times, [Some(5), Some(5), Some(5), None, None]);
-    }
-
-    /// asyncpg has quotes around it.
-    #[test]
-    fn an_encodings_name_is_its_letters_and_digits() {
-        let mut settings = Settings::default();
-        for (name, shown) in [("'utf-8'", "UTF8"), ("sql_ascii", "SQL_ASCII"), ("Unicode", "UTF8")] {
-            settings.set("client_encoding", name).unwrap();
-            assert_eq!(settings.get("client_encoding"), Some(("client_encoding", shown)), "{name}");
-        }
-    }
-
-    #[test]
-    fn a_schema_in_quotes_is_taken_as_it_is() {
-        assert_eq!(schemas("Tenant, \"Tenant\",\"$user\""), ["tenant", "Tenant"]);
-        assert_eq!(schemas("\"a, \"\"b\"\"\" , c"), ["a, \"b\"", "c"]);
-    }
-}
+mod tests;

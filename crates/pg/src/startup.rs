@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use headwater_protocol::Lsn;
+use headwater_protocol::Consistency;
 use headwater_security::{Guard, Principal};
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{
@@ -79,19 +79,19 @@ pub(crate) async fn welcome(
     wire.message_bytes_max = context.message_bytes_max;
 
     let (id, secret, cancellable) = context.sessions.cancellable();
-    let node = Node {
-        shared: context.shared.clone(),
-        principal,
-        cancel: cancellable.cancel.clone(),
-        timeout: None,
-        lsn: Lsn::ZERO,
-    };
+    let database =
+        startup.parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&user).clone();
+    let node = Node::new(context.shared.clone(), principal, cancellable.cancel.clone(), database);
     let mut session = Session::new(node, settings, user, Store::new(context.message_bytes_max));
     let is_read_only = match session.is_read_only().await {
         Ok(is_read_only) => is_read_only,
         Err(error) => return Ok(Err(error)),
     };
-    session.began_writable = !is_read_only;
+    (session.began_writable, session.node.is_rw) = (!is_read_only, !is_read_only);
+    if !is_read_only {
+        // This selects the database. After a failure, and on an RO, the first statement on a table does.
+        let _ = session.node.load_catalog(Consistency::Eventual).await;
+    }
     let mut tell = |name: &str, value: &str| {
         wire.put(PgWireBackendMessage::ParameterStatus(ParameterStatus::new(name.into(), value.into())));
     };
@@ -108,9 +108,6 @@ pub(crate) async fn welcome(
         ("in_hot_standby", on_off(is_read_only)),
     ] {
         tell(name, value);
-    }
-    for warning in session.settings.warnings() {
-        wire.put(PgWireBackendMessage::NoticeResponse(warning.notice("WARNING")));
     }
     wire.put(PgWireBackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret))));
     wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(TransactionStatus::Idle)));

@@ -7,7 +7,8 @@ use crate::error::{SqlError, sqlstate};
 /// Prepared statements, or portals. Each counts with the bytes of the message that made it, some for what is made of them, and the rows that it
 /// holds.
 pub(crate) struct Store<T> {
-    kept: HashMap<String, (usize, T)>,
+    /// Each with its own size, and that of its rows.
+    kept: HashMap<String, ([usize; 2], T)>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -41,24 +42,24 @@ impl<T> Store<T> {
             return Err(too_much());
         }
         self.bytes += bytes;
-        self.kept.insert(name, (bytes, kept));
+        self.kept.insert(name, ([bytes, 0], kept));
         Ok(())
     }
 
-    /// One that is kept has come to hold more. An error: that is too much.
-    pub(crate) fn grow(&mut self, name: &str, by: usize) -> Result<(), SqlError> {
-        let Some((bytes, _)) = self.kept.get_mut(name) else { return Ok(()) };
-        if self.bytes + by > self.bytes_max {
+    /// Records the size of the rows that one now holds, unless that exceeds the limit.
+    pub(crate) fn hold(&mut self, name: &str, rows_bytes: usize) -> Result<(), SqlError> {
+        let Some(([_, held], _)) = self.kept.get_mut(name) else { return Ok(()) };
+        let bytes = self.bytes - *held + rows_bytes;
+        if bytes > self.bytes_max {
             return Err(too_much());
         }
-        *bytes += by;
-        self.bytes += by;
+        (*held, self.bytes) = (rows_bytes, bytes);
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        if let Some((bytes, _)) = self.kept.remove(name) {
-            self.bytes -= bytes;
+        if let Some(([own, held], _)) = self.kept.remove(name) {
+            self.bytes -= own + held;
         }
     }
 

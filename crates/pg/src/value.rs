@@ -3,24 +3,29 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::api::Type;
 
+use crate::decimal;
 use crate::error::{SqlError, sqlstate};
 
 /// Before hexadecimal digits that are bytes.
 const HEX: &str = "\\x";
 
-/// What a place in a statement takes: the types of a table's columns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The type of an expression. Numbers are in order of their range.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Kind {
     /// `text`.
     Text,
+    /// `integer`.
+    Integer,
     /// `bigint`.
     Number,
+    /// `numeric`, without a fraction.
+    Decimal,
     /// `bytea`.
     Data,
 }
 
-/// A value of one of them, or of another type that a result can have.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A value of one of them, or of another type that a result can have. Only values of one type are compared.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Value {
     /// UTF-8.
     Text(Bytes),
@@ -28,6 +33,7 @@ pub(crate) enum Value {
     Data(Bytes),
     Integer(i32),
     Bool(bool),
+    Decimal(i128),
 }
 
 /// How a client writes a value, or wants it written.
@@ -49,9 +55,15 @@ impl Kind {
     pub(crate) fn to_type(self) -> Type {
         match self {
             Kind::Text => Type::TEXT,
+            Kind::Integer => Type::INT4,
             Kind::Number => Type::INT8,
+            Kind::Decimal => Type::NUMERIC,
             Kind::Data => Type::BYTEA,
         }
+    }
+
+    pub(crate) fn is_number(self) -> bool {
+        matches!(self, Kind::Integer | Kind::Number | Kind::Decimal)
     }
 
     /// Whether a parameter that a client declares as of that type can stand where this is taken.
@@ -61,7 +73,10 @@ impl Kind {
             Kind::Text => {
                 [Type::TEXT, Type::VARCHAR, Type::BPCHAR, Type::NAME, Type::UNKNOWN].contains(&declared)
             }
-            Kind::Number => [Type::INT8, Type::INT4, Type::INT2, Type::UNKNOWN].contains(&declared),
+            Kind::Integer | Kind::Number => {
+                [Type::INT8, Type::INT4, Type::INT2, Type::UNKNOWN].contains(&declared)
+            }
+            Kind::Decimal => [Type::NUMERIC, Type::UNKNOWN].contains(&declared),
             Kind::Data => [Type::BYTEA, Type::UNKNOWN].contains(&declared),
         }
     }
@@ -95,16 +110,43 @@ impl Format {
 }
 
 impl Value {
+    /// A number as a value of a numeric kind, if it is in range.
+    pub(crate) fn of_number(kind: Kind, number: i128) -> Result<Value, SqlError> {
+        let range = |name| SqlError::new(sqlstate::OUT_OF_RANGE, format!("{name} out of range"));
+        match kind {
+            Kind::Integer => number.try_into().map(Value::Integer).map_err(|_| range("integer")),
+            Kind::Number => number.try_into().map(Value::Number).map_err(|_| range("bigint")),
+            _ => Ok(Value::Decimal(number)),
+        }
+    }
+
+    pub(crate) fn number(&self) -> i128 {
+        match *self {
+            Value::Integer(number) => number.into(),
+            Value::Number(number) => number.into(),
+            Value::Decimal(number) => number,
+            _ => unreachable!("an expression's type was checked when it was bound"),
+        }
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Value::Text(bytes) | Value::Data(bytes) => bytes,
+            _ => unreachable!("an expression's type was checked when it was bound"),
+        }
+    }
+
     pub(crate) fn read(kind: Kind, format: Format, bytes: &Bytes) -> Result<Value, SqlError> {
         match (kind, format) {
             (Kind::Data, Format::Binary) => Ok(Value::Data(own(bytes))),
-            (Kind::Number, Format::Binary) => match bytes.len() {
+            (Kind::Decimal, Format::Binary) => decimal::read(bytes).map(Value::Decimal),
+            (Kind::Integer | Kind::Number, Format::Binary) => match bytes.len() {
                 2 => Ok((&**bytes).get_i16().into()),
                 4 => Ok((&**bytes).get_i32().into()),
                 8 => Ok((&**bytes).get_i64()),
                 _ => Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a number")),
             }
-            .map(Value::Number),
+            .and_then(|number: i64| Value::of_number(kind, number.into())),
             (Kind::Text, _) | (_, Format::Text) => {
                 let text = std::str::from_utf8(bytes).map_err(|error| {
                     let message = format!(
@@ -115,7 +157,7 @@ impl Value {
                 })?;
                 match kind {
                     Kind::Text => Ok(Value::Text(own(bytes))),
-                    Kind::Number | Kind::Data => Value::parse(kind, text),
+                    _ => Value::parse(kind, text),
                 }
             }
         }
@@ -125,7 +167,8 @@ impl Value {
     pub(crate) fn parse(kind: Kind, text: &str) -> Result<Value, SqlError> {
         match kind {
             Kind::Text => Ok(Value::Text(Bytes::copy_from_slice(text.as_bytes()))),
-            Kind::Number => number(text).map(Value::Number),
+            Kind::Integer | Kind::Number => Value::of_number(kind, number(text)?.into()),
+            Kind::Decimal => decimal::parse(text).map(Value::Decimal),
             Kind::Data => data(text).map(|data| Value::Data(data.into())).ok_or_else(|| {
                 let code = if text.starts_with(HEX) { sqlstate::BAD_PARAMETER } else { sqlstate::BAD_TEXT };
                 SqlError::new(code, "invalid input syntax for type bytea")
@@ -137,7 +180,16 @@ impl Value {
     pub(crate) fn write(&self, format: Format, output: ByteaOutput, out: &mut BytesMut) {
         let start = out.len();
         out.put_i32(0);
+        self.encode(format, output, out);
+        let length =
+            i32::try_from(out.len() - start - 4).expect("a value is bounded by an entry's largest size");
+        (&mut out[start..start + 4]).put_i32(length);
+    }
+
+    pub(crate) fn encode(&self, format: Format, output: ByteaOutput, out: &mut BytesMut) {
         match (self, format) {
+            (Value::Decimal(number), Format::Binary) => decimal::write(*number, out),
+            (Value::Decimal(number), Format::Text) => out.put_slice(number.to_string().as_bytes()),
             (Value::Text(bytes), _) | (Value::Data(bytes), Format::Binary) => out.put_slice(bytes),
             (Value::Number(number), Format::Binary) => out.put_i64(*number),
             (Value::Integer(number), Format::Binary) => out.put_i32(*number),
@@ -150,9 +202,6 @@ impl Value {
                 ByteaOutput::Escape => put_escaped(bytes, out),
             },
         }
-        let length =
-            i32::try_from(out.len() - start - 4).expect("a value is bounded by an entry's largest size");
-        (&mut out[start..start + 4]).put_i32(length);
     }
 }
 

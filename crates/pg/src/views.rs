@@ -3,28 +3,30 @@
 use std::time::Duration;
 
 use headwater_client::{Client, Options};
-use headwater_protocol::Consistency;
 use headwater_protocol::status::Role;
 
+use crate::catalog::Database;
 use crate::error::{SqlError, sqlstate};
 use crate::node::Node;
-use crate::read::Row;
-use crate::statement::view_schema::{READS, TABLES, columns};
+use crate::rows::Row;
+use crate::statement::view_schema::{READS, columns};
 use crate::value::Value;
 
 /// How long the other nodes may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// `consistency`: that of what is kept in shards, the tables.
-pub(crate) async fn rows(
-    view: &str,
-    consistency: Consistency,
-    node: &mut Node,
-) -> Result<Vec<Row>, SqlError> {
-    if view == TABLES {
-        let tables = node.tables(consistency).await?;
-        return Ok(tables.into_iter().map(|(schema, name)| vec![text(schema), text(name)]).collect());
-    }
+/// The rows of `headwater_tables`, with `public.consensus` first.
+pub(crate) fn tables(database: &Database) -> Vec<Row> {
+    let mut tables: Vec<_> = database
+        .iter()
+        .flat_map(|(schema, tables)| tables.iter().map(move |table| (schema, table)))
+        .collect();
+    tables.sort_by_key(|(_, (_, table))| !table.prefix.is_empty());
+    tables.into_iter().map(|(schema, (name, _))| vec![text(schema), text(name)]).collect()
+}
+
+/// The rows of a view on the nodes.
+pub(crate) async fn rows(view: &str, node: &mut Node) -> Result<Vec<Row>, SqlError> {
     let status = node.status().await?;
     if view == READS {
         let reads = status.served.into_iter().map(|(served, reads)| vec![text(served), number(reads)]);

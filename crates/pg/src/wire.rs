@@ -109,6 +109,31 @@ impl Wire {
         Ok(self.socket.read_buf(&mut self.input).await? > 0)
     }
 
+    /// Whether the next message that can fail or execute anything is `Sync`. It consumes nothing.
+    ///
+    /// It waits for input, except after a `Flush`: until then the client can expect no response.
+    pub(crate) async fn sync_follows(&mut self) -> io::Result<bool> {
+        let (mut at, mut may_wait) = (0, true);
+        while at < READ_BYTES {
+            match self.input.get(at..at + HEADER_BYTES) {
+                Some([b'S', ..]) => return Ok(true),
+                Some([kind @ (b'C' | b'H'), length @ ..]) => {
+                    may_wait &= *kind == b'C';
+                    at += 1 + { length }.get_u32() as usize;
+                }
+                None if may_wait => {
+                    let stop = self.stop.clone();
+                    tokio::select! {
+                        more = self.read() => may_wait = more?,
+                        () = stop.stopped() => break,
+                    }
+                }
+                _ => break,
+            }
+        }
+        Ok(false)
+    }
+
     /// Waits for the next message; none at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Incoming>> {
         loop {

@@ -3,10 +3,12 @@
 use std::sync::LazyLock;
 
 use sqlparser::ast::{
-    Cte, Delete, Distinct, Expr, FromTable, Insert, LimitClause, ObjectName, OnInsert, OrderBy, Query,
-    Select, SelectItem, SetExpr, Statement, TableAlias, TableFactor, TableObject, TableWithJoins,
+    CreateTable, Cte, Delete, Distinct, DuplicateTreatment, Expr, FromTable, Function, FunctionArg,
+    FunctionArgExpr, FunctionArguments, GroupByExpr, Insert, LimitClause, ObjectName, OrderBy, Query, Select,
+    SelectItem, SetExpr, Statement, TableAlias, TableFactor, TableWithJoins, Update,
 };
 
+use super::source::parts;
 use crate::error::SqlError;
 use crate::parse::parse;
 
@@ -15,12 +17,14 @@ fn bare(sql: &str) -> Statement {
     parse(sql).ok().and_then(|mut statements| statements.pop()).expect("the template is valid SQL")
 }
 
-/// What a query has around its body. Locks make no difference: each statement is atomic.
+/// What a query has around its body.
 pub(super) struct Outer<'a> {
     pub(super) ctes: &'a [Cte],
     pub(super) body: &'a SetExpr,
     pub(super) order_by: Option<&'a OrderBy>,
     pub(super) limit: Option<&'a LimitClause>,
+    /// Whether it has a locking clause.
+    pub(super) locks: bool,
 }
 
 pub(super) fn query(query: &Query) -> Result<Outer<'_>, SqlError> {
@@ -30,7 +34,7 @@ pub(super) fn query(query: &Query) -> Result<Outer<'_>, SqlError> {
         order_by,
         limit_clause,
         fetch,
-        locks: _,
+        locks,
         for_clause,
         settings,
         format_clause,
@@ -41,12 +45,24 @@ pub(super) fn query(query: &Query) -> Result<Outer<'_>, SqlError> {
         && settings.is_none()
         && format_clause.is_none()
         && pipe_operators.is_empty()
+        && locks.iter().all(|lock| lock.of.is_none())
         && with.as_ref().is_none_or(|with| !with.recursive);
     if !is_plain {
         return Err(unknown(query));
     }
+    if let Some(clause) = locks.iter().find_map(|lock| lock.nonblock) {
+        return Err(SqlError::unsupported(format!("{clause} is not supported")).hint(
+            "Transactions take no locks. Without this clause, one that loses a race fails with 40001.",
+        ));
+    }
     let ctes = with.as_ref().map_or(&[][..], |with| &with.cte_tables);
-    Ok(Outer { ctes, body, order_by: order_by.as_ref(), limit: limit_clause.as_ref() })
+    Ok(Outer {
+        ctes,
+        body,
+        order_by: order_by.as_ref(),
+        limit: limit_clause.as_ref(),
+        locks: !locks.is_empty(),
+    })
 }
 
 /// What a `SELECT` has.
@@ -55,6 +71,7 @@ pub(super) struct Inner<'a> {
     pub(super) items: &'a [SelectItem],
     pub(super) from: Option<&'a TableFactor>,
     pub(super) filter: Option<&'a Expr>,
+    pub(super) group_by: &'a [Expr],
 }
 
 pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
@@ -68,7 +85,7 @@ pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
     let select = match body {
         SetExpr::Select(select) => select,
         SetExpr::Query(inner) => {
-            let Outer { ctes: [], body, order_by: None, limit: None } = query(inner)? else {
+            let Outer { ctes: [], body, order_by: None, limit: None, locks: false } = query(inner)? else {
                 return Err(unknown(inner));
             };
             return self::select(body);
@@ -80,6 +97,7 @@ pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
         projection: Vec::new(),
         from: Vec::new(),
         selection: None,
+        group_by: BARE.group_by.clone(),
         ..(**select).clone()
     };
     let from = match &*select.from {
@@ -87,7 +105,8 @@ pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
         [TableWithJoins { relation, joins }] if joins.is_empty() => Some(relation),
         from => return Err(joined(from)),
     };
-    if rest != *BARE || matches!(select.distinct, Some(Distinct::On(_))) {
+    let GroupByExpr::Expressions(group_by, modifiers) = &select.group_by else { return Err(unknown(select)) };
+    if rest != *BARE || matches!(select.distinct, Some(Distinct::On(_))) || !modifiers.is_empty() {
         return Err(unknown(select));
     }
     Ok(Inner {
@@ -95,6 +114,7 @@ pub(super) fn select(body: &SetExpr) -> Result<Inner<'_>, SqlError> {
         items: &select.projection,
         from,
         filter: select.selection.as_ref(),
+        group_by,
     })
 }
 
@@ -133,42 +153,112 @@ pub(super) fn table(factor: &TableFactor) -> Result<(&ObjectName, Option<&TableA
     }
 }
 
-/// The table, the columns, where the rows come from, and what goes for a row that is there.
-pub(super) type Inserted<'a> = (&'a ObjectName, &'a [ObjectName], &'a Query, Option<&'a OnInsert>);
-
-pub(super) fn insert(insert: &Insert) -> Result<Inserted<'_>, SqlError> {
+/// The rows of an `INSERT` that has at most columns, `ON CONFLICT` and `RETURNING` besides.
+pub(super) fn insert(insert: &Insert) -> Result<&Query, SqlError> {
     static BARE: LazyLock<Insert> = LazyLock::new(|| match bare("INSERT INTO t VALUES (1)") {
         Statement::Insert(insert) => Insert { source: None, ..insert },
         _ => unreachable!("the template is an INSERT"),
     });
-    let rest =
-        Insert { table: BARE.table.clone(), columns: Vec::new(), source: None, on: None, ..insert.clone() };
-    match (&insert.table, &insert.source) {
-        (TableObject::TableName(name), Some(source)) if rest == *BARE => {
-            Ok((name, &insert.columns, source, insert.on.as_ref()))
-        }
-        _ => Err(unknown(insert)),
-    }
+    let (table, columns) = (BARE.table.clone(), Vec::new());
+    let rest = Insert { table, columns, source: None, on: None, returning: None, ..insert.clone() };
+    insert.source.as_deref().filter(|_| rest == *BARE).ok_or_else(|| unknown(insert))
 }
 
-pub(super) fn delete(delete: &Delete) -> Result<(&TableFactor, Option<&Expr>), SqlError> {
+/// The table of a `DELETE` that has at most `WHERE` and `RETURNING` besides.
+pub(super) fn delete(delete: &Delete) -> Result<&TableFactor, SqlError> {
     static BARE: LazyLock<Delete> = LazyLock::new(|| match bare("DELETE FROM t") {
         Statement::Delete(delete) => delete,
         _ => unreachable!("the template is a DELETE"),
     });
-    let rest = Delete { from: BARE.from.clone(), selection: None, ..delete.clone() };
+    let rest = Delete { from: BARE.from.clone(), selection: None, returning: None, ..delete.clone() };
     match &delete.from {
         FromTable::WithFromKeyword(from) if rest == *BARE => match &**from {
-            [TableWithJoins { relation, joins }] if joins.is_empty() => {
-                Ok((relation, delete.selection.as_ref()))
-            }
+            [TableWithJoins { relation, joins }] if joins.is_empty() => Ok(relation),
             _ => Err(unknown(delete)),
         },
         _ => Err(unknown(delete)),
     }
 }
 
-/// What is not taken, told to whoever wrote it.
+/// The table of an `UPDATE` that has at most `SET`, `WHERE` and `RETURNING` besides.
+pub(super) fn update(update: &Update) -> Result<&TableFactor, SqlError> {
+    static BARE: LazyLock<Update> = LazyLock::new(|| match bare("UPDATE t SET a = 1") {
+        Statement::Update(update) => update,
+        _ => unreachable!("the template is an UPDATE"),
+    });
+    let (table, assignments) = (BARE.table.clone(), BARE.assignments.clone());
+    let rest = Update { table, assignments, selection: None, returning: None, ..update.clone() };
+    if rest == *BARE && update.table.joins.is_empty() {
+        Ok(&update.table.relation)
+    } else {
+        Err(unknown(update))
+    }
+}
+
+/// Whether a `CREATE TABLE` has at most `IF NOT EXISTS`, columns, constraints and options.
+pub(super) fn is_plain_table(table: &CreateTable) -> bool {
+    static BARE: LazyLock<CreateTable> = LazyLock::new(|| match bare("CREATE TABLE t ()") {
+        Statement::CreateTable(table) => table,
+        _ => unreachable!("the template is a CREATE TABLE"),
+    });
+    let rest = CreateTable {
+        name: BARE.name.clone(),
+        if_not_exists: false,
+        columns: Vec::new(),
+        constraints: Vec::new(),
+        table_options: BARE.table_options.clone(),
+        ..table.clone()
+    };
+    rest == *BARE
+}
+
+/// A call of one of PostgreSQL's own functions.
+pub(super) struct Call<'a> {
+    pub(super) name: String,
+    /// `None` stands for `*`.
+    pub(super) arguments: Vec<Option<&'a Expr>>,
+    pub(super) is_distinct: bool,
+}
+
+pub(super) fn call(expr: &Expr) -> Option<Call<'_>> {
+    let Expr::Function(function) = expr else { return None };
+    let Function {
+        name,
+        uses_odbc_syntax: false,
+        parameters: FunctionArguments::None,
+        args,
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group,
+    } = function
+    else {
+        return None;
+    };
+    let name = match &mut *parts(name).ok()? {
+        [name] => std::mem::take(name),
+        [schema, name] if schema == "pg_catalog" => std::mem::take(name),
+        _ => return None,
+    };
+    let (arguments, treatment) = match args {
+        FunctionArguments::None => (&[][..], None),
+        FunctionArguments::List(list) if list.clauses.is_empty() => (&*list.args, list.duplicate_treatment),
+        _ => return None,
+    };
+    let arguments = arguments.iter().map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(Some(expr)),
+        FunctionArg::Unnamed(FunctionArgExpr::Wildcard) => Some(None),
+        _ => None,
+    });
+    let is_distinct = treatment == Some(DuplicateTreatment::Distinct);
+    within_group.is_empty().then_some(Call {
+        name,
+        arguments: arguments.collect::<Option<_>>()?,
+        is_distinct,
+    })
+}
+
+/// The error for unsupported SQL, which it quotes.
 pub(super) fn unknown(what: impl std::fmt::Display) -> SqlError {
     const SHOWN_MAX: usize = 200;
     let mut text = what.to_string();

@@ -1,23 +1,20 @@
-//! Matches session, transaction and DDL statements.
+//! Matches statements on the session and its transaction.
 
 use sqlparser::ast::{
-    CloseCursor, ColumnOption, CreateTableOptions, Expr, Ident, ObjectName, ObjectType, Reset, SchemaName,
-    Set, Statement as Tree, TableConstraint, TransactionAccessMode, TransactionIsolationLevel,
-    TransactionMode, Value as Literal,
+    CloseCursor, ContextModifier, DiscardObject, Expr, Ident, ObjectName, Reset, Set, Statement as Tree,
+    TransactionAccessMode, TransactionIsolationLevel, TransactionMode, Value as Literal,
 };
 
-use super::column::Column;
 use super::plain;
-use super::source::{TableName, folded, parts};
-use super::term::kind_of;
-use super::types::Statement;
-use crate::error::{SqlError, sqlstate};
-use crate::settings::{SEARCH_PATH, on_off};
+use super::source::{folded, parts};
+use super::types::{Control, Modes, Statement};
+use crate::error::SqlError;
+use crate::settings::SEARCH_PATH;
 
 pub(super) fn statement(tree: &Tree) -> Result<Statement, SqlError> {
-    Ok(match tree {
+    Ok(Statement::Control(match tree {
         Tree::StartTransaction {
-            modes,
+            modes: named,
             begin,
             modifier: None,
             statements,
@@ -25,130 +22,73 @@ pub(super) fn statement(tree: &Tree) -> Result<Statement, SqlError> {
             has_end_keyword: false,
             ..
         } if statements.is_empty() => {
-            let tag = if *begin { "BEGIN" } else { "START TRANSACTION" };
-            Statement::Begin { tag, reads_only: reads_only(modes)? }
+            Control::Begin { tag: if *begin { "BEGIN" } else { "START TRANSACTION" }, modes: modes(named)? }
         }
-        Tree::Commit { chain: false, modifier: None, .. } => Statement::Commit,
-        Tree::Rollback { chain: false, savepoint: None } => Statement::Rollback,
-        Tree::Set(set) => return self::set(set),
+        Tree::Commit { chain: false, modifier: None, .. } => Control::Commit,
+        Tree::Rollback { chain: false, savepoint: None } => Control::Rollback,
+        Tree::Rollback { chain: false, savepoint: Some(name) } => Control::RollbackTo(folded(name)),
+        Tree::Savepoint { name } => Control::Savepoint(folded(name)),
+        Tree::ReleaseSavepoint { name } => Control::Release(folded(name)),
+        Tree::Set(set) => self::set(set)?,
         Tree::Reset(reset) => match &reset.reset {
-            Reset::ALL => Statement::ResetAll,
-            Reset::ConfigurationParameter(name) => Statement::Set(setting(name)?, None),
+            Reset::ALL => Control::ResetAll,
+            Reset::ConfigurationParameter(name) => {
+                Control::Set { tag: "RESET", name: setting(name)?, value: None, is_local: false }
+            }
             Reset::SessionAuthorization => return Err(plain::unknown(tree)),
         },
-        Tree::ShowVariable { variable } => Statement::Show(shown(variable)),
-        Tree::Discard { object_type: sqlparser::ast::DiscardObject::ALL } => Statement::DiscardAll,
+        Tree::ShowVariable { variable } => return Ok(Statement::Show(shown(variable))),
+        Tree::Discard { object_type: DiscardObject::ALL } => Control::DiscardAll,
         // There are neither cursors nor notifications.
-        Tree::Close { cursor: CloseCursor::All } => Statement::Nothing { tag: "CLOSE CURSOR ALL" },
-        Tree::UNLISTEN { .. } => Statement::Nothing { tag: "UNLISTEN" },
-        Tree::Deallocate { name, .. } => {
-            let name = folded(name);
-            Statement::Deallocate(if name == "all" { None } else { Some(name) })
-        }
-        Tree::CreateSchema {
-            schema_name,
-            or_replace: false,
-            if_not_exists,
-            with: None,
-            options: None,
-            default_collate_spec: None,
-            clone: None,
-        } => {
-            let name = match schema_name {
-                SchemaName::Simple(name) | SchemaName::NamedAuthorization(name, _) => {
-                    match &mut *parts(name)? {
-                        [name] => std::mem::take(name),
-                        _ => return Err(plain::unknown(tree)),
-                    }
-                }
-                SchemaName::UnnamedAuthorization(name) => folded(name),
-            };
-            Statement::CreateSchema { name, if_not_exists: *if_not_exists }
-        }
-        Tree::CreateTable(table) => {
-            let primary_key = |constraint: &TableConstraint| {
-                matches!(constraint, TableConstraint::PrimaryKey(key)
-                if key.columns.iter().map(|column| column.to_string().to_lowercase()).eq(["shard", "sequence_number"]))
-            };
-            let mut columns = table.columns.iter().map(|column| {
-                let is_plain = column.options.iter().all(|option| option.option == ColumnOption::NotNull);
-                (folded(&column.name), kind_of(&column.data_type).filter(|_| is_plain))
-            });
-            let is_log = Column::ALL
-                .iter()
-                .all(|column| columns.next() == Some((column.name().to_owned(), Some(column.kind()))))
-                && columns.next().is_none()
-                && matches!(&*table.constraints, [constraint] if primary_key(constraint));
-            if !is_log || table.query.is_some() || table.temporary {
-                return Err(SqlError::unsupported("unsupported table definition").hint(
-                    "CREATE TABLE t (shard text NOT NULL, sequence_number bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (shard, sequence_number))",
-                ));
-            }
-            if table.table_options != CreateTableOptions::None {
-                return Err(SqlError::new(
-                    sqlstate::BAD_PARAMETER,
-                    format!("unrecognized parameter in {}", table.table_options),
-                ));
-            }
-            Statement::CreateTable { table: TableName::of(&table.name)?, if_not_exists: table.if_not_exists }
-        }
-        Tree::Drop { object_type: ObjectType::Table, if_exists, names, .. } => {
-            let tables = names.iter().map(TableName::of).collect::<Result<_, _>>()?;
-            Statement::DropTable { tables, if_exists: *if_exists }
-        }
+        Tree::Close { cursor: CloseCursor::All } => Control::Nothing { tag: "CLOSE CURSOR ALL" },
+        Tree::UNLISTEN { .. } => Control::Nothing { tag: "UNLISTEN" },
+        Tree::Deallocate { name, .. } => Control::Deallocate(Some(folded(name)).filter(|name| name != "all")),
         other => return Err(plain::unknown(other)),
-    })
+    }))
 }
 
-fn set(set: &Set) -> Result<Statement, SqlError> {
-    match set {
-        Set::SingleAssignment {
-            scope: None | Some(sqlparser::ast::ContextModifier::Session),
-            hivevar: false,
-            variable,
-            values,
-        } => {
+fn set(set: &Set) -> Result<Control, SqlError> {
+    let (name, value, is_local) = match set {
+        Set::SingleAssignment { scope, hivevar: false, variable, values }
+            if *scope != Some(ContextModifier::Global) =>
+        {
             let name = setting(variable)?;
             let value = if name == SEARCH_PATH { schema } else { value };
-            let values = values.iter().map(value).collect::<Result<Vec<_>, _>>()?;
-            match &*values {
-                [value] if value.eq_ignore_ascii_case("default") => Ok(Statement::Set(name, None)),
-                _ => Ok(Statement::Set(name, Some(values.join(", ")))),
-            }
+            let text = values.iter().map(value).collect::<Result<Vec<_>, _>>()?.join(", ");
+            let is_default = matches!(&**values, [Expr::Identifier(word)] if folded(word) == "default");
+            (name, (!is_default).then_some(text), *scope == Some(ContextModifier::Local))
         }
-        Set::SetTimeZone { local: false, value: zone } => {
-            Ok(Statement::Set("timezone".into(), Some(value(zone)?)))
-        }
+        Set::SetTimeZone { local, value: zone } => ("timezone".into(), Some(value(zone)?), *local),
         Set::SetNames { charset_name, collation_name: None } => {
-            Ok(Statement::Set("client_encoding".into(), Some(charset_name.value.clone())))
+            ("client_encoding".into(), Some(charset_name.value.clone()), false)
         }
-        Set::SetTransaction { modes, snapshot: None, session } => Ok(match reads_only(modes)? {
-            None => Statement::Nothing { tag: "SET" },
-            Some(reads_only) if *session => {
-                Statement::Set("default_transaction_read_only".into(), Some(on_off(reads_only).into()))
-            }
-            Some(reads_only) => Statement::ReadsOnly(reads_only),
-        }),
-        other => Err(plain::unknown(other)),
-    }
+        Set::SetTransaction { modes: named, snapshot: None, session } => {
+            return modes(named).map(if *session { Control::SetDefaults } else { Control::SetTransaction });
+        }
+        other => return Err(plain::unknown(other)),
+    };
+    Ok(Control::Set { tag: "SET", name, value, is_local })
 }
 
-/// Whether a transaction writes nothing, if its modes say that. The isolation level makes no difference: a statement is atomic and sees the newest
-/// state, so that each is what it promises for single statements.
-fn reads_only(modes: &[TransactionMode]) -> Result<Option<bool>, SqlError> {
-    let mut reads_only = None;
-    for mode in modes {
+fn modes(named: &[TransactionMode]) -> Result<Modes, SqlError> {
+    let mut modes = Modes::default();
+    for mode in named {
         match mode {
             TransactionMode::AccessMode(access) => {
-                reads_only = Some(*access == TransactionAccessMode::ReadOnly);
+                modes.reads_only = Some(*access == TransactionAccessMode::ReadOnly)
             }
-            TransactionMode::IsolationLevel(TransactionIsolationLevel::Snapshot) => {
-                return Err(plain::unknown(mode));
+            TransactionMode::IsolationLevel(level) => {
+                modes.isolation = Some(match level {
+                    TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
+                    TransactionIsolationLevel::ReadCommitted => "read committed",
+                    TransactionIsolationLevel::RepeatableRead => "repeatable read",
+                    TransactionIsolationLevel::Serializable => "serializable",
+                    TransactionIsolationLevel::Snapshot => return Err(plain::unknown(mode)),
+                });
             }
-            TransactionMode::IsolationLevel(_) => {}
         }
     }
-    Ok(reads_only)
+    Ok(modes)
 }
 
 fn setting(name: &ObjectName) -> Result<String, SqlError> {

@@ -1,37 +1,19 @@
-//! The table, shard and seqno range that a query or a `DELETE` selects.
+//! Names in a statement, and the conditions on a table's rows.
 
-use sqlparser::ast::{BinaryOperator, Cte, Expr, Ident, ObjectName, ObjectNamePart, TableFactor};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, ObjectName, ObjectNamePart, TableFactor};
 
-use super::column::Column;
-use super::plain;
-use super::term::{Number, Parameters, Text, number, text};
+use super::bind::value;
+use super::parameters::Parameters;
+use super::{Target, plain};
 use crate::error::{SqlError, sqlstate};
+use crate::filter::Filter;
+use crate::table::{KEY, SEQNO, Shape, Table, TableName};
+use crate::value::Kind;
 
-/// A table as a statement names it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct TableName {
-    pub(crate) schema: Option<String>,
-    pub(crate) name: String,
-}
-
-/// Bounds of seqnos; each must hold, and each is in.
-#[derive(Clone, PartialEq, Default, Debug)]
-pub(crate) struct Range {
-    pub(crate) from: Vec<Number>,
-    pub(crate) to: Vec<Number>,
-}
-
-/// A table in a `FROM`, and by which name its columns may be called.
-pub(super) struct Source {
-    pub(super) table: TableName,
-    called: String,
-}
-
-/// What a condition says: which shard, which seqnos; and what else it asks for, for the caller to understand.
-pub(super) struct Filter<'a> {
-    pub(super) shard: Option<Text>,
-    pub(super) range: Range,
-    pub(super) rest: Vec<&'a Expr>,
+/// A table in a statement, and the name that qualifies its columns.
+pub(super) struct Source<'a> {
+    pub(super) table: &'a Table,
+    pub(super) called: String,
 }
 
 /// An identifier as PostgreSQL reads it.
@@ -47,103 +29,146 @@ pub(super) fn parts(name: &ObjectName) -> Result<Vec<String>, SqlError> {
     name.0.iter().map(part).collect()
 }
 
-impl TableName {
-    pub(super) fn of(name: &ObjectName) -> Result<TableName, SqlError> {
-        match &mut *parts(name)? {
-            [name] => Ok(TableName { schema: None, name: std::mem::take(name) }),
-            [schema, name] => {
-                Ok(TableName { schema: Some(std::mem::take(schema)), name: std::mem::take(name) })
-            }
-            _ => Err(SqlError::unsupported(format!("cross-database references are not implemented: {name}"))),
-        }
+/// A name that must not be qualified.
+pub(super) fn simple_name(name: &ObjectName) -> Result<String, SqlError> {
+    <[String; 1]>::try_from(parts(name)?).map(|[name]| name).map_err(|_| plain::unknown(name))
+}
+
+pub(super) fn table_name(name: &ObjectName) -> Result<TableName, SqlError> {
+    match &mut *parts(name)? {
+        [name] => Ok(TableName { schema: None, name: std::mem::take(name) }),
+        [schema, name] => Ok(TableName { schema: Some(std::mem::take(schema)), name: std::mem::take(name) }),
+        _ => Err(SqlError::unsupported(format!("cross-database references are not implemented: {name}"))),
     }
 }
 
-impl Source {
-    pub(super) fn of(factor: &TableFactor) -> Result<Source, SqlError> {
+impl<'a> Source<'a> {
+    pub(super) fn unaliased(target: Target<'a>) -> Source<'a> {
+        Source { table: target.table, called: target.name.name.clone() }
+    }
+
+    /// A `FROM` item, which must name the statement's target in the same way.
+    pub(super) fn of(factor: &TableFactor, target: Target<'a>) -> Result<Source<'a>, SqlError> {
         let (name, alias) = plain::table(factor)?;
-        let table = TableName::of(name)?;
-        let called = match alias {
-            Some(alias) if alias.columns.is_empty() => folded(&alias.name),
-            Some(_) => return Err(plain::unknown(factor)),
-            None => table.name.clone(),
-        };
-        Ok(Source { table, called })
+        if table_name(name)? != *target.name {
+            return Err(SqlError::unsupported("a statement can refer to only one table"));
+        }
+        match alias {
+            None => Ok(Source::unaliased(target)),
+            Some(alias) if alias.columns.is_empty() => {
+                Ok(Source { table: target.table, called: folded(&alias.name) })
+            }
+            Some(_) => Err(plain::unknown(factor)),
+        }
     }
 
-    /// The rows of a `WITH`.
-    pub(super) fn of_cte(cte: &Cte) -> Source {
-        let name = folded(&cte.alias.name);
-        Source { table: TableName { schema: None, name: name.clone() }, called: name }
+    pub(super) fn named(&self, name: &str) -> Result<usize, SqlError> {
+        self.table.column(name).ok_or_else(|| {
+            no_column(name).hint(format!("The table has the columns {}.", self.table.columns.join(", ")))
+        })
     }
 
-    /// The column that an expression names; none if it is no name.
-    pub(super) fn column(&self, expr: &Expr) -> Result<Option<Column>, SqlError> {
-        let ident = match expr {
-            Expr::Nested(expr) => return self.column(expr),
-            Expr::Identifier(ident) => ident,
-            Expr::CompoundIdentifier(idents) => match &**idents {
-                [table, ident] if folded(table) == self.called => ident,
-                _ => return Err(no_column(expr)),
-            },
-            _ => return Ok(None),
-        };
-        Column::named(&folded(ident)).map(Some).ok_or_else(|| no_column(expr))
+    /// The columns of a list without duplicates; all columns for an empty one.
+    pub(super) fn listed(&self, names: &[String]) -> Result<Vec<usize>, SqlError> {
+        let mut columns = Vec::new();
+        for name in names {
+            let column = self.named(name)?;
+            if columns.contains(&column) {
+                return Err(duplicate_column(name));
+            }
+            columns.push(column);
+        }
+        Ok(if names.is_empty() { vec![0, 1, 2] } else { columns })
     }
 
-    /// Reads a condition: comparisons of `shard` and `sequence_number` with values, all of which must hold.
-    pub(super) fn filter<'a>(
+    /// The column that an expression names; `None` if it is not a name.
+    pub(super) fn column(&self, expr: &Expr) -> Result<Option<usize>, SqlError> {
+        column_name(expr, &self.called)?.map(|name| self.named(&name)).transpose()
+    }
+
+    /// Matches comparisons of the key columns with values. Also returns the conditions that are something else.
+    pub(super) fn filter<'e>(
         &self,
-        condition: Option<&'a Expr>,
+        condition: Option<&'e Expr>,
         parameters: &mut Parameters,
-    ) -> Result<Filter<'a>, SqlError> {
-        let mut filter = Filter { shard: None, range: Range::default(), rest: Vec::new() };
+    ) -> Result<(Filter, Vec<&'e Expr>), SqlError> {
+        let (mut filter, mut rest) = (Filter::default(), Vec::new());
         for part in condition.map(conjuncts).unwrap_or_default() {
             if !self.narrow(&mut filter, part, parameters)? {
-                filter.rest.push(part);
+                rest.push(part);
             }
         }
-        Ok(filter)
+        Ok((filter, rest))
+    }
+
+    /// Like [`Source::filter`], but any other condition is an error.
+    pub(super) fn exact_filter(
+        &self,
+        condition: Option<&Expr>,
+        parameters: &mut Parameters,
+    ) -> Result<Filter, SqlError> {
+        let (filter, rest) = self.filter(condition, parameters)?;
+        rest.first().map_or(Ok(filter), |other| Err(plain::unknown(other)))
     }
 
     fn narrow(
         &self,
-        filter: &mut Filter<'_>,
+        filter: &mut Filter,
         part: &Expr,
         parameters: &mut Parameters,
     ) -> Result<bool, SqlError> {
-        let (column, op, value) = match part {
-            Expr::Between { expr, negated: false, low, high }
-                if self.column(expr)? == Some(Column::Seqno) =>
-            {
-                filter.range.from.push(number(low, parameters)?);
-                filter.range.to.push(number(high, parameters)?);
+        let has_key = filter.key.is_some() || filter.like.is_some();
+        let is_seqno = |column| column == Some(SEQNO) && self.table.shape == Shape::Log;
+        let (column, op, other, is_mirrored) = match part {
+            Expr::Between { expr, negated: false, low, high } if is_seqno(self.column(expr)?) => {
+                filter.from.push((value(low, Kind::Number, parameters)?, 0));
+                filter.to.push((value(high, Kind::Number, parameters)?, 0));
                 return Ok(true);
             }
-            Expr::BinaryOp { left, op, right } => match (is_name(left), is_name(right)) {
-                (true, false) => (self.column(left)?, op.clone(), right),
-                (false, true) => (self.column(right)?, mirrored(op), left),
+            Expr::Like { negated: false, any: false, expr, pattern, escape_char: None }
+                if self.column(expr)? == Some(KEY) && !has_key =>
+            {
+                filter.like = Some(value(pattern, Kind::Text, parameters)?);
+                return Ok(true);
+            }
+            Expr::BinaryOp { left, op, right } => match (self.column(left)?, self.column(right)?) {
+                (column @ Some(_), None) => (column, op, right, false),
+                (None, column @ Some(_)) => (column, op, left, true),
                 _ => return Ok(false),
             },
             _ => return Ok(false),
         };
-        let range = &mut filter.range;
-        match (column, op) {
-            (Some(Column::Shard), BinaryOperator::Eq) if filter.shard.is_none() => {
-                filter.shard = Some(text(value, parameters)?);
-            }
-            (Some(Column::Seqno), BinaryOperator::Eq) => {
-                let number = number(value, parameters)?;
-                range.from.push(number.clone());
-                range.to.push(number);
-            }
-            (Some(Column::Seqno), BinaryOperator::GtEq) => range.from.push(number(value, parameters)?),
-            (Some(Column::Seqno), BinaryOperator::Gt) => range.from.push(number(value, parameters)?.plus(1)),
-            (Some(Column::Seqno), BinaryOperator::LtEq) => range.to.push(number(value, parameters)?),
-            (Some(Column::Seqno), BinaryOperator::Lt) => range.to.push(number(value, parameters)?.plus(-1)),
-            _ => return Ok(false),
+        if column == Some(KEY) && *op == BinaryOperator::Eq && !has_key {
+            filter.key = Some(value(other, Kind::Text, parameters)?);
+            return Ok(true);
         }
+        // The offsets of the lower and the upper bound.
+        let (from, to) = match (op, is_mirrored) {
+            _ if !is_seqno(column) => return Ok(false),
+            (BinaryOperator::Eq, _) => (Some(0), Some(0)),
+            (BinaryOperator::GtEq, false) | (BinaryOperator::LtEq, true) => (Some(0), None),
+            (BinaryOperator::Gt, false) | (BinaryOperator::Lt, true) => (Some(1), None),
+            (BinaryOperator::LtEq, false) | (BinaryOperator::GtEq, true) => (None, Some(0)),
+            (BinaryOperator::Lt, false) | (BinaryOperator::Gt, true) => (None, Some(-1)),
+            _ => return Ok(false),
+        };
+        let bound = value(other, Kind::Number, parameters)?;
+        filter.from.extend(from.map(|offset| (bound.clone(), offset)));
+        filter.to.extend(to.map(|offset| (bound, offset)));
         Ok(true)
+    }
+}
+
+/// The column name that an expression is, optionally qualified by `table`; `None` if it is not a name.
+pub(super) fn column_name(expr: &Expr, table: &str) -> Result<Option<String>, SqlError> {
+    match expr {
+        Expr::Nested(expr) => column_name(expr, table),
+        Expr::Identifier(name) => Ok(Some(folded(name))),
+        Expr::CompoundIdentifier(names) => match &**names {
+            [qualifier, name] | [_, qualifier, name] if folded(qualifier) == table => Ok(Some(folded(name))),
+            _ => Err(SqlError::new(sqlstate::NO_TABLE, format!("missing FROM-clause entry for {expr}"))),
+        },
+        _ => Ok(None),
     }
 }
 
@@ -151,34 +176,17 @@ impl Source {
 pub(super) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
     match condition {
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
-            let mut parts = conjuncts(left);
-            parts.append(&mut conjuncts(right));
-            parts
+            [conjuncts(left), conjuncts(right)].concat()
         }
         Expr::Nested(inner) => conjuncts(inner),
         other => vec![other],
     }
 }
 
-pub(super) fn is_name(expr: &Expr) -> bool {
-    match expr {
-        Expr::Nested(expr) => is_name(expr),
-        expr => matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)),
-    }
+pub(super) fn no_column(name: &str) -> SqlError {
+    SqlError::new(sqlstate::NO_COLUMN, format!("column \"{name}\" does not exist"))
 }
 
-/// The comparison that holds with its sides changed.
-fn mirrored(op: &BinaryOperator) -> BinaryOperator {
-    match op {
-        BinaryOperator::Lt => BinaryOperator::Gt,
-        BinaryOperator::LtEq => BinaryOperator::GtEq,
-        BinaryOperator::Gt => BinaryOperator::Lt,
-        BinaryOperator::GtEq => BinaryOperator::LtEq,
-        other => other.clone(),
-    }
-}
-
-pub(super) fn no_column(expr: &Expr) -> SqlError {
-    SqlError::new(sqlstate::NO_COLUMN, format!("column {expr} does not exist"))
-        .hint("A table has the columns shard, sequence_number and data.")
+pub(super) fn duplicate_column(name: &str) -> SqlError {
+    SqlError::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))
 }

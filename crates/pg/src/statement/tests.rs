@@ -2,18 +2,26 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::term::Text;
 use super::*;
 use crate::error::sqlstate;
 use crate::parse::parse;
+use crate::scalar::{Scalar, aggregate};
+use crate::table::{KEY, SEQNO};
+use crate::value::Value;
 
-/// What a statement asks for, however it is written: in capitals and small letters, with much space and little.
+/// Matches a tree as if every table were a standard one.
+fn matched(tree: &ast::Statement, declared: &[u32]) -> Result<(Statement, Vec<Kind>), SqlError> {
+    let (name, table) = (target(tree)?, Table::standard("public", "consensus"));
+    Statement::of(tree, name.as_ref().map(|(name, _)| Target { name, table: &table }), declared)
+}
+
+/// Matches a statement on a table, and checks that spacing and letter case make no difference.
 #[track_caller]
-fn of(sql: &str) -> Statement {
+fn access(sql: &str) -> Access {
     let written = |sql: &str| {
         let trees = parse(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}"));
         let [tree] = &*trees else { panic!("{sql}: {} statements", trees.len()) };
-        Statement::of(tree, &[]).unwrap_or_else(|error| panic!("{sql}: {error:?}"))
+        matched(tree, &[]).unwrap_or_else(|error| panic!("{sql}: {error:?}"))
     };
     let found = written(sql);
     let spaced = sql.replace([' ', '\n'], " /* there */ \n\t ").replace('(', " ( ").replace(',', " , ");
@@ -24,189 +32,127 @@ fn of(sql: &str) -> Statement {
         assert_eq!(written(&sql.to_uppercase()), found);
         assert_eq!(written(&sql.to_lowercase()), found);
     }
-    found.0
+    let Statement::Table(access) = found.0 else { panic!("{sql}: {found:?}") };
+    access
 }
 
-#[track_caller]
-fn refused(sql: &str) -> &'static str {
-    let tree = parse(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}")).remove(0);
-    match Statement::of(&tree, &[]) {
-        Ok(found) => panic!("{sql}: taken as {found:?}"),
-        Err(error) => error.code,
-    }
+fn parameter(number: usize) -> Scalar {
+    Scalar::Parameter(number - 1)
 }
 
-fn parameter(number: usize) -> term::Term {
-    term::Term::Parameter(number - 1)
+fn number(number: i64) -> Scalar {
+    Scalar::Given(Some(Value::Number(number)))
 }
 
-fn text(number: usize) -> Text {
-    Text(parameter(number))
+fn read(sql: &str) -> Select {
+    let Access::Select(select) = access(sql) else { panic!("{sql}") };
+    select
 }
 
-fn number(number: usize) -> term::Number {
-    term::Number { term: parameter(number), plus: 0 }
-}
-
-fn consensus() -> TableName {
-    TableName { schema: None, name: "consensus".into() }
-}
-
-fn read(sql: &str) -> Read {
-    match of(sql) {
-        Statement::Read(read) => read,
-        other => panic!("{sql}: {other:?}"),
-    }
+fn insert(sql: &str) -> Insert {
+    let Access::Insert(insert) = access(sql) else { panic!("{sql}") };
+    insert
 }
 
 #[test]
-fn the_head_is_read() {
+fn the_head_is_read_without_sorting() {
     let head = read(
         "SELECT sequence_number, data FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1",
     );
-    assert_eq!((&head.table, &head.shard, head.order), (&consensus(), &text(1), Order::Descending));
-    assert_eq!((head.range, head.limit), (Range::default(), Some(1.into())));
-    let names: Vec<_> = head.outputs.iter().map(|output| &*output.name).collect();
-    assert_eq!(names, ["sequence_number", "data"]);
-
-    let max = of("SELECT max(sequence_number) FROM consensus WHERE shard = $1");
-    assert_eq!(max, Statement::Max { table: consensus(), shard: text(1), name: "max".into() });
+    assert_eq!(head.order, Order::Key { keys_descend: false, seqnos_descend: true });
+    assert_eq!((head.filter.key, head.limit), (Some(parameter(1)), Some(number(1))));
+    let max = read("SELECT max(sequence_number) FROM consensus WHERE shard = $1");
+    assert_eq!(
+        (max.grouping, &*max.outputs.scalars),
+        (Grouping::All, &[Scalar::Column(aggregate::MAX_SEQNO)][..])
+    );
 }
 
 #[test]
 fn entries_are_scanned_by_any_comparison() {
-    let scan = read(
-        "SELECT sequence_number, data FROM consensus
-         WHERE shard = $1 AND sequence_number >= $2 ORDER BY sequence_number ASC LIMIT $3",
-    );
-    assert_eq!((scan.order, scan.limit), (Order::Ascending, Some(number(3))));
-    assert_eq!(scan.range, Range { from: vec![number(2)], to: vec![] });
-
-    let range = |condition: &str| read(&format!("SELECT * FROM c WHERE shard = 'a' AND {condition}")).range;
-    let (from, to) = (vec![3.into()], vec![5.into()]);
-    assert_eq!(range("(sequence_number BETWEEN 3 AND 5)"), Range { from: from.clone(), to: to.clone() });
-    assert_eq!(range("3 <= sequence_number AND 5 >= sequence_number"), Range { from, to });
-    let one_off = Range { from: vec![number(1).plus(1)], to: vec![number(2).plus(-1)] };
-    assert_eq!(range("sequence_number > $1 AND sequence_number < $2"), one_off);
+    let range = |condition: &str| {
+        let filter = read(&format!("SELECT * FROM c WHERE shard = 'a' AND {condition}")).filter;
+        (filter.from, filter.to)
+    };
+    let inclusive = (vec![(number(3), 0)], vec![(number(5), 0)]);
+    assert_eq!(range("(sequence_number BETWEEN 3 AND 5)"), inclusive);
+    assert_eq!(range("2 + 1 <= sequence_number AND 5 >= sequence_number"), inclusive);
     assert_eq!(
-        range("sequence_number = $1 + 1"),
-        Range { from: vec![number(1).plus(1)], to: vec![number(1).plus(1)] }
+        range("sequence_number > $1 AND $2 > sequence_number"),
+        (vec![(parameter(1), 1)], vec![(parameter(2), -1)])
     );
 }
 
-fn append(sql: &str) -> Append {
-    match of(sql) {
-        Statement::Append(append) => append,
-        other => panic!("{sql}: {other:?}"),
+#[test]
+fn order_by_prefers_an_alias_to_a_column() {
+    let order = |by: &str| {
+        read(&format!("SELECT shard AS sequence_number, sequence_number AS shard FROM c ORDER BY {by}")).order
+    };
+    let by_seqno = Order::Sorted(vec![SortKey { scalar: Scalar::Column(SEQNO), descends: false }]);
+    for by in ["shard", "2", "c.sequence_number"] {
+        assert_eq!(order(by), by_seqno, "{by}");
     }
-}
-
-#[test]
-fn an_entry_follows_one_that_is_there() {
-    let cas = append(
-        "WITH expected_row AS (
-             SELECT sequence_number FROM consensus WHERE shard = $1 AND sequence_number = $4 FOR KEY SHARE
-         )
-         INSERT INTO consensus (shard, sequence_number, data) SELECT $1, $2, $3 FROM expected_row",
-    );
-    let row = Row { shard: text(1), seqno: number(2), data: parameter(3) };
-    assert_eq!((&cas.rows, cas.passes_over), (&vec![row], false));
-    assert_eq!(cas.guard, Guard::Entry(text(1), number(4)));
-
-    let counted = append(
-        "WITH e AS (SELECT 1 FROM consensus WHERE shard = $1 AND sequence_number = $2 FOR KEY SHARE)
-         INSERT INTO consensus (shard, sequence_number, data) SELECT $1, $2 + 1, $3 FROM e",
-    );
     assert_eq!(
-        (&counted.rows[0].seqno, counted.guard),
-        (&number(2).plus(1), Guard::Entry(text(1), number(2)))
+        order("sequence_number DESC, shard"),
+        Order::Key { keys_descend: true, seqnos_descend: false }
     );
+    assert_eq!(&*read("SELECT DISTINCT shard FROM c").outputs.scalars, [Scalar::Column(KEY)]);
 }
 
 #[test]
-fn an_entry_follows_the_head() {
-    for sql in [
-        "INSERT INTO consensus (shard, sequence_number, data) SELECT $1, $2, $3
-         WHERE (SELECT sequence_number FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1) = $4",
-        "INSERT INTO consensus SELECT $1, $2, $3 WHERE $4 = (SELECT max(sequence_number) FROM consensus WHERE shard = $1)",
-        "WITH last AS (
-             SELECT sequence_number FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1 FOR UPDATE
-         )
-         INSERT INTO consensus SELECT $1, $2, $3 FROM last WHERE last.sequence_number = $4",
+fn each_form_of_compare_and_set_has_its_guard() {
+    let head = GuardTest::Head { expected: parameter(4), if_empty: Scalar::Given(None) };
+    for (test, sql) in [
+        (
+            GuardTest::Row(parameter(4)),
+            "WITH e AS (SELECT sequence_number FROM consensus WHERE shard = $1 AND sequence_number = $4 FOR KEY SHARE)
+             INSERT INTO consensus (shard, sequence_number, data) SELECT $1, $2, $3 FROM e",
+        ),
+        (
+            head.clone(),
+            "INSERT INTO consensus (data, shard, sequence_number) SELECT $3, $1, $2
+             WHERE (SELECT sequence_number FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1) = $4",
+        ),
+        (
+            head.clone(),
+            "INSERT INTO consensus SELECT $1, $2, $3 WHERE $4 = (SELECT max(sequence_number) FROM consensus WHERE shard = $1)",
+        ),
+        (
+            head,
+            "WITH last AS (SELECT sequence_number FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1 FOR UPDATE)
+             INSERT INTO consensus SELECT $1, $2, $3 FROM last WHERE last.sequence_number = $4",
+        ),
+        (
+            GuardTest::Head { expected: parameter(4), if_empty: number(-1) },
+            "INSERT INTO consensus SELECT $1, $2, $3 WHERE (SELECT coalesce(max(sequence_number), -1) FROM consensus WHERE shard = $1) = $4",
+        ),
+        (
+            GuardTest::Empty,
+            "INSERT INTO consensus SELECT v.a, v.b, c FROM (VALUES ($1::text, $2::bigint, $3::bytea)) AS v (a, b, c)
+             WHERE NOT EXISTS (SELECT * FROM consensus WHERE shard = $1)",
+        ),
     ] {
-        let cas = append(sql);
-        assert_eq!(cas.guard, Guard::Head(text(1), number(4)), "{sql}");
-        assert_eq!(cas.rows, [Row { shard: text(1), seqno: number(2), data: parameter(3) }], "{sql}");
+        let insert = insert(sql);
+        assert_eq!(insert.guard, Some(Guard { key: parameter(1), test }), "{sql}");
+        assert_eq!(insert.rows, [[1, 2, 3].map(parameter)], "{sql}");
     }
 }
 
-#[test]
-fn a_first_entry_comes_with_a_marker_or_without() {
-    let marked =
-        append("INSERT INTO consensus (shard, sequence_number, data) VALUES ($1, -1, ''), ($1, 0, $2)");
-    assert_eq!((marked.rows.len(), &marked.guard), (2, &Guard::None));
-    assert_eq!(marked.rows[0].seqno, (-1).into());
-
-    let guarded = append(
-        "INSERT INTO consensus (shard, sequence_number, data) SELECT v.shard, v.sequence_number, v.data
-         FROM (VALUES ($1::text, -1::bigint, ''::bytea), ($1::text, $2::bigint, $3::bytea))
-             AS v (shard, sequence_number, data)
-         WHERE NOT EXISTS (SELECT * FROM consensus WHERE shard = $1)",
-    );
-    assert_eq!((guarded.rows.len(), guarded.guard), (2, Guard::Empty(text(1))));
-    assert_eq!(guarded.rows[1], Row { shard: text(1), seqno: number(2), data: parameter(3) });
-
-    let plain = append(
-        "INSERT INTO consensus SELECT $1, 0, $2 WHERE NOT EXISTS (SELECT * FROM consensus WHERE shard = $1)
-         ON CONFLICT DO NOTHING",
-    );
-    assert_eq!((plain.rows.len(), plain.guard, plain.passes_over), (1, Guard::Empty(text(1)), true));
-}
-
-#[test]
-fn columns_are_taken_by_name() {
-    let row = Row { shard: text(1), seqno: number(2), data: parameter(3) };
-    assert_eq!(
-        append("INSERT INTO consensus (data, shard, sequence_number) VALUES ($3, $1, $2)").rows,
-        [row]
-    );
-}
-
-#[test]
-fn the_oldest_entries_are_removed_if_one_stays() {
-    for lowest in ["", "sequence_number >= 0 AND"] {
-        let truncate = of(&format!(
-            "DELETE FROM consensus WHERE shard = $1 AND {lowest} sequence_number < $2
-             AND EXISTS (SELECT * FROM consensus WHERE shard = $1 AND sequence_number >= $2)"
-        ));
-        let Statement::Truncate(truncate) = truncate else { panic!("{truncate:?}") };
-        assert_eq!((truncate.shard, truncate.range.to), (text(1), vec![number(2).plus(-1)]));
-        assert_eq!(truncate.stays, (text(1), number(2)));
-    }
-}
-
-/// Each has something that would make another statement of it if it were passed over.
+/// Each has a clause that would change its meaning if it were ignored.
 #[test]
 fn near_misses_are_refused() {
     for sql in [
-        "SELECT * FROM consensus",
         "SELECT * FROM consensus WHERE shard = 'a' OR sequence_number = 1",
         "SELECT * FROM consensus WHERE shard = 'a' AND data = ''",
         "SELECT * FROM consensus WHERE shard = 'a' AND shard = 'b'",
         "SELECT * FROM consensus WHERE shard > 'a'",
         "SELECT * FROM consensus WHERE shard = 'a' AND sequence_number NOT BETWEEN 1 AND 2",
         "SELECT * FROM consensus WHERE shard = 'a' LIMIT 1 OFFSET 1",
-        "SELECT * FROM consensus WHERE shard = 'a' ORDER BY data",
         "SELECT data, data FROM consensus WHERE shard = 'a'",
-        "SELECT shard FROM consensus WHERE shard = 'a' GROUP BY shard",
         "SELECT * FROM consensus TABLESAMPLE BERNOULLI (1) WHERE shard = 'a'",
         "SELECT DISTINCT data FROM consensus",
-        "SELECT DISTINCT shard FROM consensus LIMIT 1",
-        "SELECT max(sequence_number) FROM consensus",
-        "SELECT count(*) FROM consensus WHERE shard = 'a'",
         "SELECT max(sequence_number) FILTER (WHERE true) FROM consensus WHERE shard = 'a'",
         "SELECT a.data FROM consensus a, consensus b WHERE a.shard = 'a'",
-        "INSERT INTO consensus VALUES ($1, $2, $3) RETURNING data",
         "INSERT INTO consensus VALUES ($1, $2, $3) ON CONFLICT (shard, sequence_number) DO UPDATE SET data = $3",
         "INSERT INTO consensus SELECT $1, $2, $3 WHERE EXISTS (SELECT * FROM consensus WHERE shard = $1)",
         "INSERT INTO consensus SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT * FROM other WHERE shard = $1)",
@@ -215,25 +161,40 @@ fn near_misses_are_refused() {
         "INSERT INTO consensus SELECT $1, $2, $3 WHERE (SELECT sequence_number FROM consensus WHERE shard = $1 ORDER BY sequence_number DESC LIMIT 1) > $4",
         "WITH e AS (SELECT * FROM consensus WHERE shard = $1 AND sequence_number >= $4) INSERT INTO consensus SELECT $1, $2, $3 FROM e",
         "WITH e AS (SELECT * FROM consensus WHERE shard = $1 AND sequence_number = $4) INSERT INTO consensus SELECT $1, $2, $3",
-        "DELETE FROM consensus",
-        "DELETE FROM consensus WHERE shard = 'a'",
-        "DELETE FROM consensus WHERE shard = 'a' AND sequence_number < 3",
         "DELETE FROM consensus WHERE shard = 'a' AND sequence_number < 3 AND EXISTS (SELECT * FROM other WHERE shard = 'a' AND sequence_number >= 3)",
         "UPDATE consensus SET data = ''",
         "TRUNCATE consensus",
         "CREATE TABLE t (id bigint PRIMARY KEY)",
         "CREATE TABLE t (shard text, sequence_number bigint, data bytea)",
-        "SAVEPOINT s",
-        "ROLLBACK TO s",
-        "SET LOCAL statement_timeout = 1",
+        "SELECT * FROM consensus FOR UPDATE NOWAIT",
+        "SELECT * FROM consensus FOR SHARE SKIP LOCKED",
+        "SELECT count(*) FROM consensus FOR UPDATE",
+        "SELECT shard FROM consensus GROUP BY shard HAVING count(*) > 1",
+        "SELECT count(*) FROM consensus GROUP BY sequence_number",
+        "SELECT count(DISTINCT sequence_number) FROM consensus",
+        "SELECT * FROM consensus WHERE shard NOT LIKE 'a%'",
+        "SELECT * FROM consensus WHERE shard ILIKE 'a%'",
+        "WITH e AS (SELECT 1 FROM consensus WHERE shard = $1 AND sequence_number = $4 FOR UPDATE SKIP LOCKED) INSERT INTO consensus SELECT $1, $2, $3 FROM e",
+        "COPY consensus FROM STDIN (FORMAT binary)",
+        "COPY consensus TO STDOUT CSV",
+        "COPY consensus TO 'file'",
+        "COPY consensus FROM STDIN;\nSELECT 1",
+        "CREATE TEMPORARY TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b))",
+        "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)) PARTITION BY HASH (a)",
+        "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)) INHERITS (u)",
+        "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (b, a))",
+        "CREATE TABLE t (a text PRIMARY KEY, b numeric, c numeric)",
+        "CREATE DATABASE d CLONE e",
+        "COMMIT AND CHAIN",
     ] {
-        assert_eq!(refused(sql), sqlstate::NOT_SUPPORTED, "{sql}");
+        let tree = parse(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}")).remove(0);
+        assert_eq!(matched(&tree, &[]).map_err(|error| error.code), Err(sqlstate::NOT_SUPPORTED), "{sql}");
     }
 }
 
 #[test]
 fn parameters_have_the_kind_of_their_place() {
-    let of = |sql: &str, declared: &[u32]| Statement::of(&parse(sql).unwrap()[0], declared);
+    let of = |sql: &str, declared: &[u32]| matched(&parse(sql).unwrap()[0], declared);
     let sql = "INSERT INTO consensus VALUES ($1, $2, $3)";
     let kinds = Ok(vec![Kind::Text, Kind::Number, Kind::Data]);
     assert_eq!(of(sql, &[]).map(|(_, kinds)| kinds), kinds);
@@ -276,6 +237,9 @@ fn no_tree_is_too_deep_to_be_refused() {
         "NOT ",
         ", 1 ",
         "; SELECT 1 ",
+        "UNION VALUES (1), (2) ",
+        ", 2 UNION SELECT 1 ",
+        "+ values (1), (2) ",
     ];
     let refuse = move || {
         for link in chains {
@@ -283,7 +247,7 @@ fn no_tree_is_too_deep_to_be_refused() {
                 let (before, after) = if "( NOT ".contains(link) { (link, "") } else { ("", link) };
                 let sql = format!("SELECT {}1 {}", before.repeat(links), after.repeat(links));
                 if let Ok(trees) = parse(&sql) {
-                    trees.iter().for_each(|tree| drop(Statement::of(tree, &[])));
+                    trees.iter().for_each(|tree| drop(matched(tree, &[])));
                 }
             }
         }
@@ -293,8 +257,17 @@ fn no_tree_is_too_deep_to_be_refused() {
     assert_eq!(parse(&"a ".repeat(200_000)).unwrap_err().code, sqlstate::TOO_COMPLEX);
 }
 
+#[test]
+fn only_the_longest_row_of_values_counts_toward_the_token_limit() {
+    let insert = |rows: &str| format!("INSERT INTO consensus VALUES {rows}('a', 0, '')");
+    let Access::Insert(many) = access(&insert(&"('a', 1 + 1, ''), ".repeat(999))) else { panic!() };
+    assert_eq!(many.rows.len(), 1000);
+    let deep = insert(&format!("('a', 0, ''), ('a', {}1, ''), ", "1 + ".repeat(100)));
+    assert_eq!(parse(&deep).unwrap_err().code, sqlstate::TOO_COMPLEX);
+}
+
 /// Pieces of which statements are made that are taken, or nearly.
-const PIECES: [&str; 44] = [
+const PIECES: [&str; 50] = [
     "SELECT",
     "INSERT INTO",
     "DELETE FROM",
@@ -338,6 +311,12 @@ const PIECES: [&str; 44] = [
     "BETWEEN",
     "FOR KEY SHARE",
     "ON CONFLICT DO NOTHING",
+    "RETURNING",
+    "GROUP BY",
+    "LIKE",
+    "count",
+    "coalesce",
+    "COPY",
     ".",
 ];
 
@@ -345,7 +324,7 @@ proptest! {
     #[test]
     fn any_sequence_of_words_is_taken_or_refused(words in vec(select(&PIECES[..]), 0..40)) {
         if let Ok(trees) = parse(&words.join(" ")) {
-            trees.iter().for_each(|tree| drop(Statement::of(tree, &[])));
+            trees.iter().for_each(|tree| drop(matched(tree, &[])));
         }
     }
 }

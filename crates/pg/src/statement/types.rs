@@ -1,172 +1,246 @@
 //! The supported statements, in the form that a session executes.
 
+use std::sync::Arc;
+
 use pgwire::api::Type;
 
-use super::column::Column;
-use super::source::{Range, TableName};
-use super::term::{Number, Term, Text};
-use crate::value::Value;
+use crate::filter::Filter;
+use crate::scalar::Scalar;
+use crate::table::{Shape, TableName};
+use crate::value::Kind;
 
-/// One statement. Its tables are named as it names them.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "most prepared statements are of the large kind")]
 pub(crate) enum Statement {
-    /// Entries of one shard.
-    Read(Read),
-    /// The largest seqno of a shard: one row, that may have no value.
-    Max {
-        table: TableName,
-        shard: Text,
-        name: String,
-    },
-    /// The names of all shards.
-    Shards {
-        table: TableName,
-        name: String,
-    },
-    /// A row of what is known without looking at a table.
-    Constants(Vec<(String, Constant)>),
-    /// What a node says of itself and the others.
+    /// Reads or writes the rows of its [`target`](super::target).
+    Table(Access),
+    Ddl(Ddl),
+    /// A `SELECT` without a table: one row, with its columns' names and types.
+    Constants(Vec<(String, Type, Constant)>),
+    /// Some columns of a system view.
     View {
         view: String,
         columns: Vec<usize>,
     },
-    /// One more entry.
-    Append(Append),
-    /// Fewer of the oldest entries.
-    Truncate(Truncate),
-    CreateSchema {
-        name: String,
-        if_not_exists: bool,
-    },
-    CreateTable {
-        table: TableName,
-        if_not_exists: bool,
-    },
-    DropTable {
-        tables: Vec<TableName>,
-        if_exists: bool,
-    },
+    Show(String),
+    Control(Control),
+}
+
+/// A statement on a table. It refers to columns by index.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Access {
+    Select(Select),
+    Insert(Insert),
+    Update(Update),
+    Delete(Delete),
+    /// The columns that each line of the input has.
+    CopyIn(Vec<usize>),
+    CopyOut(Select),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Ddl {
+    CreateDatabase { name: String, if_not_exists: bool },
+    DropDatabase { name: String, if_exists: bool },
+    CreateSchema { name: String, if_not_exists: bool },
+    DropSchema { names: Vec<String>, if_exists: bool, cascade: bool },
+    CreateTable { table: TableName, shape: Shape, columns: [String; 3], if_not_exists: bool },
+    DropTable { tables: Vec<TableName>, if_exists: bool },
+}
+
+/// A statement on the session or its transaction. A `tag` is PostgreSQL's command tag.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Control {
     Begin {
         tag: &'static str,
-        /// Whether it writes nothing, if that is said.
-        reads_only: Option<bool>,
+        modes: Modes,
     },
-    /// Whether this transaction writes nothing.
-    ReadsOnly(bool),
+    SetTransaction(Modes),
+    /// `SET SESSION CHARACTERISTICS`
+    SetDefaults(Modes),
     Commit,
     Rollback,
-    /// To a value, or back to the one that the session began with.
-    Set(String, Option<String>),
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+    /// Without a value, it restores the one that the session began with.
+    Set {
+        tag: &'static str,
+        name: String,
+        value: Option<String>,
+        is_local: bool,
+    },
     ResetAll,
-    /// Everything that a client has a session keep.
     DiscardAll,
-    Show(String),
-    /// Prepared statements: one, or all.
+    /// One prepared statement, or all.
     Deallocate(Option<String>),
-    /// It is taken, and there is nothing to do; the tag is PostgreSQL's.
+    /// Releases something that no session can have.
     Nothing {
         tag: &'static str,
     },
 }
 
-/// A value in a row of constants.
+/// The transaction modes that a statement names.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub(crate) struct Modes {
+    pub(crate) isolation: Option<&'static str>,
+    pub(crate) reads_only: Option<bool>,
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Constant {
-    Value(Type, Value),
-    /// What `SHOW` gives.
-    Setting(&'static str),
-    /// Whether the node takes no writes.
+    Scalar(Scalar),
+    /// The result of `SHOW`.
+    Setting(String),
+    CurrentSchema,
+    /// Whether the node is an RO.
     IsReadOnly,
+    SetConfig {
+        name: String,
+        value: String,
+        is_local: bool,
+    },
+    /// Whether the current schema has this table.
+    HasTable(String),
+}
+
+/// The columns of a result.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Outputs {
+    pub(crate) columns: Vec<(String, Kind)>,
+    pub(crate) scalars: Arc<[Scalar]>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Select {
+    pub(crate) outputs: Outputs,
+    pub(crate) filter: Filter,
+    pub(crate) grouping: Grouping,
+    pub(crate) order: Order,
+    pub(crate) limit: Option<Scalar>,
+    /// `FOR UPDATE` or another locking clause.
+    pub(crate) locks: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Grouping {
+    None,
+    /// `GROUP BY shard` or `DISTINCT shard`.
+    ByKey,
+    /// Aggregates without `GROUP BY`.
+    All,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Order {
+    /// By the primary key, so rows can be streamed.
+    Key {
+        keys_descend: bool,
+        seqnos_descend: bool,
+    },
+    Sorted(Vec<SortKey>),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct SortKey {
+    pub(crate) scalar: Scalar,
+    pub(crate) descends: bool,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Insert {
+    pub(crate) rows: Vec<[Scalar; 3]>,
+    pub(crate) guard: Option<Guard>,
+    /// `ON CONFLICT DO NOTHING`
+    pub(crate) skips_duplicates: bool,
+    pub(crate) returning: Option<Outputs>,
+}
+
+/// A test on one shard. If it fails, the `INSERT` adds nothing.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Guard {
+    pub(crate) key: Scalar,
+    pub(crate) test: GuardTest,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum GuardTest {
+    /// It has no row.
+    Empty,
+    /// It has the row with this seqno.
+    Row(Scalar),
+    /// Its largest seqno, or `if_empty`, is `expected`.
+    Head { expected: Scalar, if_empty: Scalar },
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Update {
+    pub(crate) filter: Filter,
+    /// Columns and their new values.
+    pub(crate) assignments: Vec<(usize, Scalar)>,
+    pub(crate) returning: Option<Outputs>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Delete {
+    pub(crate) filter: Filter,
+    /// `AND EXISTS (...)`: a row of the same shard must match this.
+    pub(crate) exists: Option<Filter>,
+    pub(crate) returning: Option<Outputs>,
 }
 
 impl Statement {
-    /// The table that it reads or writes, if it must be there.
-    pub(crate) fn table(&self) -> Option<&TableName> {
-        match self {
-            Statement::Read(read) => Some(&read.table),
-            Statement::Append(append) => Some(&append.table),
-            Statement::Truncate(truncate) => Some(&truncate.table),
-            Statement::Max { table, .. } | Statement::Shards { table, .. } => Some(table),
-            _ => None,
-        }
-    }
-
-    /// The command's name, if it changes shards or tables.
+    /// The command's name, if a read-only transaction must reject it.
     pub(crate) fn writes(&self) -> Option<&'static str> {
         match self {
-            Statement::Append(_) => Some("INSERT"),
-            Statement::Truncate(_) => Some("DELETE"),
-            Statement::CreateSchema { .. } => Some("CREATE SCHEMA"),
-            Statement::CreateTable { .. } => Some("CREATE TABLE"),
-            Statement::DropTable { .. } => Some("DROP TABLE"),
+            Statement::Table(Access::Insert(_)) => Some("INSERT"),
+            Statement::Table(Access::Update(_)) => Some("UPDATE"),
+            Statement::Table(Access::Delete(_)) => Some("DELETE"),
+            Statement::Table(Access::CopyIn(_)) => Some("COPY FROM"),
+            Statement::Ddl(ddl) => Some(ddl.tag()),
             _ => None,
         }
     }
+
+    /// Whether it has a locking clause.
+    pub(crate) fn locks(&self) -> bool {
+        matches!(self, Statement::Table(Access::Select(select) | Access::CopyOut(select)) if select.locks)
+    }
+
+    /// The names and types of its result's columns; `None` if it returns no rows.
+    pub(crate) fn columns(&self) -> Option<Vec<(String, Type)>> {
+        let outputs = match self {
+            Statement::Table(Access::Select(select)) => &select.outputs,
+            Statement::Table(
+                Access::Insert(Insert { returning, .. })
+                | Access::Update(Update { returning, .. })
+                | Access::Delete(Delete { returning, .. }),
+            ) => returning.as_ref()?,
+            Statement::View { view, columns } => {
+                let all = super::view_schema::columns(view);
+                return Some(
+                    columns.iter().map(|index| (all[*index].0.into(), all[*index].1.clone())).collect(),
+                );
+            }
+            Statement::Constants(row) => {
+                return Some(row.iter().map(|(name, of_type, _)| (name.clone(), of_type.clone())).collect());
+            }
+            Statement::Show(name) => return Some(vec![(name.clone(), Type::TEXT)]),
+            _ => return None,
+        };
+        Some(outputs.columns.iter().map(|(name, kind)| (name.clone(), kind.to_type())).collect())
+    }
 }
 
-/// A column of a result, and what it is called there.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Output {
-    pub(crate) column: Column,
-    pub(crate) name: String,
-}
-
-/// In which order entries are given.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
-    Ascending,
-    Descending,
-}
-
-/// Entries of one shard.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Read {
-    pub(crate) table: TableName,
-    pub(crate) shard: Text,
-    pub(crate) range: Range,
-    pub(crate) order: Order,
-    /// Entries at most.
-    pub(crate) limit: Option<Number>,
-    pub(crate) outputs: Vec<Output>,
-}
-
-/// A row to be inserted.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Row {
-    pub(crate) shard: Text,
-    pub(crate) seqno: Number,
-    pub(crate) data: Term,
-}
-
-/// What an `INSERT` looks at before it inserts anything. Where that does not hold it inserts nothing.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Guard {
-    /// Nothing: what is there already is a unique violation.
-    None,
-    /// There is no entry of that shard.
-    Empty(Text),
-    /// There is that entry.
-    Entry(Text, Number),
-    /// That entry is the head.
-    Head(Text, Number),
-}
-
-/// An `INSERT` of one row, or of two of which one is the marker at -1.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Append {
-    pub(crate) table: TableName,
-    pub(crate) rows: Vec<Row>,
-    pub(crate) guard: Guard,
-    /// `ON CONFLICT DO NOTHING`
-    pub(crate) passes_over: bool,
-}
-
-/// A guarded `DELETE`.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Truncate {
-    pub(crate) table: TableName,
-    pub(crate) shard: Text,
-    pub(crate) range: Range,
-    /// The shard of which an entry must stay, and from where on.
-    pub(crate) stays: (Text, Number),
+impl Ddl {
+    pub(crate) fn tag(&self) -> &'static str {
+        match self {
+            Ddl::CreateDatabase { .. } => "CREATE DATABASE",
+            Ddl::DropDatabase { .. } => "DROP DATABASE",
+            Ddl::CreateSchema { .. } => "CREATE SCHEMA",
+            Ddl::DropSchema { .. } => "DROP SCHEMA",
+            Ddl::CreateTable { .. } => "CREATE TABLE",
+            Ddl::DropTable { .. } => "DROP TABLE",
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use pgwire::api::Type;
 
-use super::source::TableName;
+use crate::table::TableName;
 
 /// Every node, as `headwater status` shows it.
 const NODES: &str = "headwater_nodes";

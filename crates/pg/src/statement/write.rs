@@ -1,236 +1,117 @@
-//! Matches writes: an `INSERT` that appends one entry, with any supported check that it follows the head, and
-//! a `DELETE` of the oldest entries.
+//! Matches `DELETE`, `UPDATE` and `COPY`.
 
-use sqlparser::ast::{
-    BinaryOperator, Cte, Delete, Expr, Insert, OnConflictAction, OnInsert, Query, SelectItem, SetExpr,
-    TableAlias, TableFactor, UnaryOperator, Values,
-};
+use sqlparser::ast::{self, AssignmentTarget, CopyOption, CopySource, CopyTarget, Expr};
 
-use super::column::Column;
-use super::plain::{self, Outer};
-use super::select;
-use super::source::{Filter, Range, Source, TableName, conjuncts, folded, is_name, no_column, parts};
-use super::term::{Parameters, data, number, text};
-use super::types::{Append, Guard, Order, Row, Statement, Truncate};
+use super::parameters::Parameters;
+use super::source::{Source, folded, simple_name};
+use super::types::{Access, Delete, Grouping, Order, Select, Update};
+use super::{Target, bind, guard, plain, select};
 use crate::error::{SqlError, sqlstate};
+use crate::filter::Filter;
+use crate::scalar::Scalar;
+use crate::table::{KEY, Shape};
+use crate::value::Kind;
 
-/// `around`: the query whose `WITH` stands before the `INSERT`.
-pub(super) fn insert(
-    tree: &Insert,
-    around: Option<&Query>,
+pub(super) fn delete(
+    tree: &ast::Delete,
+    target: Target,
     parameters: &mut Parameters,
-) -> Result<Statement, SqlError> {
-    let (name, columns, query, on) = plain::insert(tree)?;
-    let columns = columns
-        .iter()
-        .map(|column| match &*parts(column)? {
-            [name] => Column::named(name).ok_or_else(|| no_column(&Expr::Identifier(name.as_str().into()))),
-            _ => Err(plain::unknown(column)),
-        })
-        .collect::<Result<Vec<_>, _>>()?;
-    let passes_over = match on {
-        None => false,
-        Some(OnInsert::OnConflict(conflict)) if conflict.action == OnConflictAction::DoNothing => true,
-        Some(other) => return Err(plain::unknown(other)),
+) -> Result<Delete, SqlError> {
+    let source = Source::of(plain::delete(tree)?, target)?;
+    let (filter, rest) = source.filter(tree.selection.as_ref(), parameters)?;
+    let exists = match &*rest {
+        [] => None,
+        [Expr::Exists { subquery, negated: false }] if filter.key.is_some() => {
+            Some(guard::existence(subquery, target, parameters)?)
+        }
+        [.., other] => return Err(plain::unknown(other)),
     };
-    let before = around.map(plain::query).transpose()?;
-    if before.as_ref().is_some_and(|before| before.order_by.is_some() || before.limit.is_some()) {
-        return Err(plain::unknown(tree));
-    }
-    let source = plain::query(query)?;
-    let ctes = match (before.map_or(&[][..], |before| before.ctes), source.ctes) {
-        (ctes, []) | ([], ctes) => ctes,
-        _ => return Err(plain::unknown(query)),
-    };
-    if source.order_by.is_some() || source.limit.is_some() {
-        return Err(plain::unknown(query));
-    }
-    let table = TableName::of(name)?;
-    let (rows, guard) = rows(&source, ctes, &table, parameters)?;
-    let rows = rows.into_iter().map(|exprs| match &*columns {
-        [] => row(&exprs, Column::ALL.get(..exprs.len()).unwrap_or(&Column::ALL), parameters),
-        columns => row(&exprs, columns, parameters),
-    });
-    let rows = rows.collect::<Result<Vec<_>, _>>()?;
-    Ok(Statement::Append(Append { table, rows, guard, passes_over }))
-}
-
-fn row(exprs: &[&Expr], columns: &[Column], parameters: &mut Parameters) -> Result<Row, SqlError> {
-    if exprs.len() != columns.len() {
-        let than = if exprs.len() > columns.len() {
-            "expressions than target columns"
-        } else {
-            "target columns than expressions"
-        };
-        return Err(SqlError::new(sqlstate::SYNTAX, format!("INSERT has more {than}")));
-    }
-    let of = |wanted: Column| {
-        let place = columns.iter().position(|column| *column == wanted);
-        place.map(|place| exprs[place]).ok_or_else(|| {
-            let message = format!("null value in column \"{}\" violates not-null constraint", wanted.name());
-            SqlError::new(sqlstate::NOT_NULL, message)
-        })
-    };
-    Ok(Row {
-        shard: text(of(Column::Shard)?, parameters)?,
-        seqno: number(of(Column::Seqno)?, parameters)?,
-        data: data(of(Column::Data)?, parameters)?,
+    Ok(Delete {
+        filter,
+        exists,
+        returning: select::returning(tree.returning.as_deref(), &source, parameters)?,
     })
 }
 
-/// The rows to be inserted, as expressions, and what must hold for them to be.
-fn rows<'a>(
-    source: &Outer<'a>,
-    ctes: &'a [Cte],
-    table: &TableName,
+pub(super) fn update(
+    tree: &ast::Update,
+    target: Target,
     parameters: &mut Parameters,
-) -> Result<(Vec<Vec<&'a Expr>>, Guard), SqlError> {
-    if let (SetExpr::Values(values), []) = (source.body, ctes) {
-        return Ok((values_of(values), Guard::None));
+) -> Result<Update, SqlError> {
+    if target.table.shape == Shape::Log {
+        return Err(SqlError::unsupported("the entries of a log table cannot be updated"));
     }
-    let select = plain::select(source.body)?;
-    if select.is_distinct {
-        return Err(plain::unknown(source.body));
-    }
-    let items = select.items.iter().map(|item| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Ok(expr),
-        item => Err(plain::unknown(item)),
-    });
-    let items = items.collect::<Result<Vec<_>, _>>()?;
-    let conditions = select.filter.map(conjuncts).unwrap_or_default();
-    match (select.from, ctes) {
-        (None, []) => Ok((vec![items], guard(&conditions, table, parameters)?)),
-        (Some(TableFactor::Derived { lateral: false, subquery, alias: Some(alias), sample: None }), []) => {
-            let Outer { ctes: [], body: SetExpr::Values(values), order_by: None, limit: None } =
-                plain::query(subquery)?
-            else {
-                return Err(plain::unknown(subquery));
-            };
-            let rows = values_of(values);
-            let rows = rows.iter().map(|row| items.iter().map(|item| item_of(item, alias, row)).collect());
-            Ok((rows.collect::<Result<_, _>>()?, guard(&conditions, table, parameters)?))
-        }
-        (Some(from), [cte]) => {
-            let Source { table: read, .. } = Source::of(from)?;
-            if read != (TableName { schema: None, name: folded(&cte.alias.name) })
-                || !cte.alias.columns.is_empty()
-            {
-                return Err(plain::unknown(from));
-            }
-            Ok((vec![items], guard_of_cte(cte, &conditions, table, parameters)?))
-        }
-        _ => Err(plain::unknown(source.body)),
-    }
-}
-
-fn values_of(values: &Values) -> Vec<Vec<&Expr>> {
-    values.rows.iter().map(|row| row.content.iter().collect()).collect()
-}
-
-/// What an item of a `SELECT` from `(VALUES ...) AS v (...)` is in one of its rows.
-fn item_of<'a>(item: &'a Expr, alias: &TableAlias, row: &[&'a Expr]) -> Result<&'a Expr, SqlError> {
-    let name = match item {
-        Expr::Identifier(name) => name,
-        Expr::CompoundIdentifier(names) => match &**names {
-            [table, name] if folded(table) == folded(&alias.name) => name,
-            _ => return Err(no_column(item)),
-        },
-        value => return Ok(value),
-    };
-    let place = alias.columns.iter().position(|column| folded(&column.name) == folded(name));
-    place.and_then(|place| row.get(place).copied()).ok_or_else(|| no_column(item))
-}
-
-/// A guard that a `WHERE` is.
-fn guard(conditions: &[&Expr], table: &TableName, parameters: &mut Parameters) -> Result<Guard, SqlError> {
-    let condition = match conditions {
-        [] => return Ok(Guard::None),
-        [condition] => *condition,
-        [_, other, ..] => return Err(plain::unknown(other)),
-    };
-    let absent = match condition {
-        Expr::Exists { subquery, negated: true } => Some(subquery),
-        Expr::UnaryOp { op: UnaryOperator::Not, expr } => match &**expr {
-            Expr::Exists { subquery, negated: false } => Some(subquery),
-            _ => None,
-        },
-        _ => None,
-    };
-    if let Some(subquery) = absent {
-        let read = select::entries(subquery, parameters)?;
-        return if read.range == Range::default() && read.limit.is_none() && read.table == *table {
-            Ok(Guard::Empty(read.shard))
-        } else {
-            Err(plain::unknown(subquery))
+    let source = Source::of(plain::update(tree)?, target)?;
+    let filter = source.exact_filter(tree.selection.as_ref(), parameters)?;
+    let mut assignments: Vec<(usize, Scalar)> = Vec::new();
+    for assignment in &tree.assignments {
+        let AssignmentTarget::ColumnName(name) = &assignment.target else {
+            return Err(plain::unknown(assignment));
         };
+        let column = source.named(&simple_name(name)?)?;
+        if column == KEY {
+            return Err(SqlError::unsupported("the primary key cannot be updated"));
+        } else if assignments.iter().any(|(assigned, _)| *assigned == column) {
+            return Err(SqlError::new(
+                sqlstate::SYNTAX,
+                format!("multiple assignments to same column {name}"),
+            ));
+        }
+        let value = bind::scalar(&assignment.value, Kind::Decimal, Some(&source), parameters)?;
+        if value.uses(select::is_aggregate) {
+            return Err(SqlError::new(sqlstate::GROUPING, "aggregate functions are not allowed in UPDATE"));
+        }
+        assignments.push((column, value));
     }
-    let (head, expected) = match condition {
-        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => match (&**left, &**right) {
-            (Expr::Subquery(head), expected) | (expected, Expr::Subquery(head)) => (head, expected),
-            _ => return Err(plain::unknown(condition)),
-        },
-        _ => return Err(plain::unknown(condition)),
-    };
-    let (read, shard) = select::head(head, parameters)?;
-    if read != *table {
-        return Err(plain::unknown(head));
-    }
-    Ok(Guard::Head(shard, number(expected, parameters)?))
+    Ok(Update {
+        filter,
+        assignments,
+        returning: select::returning(tree.returning.as_deref(), &source, parameters)?,
+    })
 }
 
-/// A guard that is a row of a `WITH`: an entry that must be there, or the head, which the `WHERE` then compares.
-fn guard_of_cte(
-    cte: &Cte,
-    conditions: &[&Expr],
-    table: &TableName,
+pub(super) fn copy(
+    tree: &ast::Statement,
+    target: Target,
     parameters: &mut Parameters,
-) -> Result<Guard, SqlError> {
-    if let [condition] = conditions {
-        let (read, shard) = select::head(&cte.query, parameters)?;
-        let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = condition else {
-            return Err(plain::unknown(condition));
-        };
-        let (name, expected) = if is_name(left) { (left, right) } else { (right, left) };
-        let row = Source::of_cte(cte);
-        return if read == *table && row.column(name)? == Some(Column::Seqno) {
-            Ok(Guard::Head(shard, number(expected, parameters)?))
-        } else {
-            Err(plain::unknown(condition))
-        };
-    }
-    let read = select::entries(&cte.query, parameters)?;
-    match (&*read.range.from, &*read.range.to) {
-        ([from], [to])
-            if from == to
-                && conditions.is_empty()
-                && read.limit.is_none()
-                && read.order == Order::Ascending
-                && read.table == *table =>
-        {
-            Ok(Guard::Entry(read.shard, from.clone()))
-        }
-        _ => Err(plain::unknown(&cte.query)),
-    }
-}
-
-pub(super) fn delete(tree: &Delete, parameters: &mut Parameters) -> Result<Statement, SqlError> {
-    let (from, condition) = plain::delete(tree)?;
-    let source = Source::of(from)?;
-    let Filter { shard, range, rest } = source.filter(condition, parameters)?;
-    let unguarded = || {
-        SqlError::unsupported("a DELETE must select one shard and keep its newest entry").hint(
-            "DELETE FROM t WHERE shard = $1 AND sequence_number < $2 AND EXISTS (SELECT * FROM t WHERE shard = $1 AND sequence_number >= $2)",
-        )
+) -> Result<Access, SqlError> {
+    let ast::Statement::Copy { source, to, target: end, options, legacy_options, payload } = tree else {
+        return Err(plain::unknown(tree));
     };
-    let (Some(shard), [Expr::Exists { subquery, negated: false }]) = (shard, &*rest) else {
-        return Err(unguarded());
-    };
-    let stays = select::entries(subquery, parameters)?;
-    match (&*stays.range.from, &*stays.range.to) {
-        ([from], []) if stays.table == source.table && stays.limit.is_none() && !range.to.is_empty() => {
-            let stays = (stays.shard, from.clone());
-            Ok(Statement::Truncate(Truncate { table: source.table, shard, range, stays }))
-        }
-        _ => Err(unguarded()),
+    if !matches!((to, end), (true, CopyTarget::Stdout) | (false, CopyTarget::Stdin)) {
+        return Err(SqlError::unsupported("COPY supports only FROM STDIN and TO STDOUT")
+            .hint("psql's \\copy reads and writes files on the client."));
     }
+    let is_default = |option: &CopyOption| match option {
+        CopyOption::Format(format) => folded(format) == "text",
+        CopyOption::Null(null) => null == "\\N",
+        option => matches!(option, CopyOption::Delimiter('\t') | CopyOption::Header(false)),
+    };
+    if !options.iter().all(is_default) || !legacy_options.is_empty() {
+        return Err(SqlError::unsupported("COPY supports only the text format, with its default options"));
+    }
+    // The parser takes the lines after the statement for its data.
+    if payload.as_ref().is_some_and(|payload| !payload.data.trim().is_empty()) {
+        return Err(SqlError::unsupported("no line may follow COPY FROM STDIN in the same query"));
+    }
+    let columns = match source {
+        CopySource::Query(query) if *to => {
+            return Ok(Access::CopyOut(select::select(query, target, parameters)?));
+        }
+        CopySource::Query(query) => return Err(plain::unknown(query)),
+        CopySource::Table { columns, .. } => columns.iter().map(folded).collect::<Vec<_>>(),
+    };
+    let source = Source::unaliased(target);
+    let columns = source.listed(&columns)?;
+    if !to {
+        return Ok(Access::CopyIn(columns));
+    }
+    Ok(Access::CopyOut(Select {
+        outputs: select::of_columns(&columns, &source),
+        filter: Filter::default(),
+        grouping: Grouping::None,
+        order: Order::Key { keys_descend: false, seqnos_descend: false },
+        limit: None,
+        locks: false,
+    }))
 }

@@ -1,0 +1,84 @@
+//! The `COPY` subprotocol.
+
+use std::io;
+
+use headwater_security::Role;
+use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
+use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
+
+use super::output::put_message;
+use super::{Connection, Failure};
+use crate::copy::{Decoder, encode};
+use crate::error::{SqlError, sqlstate};
+use crate::execute::Outcome;
+use crate::rows::Rows;
+use crate::session::Prepared;
+use crate::table::Record;
+use crate::wire::Incoming;
+
+impl Connection {
+    /// Receives the rows of a `COPY FROM`. Any other statement has none.
+    pub(super) async fn copy_in(&mut self, prepared: &Prepared) -> Result<Vec<Record>, Failure> {
+        let Some(columns) = prepared.copied_columns() else { return Ok(Vec::new()) };
+        // Fail before the client sends its data, where that is certain.
+        self.session.start(&prepared.statement)?;
+        let node = &mut self.session.node;
+        node.permit(Role::Writer, &node.principal.shards)?;
+        Box::pin(node.check_writable()).await?;
+        let decoder = Decoder::new(columns, node.shared.entry_bytes_max);
+        Box::pin(self.receive(decoder)).await
+    }
+
+    async fn receive(&mut self, mut decoder: Decoder) -> Result<Vec<Record>, Failure> {
+        let columns = decoder.columns();
+        self.wire.put(PgWireBackendMessage::CopyInResponse(CopyInResponse::new(
+            0,
+            columns as i16,
+            vec![0; columns],
+        )));
+        self.wire.flush().await?;
+        loop {
+            let message = match self.session.node.wait(self.wire.next(), false).await?? {
+                Some(Incoming::Message(message, _)) => message,
+                Some(Incoming::TooLong(_)) => return Err(self.exceeds_limit()),
+                Some(Incoming::Garbled(why)) => return Err(io::Error::other(why).into()),
+                None => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            };
+            match message {
+                PgWireFrontendMessage::CopyData(part) => decoder.push(&part.data)?,
+                PgWireFrontendMessage::CopyDone(_) => return Ok(decoder.finish()?),
+                PgWireFrontendMessage::CopyFail(fail) => {
+                    let why = format!("COPY from stdin failed: {:.200}", fail.message);
+                    return Err(SqlError::new(sqlstate::CANCELLED, why).into());
+                }
+                // Clients send these before they know that the statement is a COPY.
+                PgWireFrontendMessage::Sync(_) | PgWireFrontendMessage::Flush(_) => {}
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::PROTOCOL_VIOLATION,
+                        "unexpected message during COPY",
+                    )
+                    .into());
+                }
+            }
+        }
+    }
+
+    pub(super) async fn copy_out(&mut self, mut rows: Rows, columns: usize) -> Result<Outcome, Failure> {
+        self.wire.put(PgWireBackendMessage::CopyOutResponse(CopyOutResponse::new(
+            0,
+            columns as i16,
+            vec![0; columns],
+        )));
+        let mut sent = 0u64;
+        while let Some(row) = rows.next(&mut self.session.node, u64::MAX).await? {
+            put_message(&mut self.wire.out, b'd', |out| {
+                encode(&row, self.session.settings.bytea_output, out)
+            });
+            sent += 1;
+            self.make_room(true).await?;
+        }
+        self.wire.put(PgWireBackendMessage::CopyDone(CopyDone::new()));
+        Ok(Outcome::Done(format!("COPY {sent}")))
+    }
+}

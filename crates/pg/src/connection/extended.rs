@@ -1,0 +1,186 @@
+//! The extended query protocol: prepared statements and portals.
+
+use std::sync::Arc;
+
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::data::{NoData, ParameterDescription};
+use pgwire::messages::extendedquery::{
+    Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
+    TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT,
+};
+use pgwire::messages::response::{EmptyQueryResponse, TransactionStatus};
+
+use super::output::{described, tag_of};
+use super::{Connection, Failure, parsed};
+use crate::error::{SqlError, sqlstate};
+use crate::execute::Outcome;
+use crate::rows::Rows;
+use crate::session::{Prepared, Run, no_statement};
+use crate::statement::{Control, Statement};
+use crate::value::{Format, Value};
+
+/// A statement with its parameters, and how far it has run.
+pub(super) struct Portal {
+    /// `None` for an empty statement.
+    prepared: Option<Arc<Prepared>>,
+    parameters: Vec<Option<Value>>,
+    formats: Vec<Format>,
+    progress: Progress,
+}
+
+enum Progress {
+    Bound,
+    /// The remaining rows, and the command tag without their count.
+    Returning(Rows, &'static str),
+    Done,
+}
+
+impl Connection {
+    pub(super) async fn parse(&mut self, message: Parse, bytes: usize) -> Result<(), Failure> {
+        let name = message.name.unwrap_or_default();
+        if !name.is_empty() && self.session.statements.get(&name).is_some() {
+            return Err(
+                SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into()
+            );
+        }
+        let prepared = match &*parsed(&message.query)? {
+            [] => None,
+            [tree] => Some(Arc::new(self.session.prepare(tree, &message.type_oids).await?)),
+            _ => {
+                let why = "cannot insert multiple commands into a prepared statement";
+                return Err(SqlError::new(sqlstate::SYNTAX, why).into());
+            }
+        };
+        let bytes = bytes + prepared.as_ref().map_or(0, |prepared| prepared.bytes());
+        self.session.statements.put(name, bytes, prepared)?;
+        self.wire.put(PgWireBackendMessage::ParseComplete(ParseComplete::new()));
+        Ok(())
+    }
+
+    pub(super) fn bind(&mut self, message: Bind, bytes: usize) -> Result<(), Failure> {
+        let statement = message.statement_name.unwrap_or_default();
+        let prepared =
+            self.session.statements.get(&statement).ok_or_else(|| no_statement(&statement))?.clone();
+        if let Some(prepared) = &prepared {
+            self.session.check_not_failed_for(&prepared.statement)?;
+        }
+        let kinds = prepared.as_ref().map_or(&[][..], |prepared| &prepared.parameters);
+        if kinds.len() != message.parameters.len() {
+            let (given, needed) = (message.parameters.len(), kinds.len());
+            let why = format!(
+                "bind message supplies {given} parameters, but prepared statement \"{statement}\" requires {needed}"
+            );
+            return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why).into());
+        }
+        let mut parameters = Vec::with_capacity(kinds.len());
+        for (place, (kind, value)) in kinds.iter().zip(&message.parameters).enumerate() {
+            let format = Format::at(&message.parameter_format_codes, place)?;
+            parameters.push(value.as_ref().map(|value| Value::read(*kind, format, value)).transpose()?);
+        }
+        let columns = prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()).map_or(0, Vec::len);
+        let formats = (0..columns).map(|place| Format::at(&message.result_column_format_codes, place));
+        let formats = formats.collect::<Result<_, _>>()?;
+        let portal = Portal { prepared, parameters, formats, progress: Progress::Bound };
+        self.portals.put(message.portal_name.unwrap_or_default(), bytes, portal)?;
+        self.wire.put(PgWireBackendMessage::BindComplete(BindComplete::new()));
+        Ok(())
+    }
+
+    pub(super) fn describe(&mut self, message: &Describe) -> Result<(), Failure> {
+        let name = message.name.as_deref().unwrap_or_default();
+        let (prepared, formats) = match message.target_type {
+            TARGET_TYPE_BYTE_STATEMENT => {
+                let prepared = self.session.statements.get(name).ok_or_else(|| no_statement(name))?;
+                let types = prepared.as_ref().map_or_else(Vec::new, |prepared| prepared.types.clone());
+                self.wire.put(PgWireBackendMessage::ParameterDescription(ParameterDescription::new(types)));
+                (prepared, &[][..])
+            }
+            TARGET_TYPE_BYTE_PORTAL => {
+                let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
+                (&portal.prepared, &*portal.formats)
+            }
+            _ => return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "invalid DESCRIBE message").into()),
+        };
+        let description = match prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()) {
+            Some(columns) => described(columns, formats),
+            None => PgWireBackendMessage::NoData(NoData::new()),
+        };
+        self.wire.put(description);
+        Ok(())
+    }
+
+    pub(super) async fn execute(&mut self, message: &Execute) -> Result<(), Failure> {
+        let name = message.name.as_deref().unwrap_or_default();
+        let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
+        let Some(prepared) = portal.prepared.clone() else {
+            self.wire.put(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
+            return Ok(());
+        };
+        self.session.check_not_failed_for(&prepared.statement)?;
+        let progress = std::mem::replace(&mut portal.progress, Progress::Done);
+        let (arguments, formats) = (std::mem::take(&mut portal.parameters), portal.formats.clone());
+        let limit =
+            u64::try_from(message.max_rows).ok().filter(|rows| *rows > 0 && prepared.columns.is_some());
+        let (rows_max, mut is_last) = (limit.unwrap_or(u64::MAX), false);
+        let (mut rows, tag) = match progress {
+            Progress::Bound => {
+                let copied = self.copy_in(&prepared).await?;
+                is_last = self.session.status == TransactionStatus::Idle
+                    && matches!(prepared.statement, Statement::Table(_) | Statement::Ddl(_))
+                    && self.wire.sync_follows().await?;
+                let run =
+                    Run { prepared: &prepared, arguments: &arguments, copied: &copied, is_last, rows_max };
+                match self.run(run).await? {
+                    Outcome::Rows(rows, tag) => (rows, tag),
+                    Outcome::Done(tag) => {
+                        if matches!(
+                            prepared.statement,
+                            Statement::Control(Control::Commit | Control::Rollback)
+                        ) {
+                            self.portals.clear();
+                        }
+                        self.complete(tag);
+                        return Ok(());
+                    }
+                }
+            }
+            Progress::Returning(rows, tag) => {
+                self.session.node.start_statement(&self.session.settings);
+                (rows, tag)
+            }
+            Progress::Done => {
+                return Err(
+                    SqlError::new(sqlstate::WRONG_STATE, format!("portal \"{name}\" cannot be run")).into()
+                );
+            }
+        };
+        let sent = self.put_rows(&mut rows, tag, &formats, rows_max).await?;
+        // Before `Sync`, the statement may have committed already, and must not fail any more.
+        if sent < rows_max || is_last {
+            rows = Rows::default();
+        }
+        self.portals.hold(name, rows.bytes())?;
+        if sent < rows_max {
+            self.complete(tag_of(tag, sent));
+        } else {
+            self.wire.put(PgWireBackendMessage::PortalSuspended(PortalSuspended::new()));
+        }
+        if let Some(portal) = self.portals.get_mut(name) {
+            portal.progress = Progress::Returning(rows, tag);
+        }
+        Ok(())
+    }
+
+    pub(super) fn close(&mut self, message: &Close) {
+        let name = message.name.as_deref().unwrap_or_default();
+        match message.target_type {
+            TARGET_TYPE_BYTE_PORTAL => self.portals.remove(name),
+            _ => self.session.statements.remove(name),
+        }
+        self.wire.put(PgWireBackendMessage::CloseComplete(CloseComplete::new()));
+    }
+}
+
+fn no_portal(name: &str) -> SqlError {
+    SqlError::new(sqlstate::NO_PORTAL, format!("portal \"{name}\" does not exist"))
+}

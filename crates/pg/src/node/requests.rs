@@ -1,0 +1,204 @@
+//! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
+
+use headwater_protocol::commit::{Commit, Outcome};
+use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName, v2};
+
+use super::Node;
+use crate::error::{SqlError, sqlstate};
+use crate::settings::SynchronousCommit;
+use crate::table::{MARKERS, RESERVED, covers};
+
+/// Bounds the memory of a statement on many shards.
+const LISTED_MAX: usize = 1_000_000;
+
+/// What the node stores for a shard. `lsn` is that of its last change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum State {
+    Unwritten,
+    Live { lo: i64, head: i64, lsn: Lsn },
+    Deleted { head: i64, lsn: Lsn },
+}
+
+impl State {
+    fn of(info: &ShardInfo) -> State {
+        let (lo, head, lsn) = (number_of(info.lo), number_of(info.head), info.lsn);
+        if info.deleted { State::Deleted { head, lsn } } else { State::Live { lo, head, lsn } }
+    }
+
+    pub(crate) fn lsn(self) -> Lsn {
+        match self {
+            State::Unwritten => Lsn::ZERO,
+            State::Live { lsn, .. } | State::Deleted { lsn, .. } => lsn,
+        }
+    }
+
+    /// The head, or the last head of a deleted shard.
+    pub(crate) fn head(self) -> Option<i64> {
+        match self {
+            State::Unwritten => None,
+            State::Live { head, .. } | State::Deleted { head, .. } => Some(head),
+        }
+    }
+
+    /// The first and last seqno, if it has entries.
+    pub(crate) fn span(self) -> Option<(i64, i64)> {
+        if let State::Live { lo, head, .. } = self { Some((lo, head)) } else { None }
+    }
+}
+
+/// The seqno for a number that is not negative.
+pub(crate) fn seqno_of(number: i64) -> Seqno {
+    Seqno::new(number.cast_unsigned()).expect("the number is not negative")
+}
+
+pub(crate) fn number_of(seqno: Seqno) -> i64 {
+    seqno.get().cast_signed()
+}
+
+impl Node {
+    pub(crate) async fn head(
+        &mut self,
+        shard: &ShardName,
+        consistency: Consistency,
+    ) -> Result<Option<Entry>, SqlError> {
+        match self.ask(Request::Head { shard: shard.clone(), consistency }).await? {
+            Response::Head { entry, reflects } => {
+                self.is_rw = reflects.served == Served::Rw;
+                Ok(entry)
+            }
+            other => unreachable!("unexpected response to a head read: {other:?}"),
+        }
+    }
+
+    /// Returns entries, and whether more follow.
+    pub(crate) async fn scan(
+        &mut self,
+        shard: &ShardName,
+        from: i64,
+        limit: u64,
+        consistency: Consistency,
+    ) -> Result<(Vec<Entry>, bool), SqlError> {
+        let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
+        match self.ask(Request::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, consistency }).await? {
+            Response::Scan { entries, more, .. } => Ok((entries, more)),
+            other => unreachable!("unexpected response to a scan: {other:?}"),
+        }
+    }
+
+    /// Returns the shards' states, and the LSN at which the first [`HEADS_MAX`] of them were read.
+    pub(crate) async fn states(
+        &mut self,
+        mut shards: &[ShardName],
+        consistency: Consistency,
+    ) -> Result<(Vec<State>, Lsn), SqlError> {
+        let (mut states, mut first) = (Vec::with_capacity(shards.len()), None);
+        loop {
+            let batch;
+            (batch, shards) = shards.split_at(shards.len().min(HEADS_MAX));
+            let request = v2::Request::Heads { shards: batch.to_vec(), with_data: false, consistency };
+            let v2::Response::Heads { shards: found, reflects } = self.ask_v2(request).await? else {
+                unreachable!("unexpected response to a read of heads");
+            };
+            states.extend(found.iter().map(|info| info.as_ref().map_or(State::Unwritten, State::of)));
+            let first = *first.get_or_insert(reflects.lsn);
+            if shards.is_empty() {
+                return Ok((states, first));
+            }
+        }
+    }
+
+    /// Returns one page of shards, with tombstones; whether more follow; and its LSN.
+    pub(crate) async fn list_page(
+        &mut self,
+        prefix: &str,
+        after: String,
+        limit: u32,
+        consistency: Consistency,
+    ) -> Result<(Vec<ShardInfo>, bool, Lsn), SqlError> {
+        let request =
+            v2::Request::List { prefix: prefix.into(), after, limit, with_deleted: true, consistency };
+        match self.ask_v2(request).await? {
+            v2::Response::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
+            other => unreachable!("unexpected response to a listing: {other:?}"),
+        }
+    }
+
+    /// Lists all shards that the prefixes [cover](covers), with tombstones. Also returns the first page's LSN:
+    /// the listing is the state at that LSN unless it has a later one.
+    pub(crate) async fn list(
+        &mut self,
+        prefixes: &[String],
+        consistency: Consistency,
+    ) -> Result<(Vec<(ShardName, State)>, Lsn), SqlError> {
+        let (mut listed, mut first) = (Vec::new(), None);
+        for prefix in prefixes.iter().filter(|prefix| prefix.len() <= SHARD_NAME_BYTES_MAX) {
+            let mut next = Some(String::new());
+            while let Some(after) = next {
+                let consistency = first.map_or(consistency, Consistency::AtLeast);
+                let (page, more, lsn) = self.list_page(prefix, after, SHARDS_NAMES_MAX, consistency).await?;
+                first.get_or_insert(lsn);
+                next = page.last().filter(|_| more).map(|last| resume_after(prefix, last.name.as_str()));
+                let covered = page.iter().filter(|info| covers(prefix, info.name.as_str()));
+                listed.extend(covered.map(|info| (info.name.clone(), State::of(info))));
+                if listed.len() > LISTED_MAX {
+                    let why = format!("the statement covers more than {LISTED_MAX} shards and markers");
+                    return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Select a part with LIKE."));
+                }
+            }
+        }
+        Ok((listed, first.unwrap_or(self.lsn)))
+    }
+
+    pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
+        let mode = if commit.operations.is_empty() { None } else { self.commit_mode().await? };
+        match self.ask_v2(v2::Request::Commit { commit, mode }).await? {
+            v2::Response::Commit(outcome) => Ok(outcome),
+            other => unreachable!("unexpected response to a commit: {other:?}"),
+        }
+    }
+
+    /// Fails with 25006 if the node was an RO when last seen, and still is.
+    pub(crate) async fn check_writable(&mut self) -> Result<(), SqlError> {
+        if !self.is_rw {
+            let _ = self.commit(Commit::new()).await?;
+            self.is_rw = true;
+        }
+        Ok(())
+    }
+
+    /// The commit mode for `synchronous_commit`; `None` is the RW's default.
+    pub(crate) async fn commit_mode(&mut self) -> Result<Option<CommitMode>, SqlError> {
+        match self.synchronous_commit {
+            SynchronousCommit::On => Ok(None),
+            SynchronousCommit::Local => Ok(Some(CommitMode::Local)),
+            remote => {
+                remote_mode(remote, Box::pin(self.status()).await?.commit.unwrap_or_default()).map(Some)
+            }
+        }
+    }
+}
+
+/// The mode for `remote_write` or `remote_apply`. It is never weaker than the default.
+fn remote_mode(remote: SynchronousCommit, default: CommitMode) -> Result<CommitMode, SqlError> {
+    match (remote, default) {
+        (SynchronousCommit::RemoteApply, CommitMode::Flushed(_)) => Err(SqlError::unsupported(format!(
+            "synchronous_commit = remote_apply would weaken the node's commit mode \"{default}\""
+        ))
+        .hint("No commit mode waits for both flush and apply. Use synchronous_commit = on.")),
+        (SynchronousCommit::RemoteApply, _) => Ok(CommitMode::Applied(default.replicas().max(1))),
+        (_, CommitMode::Local) => Ok(CommitMode::Received(1)),
+        _ => Ok(default),
+    }
+}
+
+/// Where a listing continues after `last`. It skips the other tables that lie within the native table's range.
+fn resume_after(prefix: &str, last: &str) -> String {
+    if covers(prefix, last) {
+        return last.into();
+    }
+    let markers = if prefix.starts_with(MARKERS) { MARKERS } else { "" };
+    format!("{markers}{RESERVED}{}", char::MAX).max(last.into())
+}

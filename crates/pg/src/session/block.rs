@@ -1,0 +1,194 @@
+//! A session's transaction, explicit or implicit: its modes, its savepoints and its end.
+
+use std::sync::Arc;
+
+use pgwire::messages::response::TransactionStatus;
+
+use super::Session;
+use crate::error::{SqlError, sqlstate};
+use crate::settings::{Isolation, Settings};
+use crate::statement::Modes;
+use crate::table::NAME_BYTES_MAX;
+use crate::transaction::{Mark, Transaction};
+
+const SAVEPOINTS_MAX: usize = 10_000;
+
+/// There always is one. It starts when the previous one ends, with the defaults of that moment.
+pub(super) struct Block {
+    pub(super) transaction: Transaction,
+    pub(super) state: State,
+    /// Whether it has run a statement that fixes its modes.
+    pub(super) has_queried: bool,
+    /// What a rollback restores.
+    before: Arc<Settings>,
+    savepoints: Vec<Savepoint>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct State {
+    /// The level's name.
+    pub(super) isolation: &'static str,
+    pub(super) reads_only: bool,
+}
+
+struct Savepoint {
+    name: String,
+    mark: Mark,
+    state: State,
+    settings: Arc<Settings>,
+    lasting: Arc<Settings>,
+}
+
+impl Block {
+    pub(super) fn new(settings: &Arc<Settings>) -> Block {
+        Block {
+            transaction: Transaction::new(Isolation::of(settings.isolation)),
+            state: State { isolation: settings.isolation, reads_only: settings.reads_only },
+            has_queried: false,
+            before: settings.clone(),
+            savepoints: Vec::new(),
+        }
+    }
+
+    /// Takes the transaction's reads and writes, and leaves none.
+    pub(super) fn take(&mut self) -> Transaction {
+        let blank = Transaction::new(self.transaction.isolation);
+        std::mem::replace(&mut self.transaction, blank)
+    }
+
+    pub(super) fn set_modes(&mut self, modes: Modes) -> Result<(), SqlError> {
+        let too_late = |what: &str| {
+            SqlError::new(
+                sqlstate::ACTIVE_TRANSACTION,
+                format!("{what} must be set before any query or savepoint"),
+            )
+        };
+        let is_fixed = self.has_queried || !self.savepoints.is_empty();
+        if let Some(level) = modes.isolation.filter(|level| *level != self.state.isolation) {
+            if is_fixed {
+                return Err(too_late("the transaction isolation level"));
+            }
+            (self.state.isolation, self.transaction.isolation) = (level, Isolation::of(level));
+        }
+        if is_fixed && self.state.reads_only && modes.reads_only == Some(false) {
+            return Err(too_late("transaction read-write mode"));
+        }
+        self.state.reads_only = modes.reads_only.unwrap_or(self.state.reads_only);
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Ends the transaction. If the commit fails, it is rolled back.
+    pub(super) async fn commit(&mut self) -> Result<(), SqlError> {
+        if !self.block.transaction.is_blank() {
+            self.node.start_statement(&self.settings);
+            match Box::pin(self.block.take().commit(&mut self.node)).await {
+                Ok(warning) => warning.into_iter().for_each(|warning| self.note(warning)),
+                Err(error) => {
+                    self.roll_back();
+                    return Err(error);
+                }
+            }
+        }
+        self.begin_next();
+        Ok(())
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.lasting = self.block.before.clone();
+        self.begin_next();
+    }
+
+    fn begin_next(&mut self) {
+        self.settings = self.lasting.clone();
+        (self.block, self.status) = (Block::new(&self.settings), TransactionStatus::Idle);
+    }
+
+    /// Commits an implicit transaction: at `Sync`, or at the end of a simple query.
+    pub(crate) async fn end_implicit(&mut self) -> Result<(), SqlError> {
+        if self.status == TransactionStatus::Idle { self.commit().await } else { Ok(()) }
+    }
+
+    /// After an error, rolls back an implicit transaction, or marks an explicit one as failed.
+    pub(crate) fn fail(&mut self) {
+        self.node.cancel.forget();
+        match self.status {
+            TransactionStatus::Idle => self.roll_back(),
+            _ => self.status = TransactionStatus::Error,
+        }
+    }
+
+    pub(super) fn savepoint(&mut self, name: &str) -> Result<(), SqlError> {
+        self.check_explicit("SAVEPOINT")?;
+        if self.block.savepoints.len() >= SAVEPOINTS_MAX {
+            let why = format!("a transaction can have at most {SAVEPOINTS_MAX} savepoints");
+            return Err(
+                SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Release those that it no longer needs.")
+            );
+        }
+        let (settings, lasting) = (self.settings.clone(), self.lasting.clone());
+        let (mark, state) = (self.block.transaction.mark(), self.block.state);
+        self.block.savepoints.push(Savepoint {
+            name: shortened(name).into(),
+            mark,
+            state,
+            settings,
+            lasting,
+        });
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, name: &str) -> Result<(), SqlError> {
+        let index = self.find_savepoint("RELEASE SAVEPOINT", name)?;
+        self.block.state = self.block.savepoints[index].state;
+        self.block.savepoints.truncate(index);
+        Ok(())
+    }
+
+    pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), SqlError> {
+        let index = self.find_savepoint("ROLLBACK TO SAVEPOINT", name)?;
+        self.block.savepoints.truncate(index + 1);
+        let Savepoint { mark, state, settings, lasting, .. } = &self.block.savepoints[index];
+        self.block.transaction.roll_back_to(*mark);
+        (self.settings, self.lasting, self.block.state) = (settings.clone(), lasting.clone(), *state);
+        self.status = TransactionStatus::Transaction;
+        Ok(())
+    }
+
+    fn find_savepoint(&self, command: &str, name: &str) -> Result<usize, SqlError> {
+        self.check_explicit(command)?;
+        let index = self.block.savepoints.iter().rposition(|savepoint| savepoint.name == shortened(name));
+        index.ok_or_else(|| {
+            SqlError::new(sqlstate::NO_SAVEPOINT, format!("savepoint \"{name}\" does not exist"))
+        })
+    }
+
+    fn check_explicit(&self, command: &str) -> Result<(), SqlError> {
+        if self.status == TransactionStatus::Idle { Err(outside_block(command)) } else { Ok(()) }
+    }
+
+    /// Whether `BEGIN`, or a simple query with several statements, has opened a block.
+    pub(super) fn is_in_block(&self) -> bool {
+        self.status != TransactionStatus::Idle || self.is_in_batch
+    }
+
+    /// For commands that cannot be rolled back.
+    pub(super) fn check_no_block(&self, command: &str) -> Result<(), SqlError> {
+        if self.is_in_block() || !self.block.transaction.is_blank() {
+            let why = format!("{command} cannot run inside a transaction block");
+            return Err(SqlError::new(sqlstate::ACTIVE_TRANSACTION, why));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn outside_block(command: &str) -> SqlError {
+    SqlError::new(sqlstate::NO_TRANSACTION, format!("{command} can only be used in transaction blocks"))
+}
+
+/// An identifier, cut as PostgreSQL cuts it.
+fn shortened(name: &str) -> &str {
+    let end = (0..=NAME_BYTES_MAX).rev().find(|end| name.is_char_boundary(*end));
+    &name[..end.unwrap_or(0)]
+}

@@ -1,0 +1,109 @@
+//! Prepares a statement: finds its table and matches its tree.
+
+use std::sync::Arc;
+
+use headwater_protocol::Consistency;
+use pgwire::api::Type;
+use sqlparser::ast;
+
+use super::Session;
+use crate::error::SqlError;
+use crate::scalar::Scalar;
+use crate::statement::{self, Access, Statement, Target};
+use crate::table::{Table, TableName};
+use crate::value::Kind;
+
+/// A statement that was matched once and can run often.
+pub(crate) struct Prepared {
+    pub(crate) statement: Statement,
+    pub(crate) parameters: Vec<Kind>,
+    /// The types by which the client knows its parameters.
+    pub(crate) types: Vec<u32>,
+    /// Its table's name, and the definition that it was matched with. Each run resolves the name again.
+    pub(super) target: Option<(TableName, Arc<Table>)>,
+    /// The columns of its result, if it has one.
+    pub(crate) columns: Option<Vec<(String, Type)>>,
+}
+
+impl Prepared {
+    /// The memory that it takes beyond the size of its text.
+    pub(crate) fn bytes(&self) -> usize {
+        let rows = if let Statement::Table(Access::Insert(insert)) = &self.statement {
+            insert.rows.len()
+        } else {
+            0
+        };
+        rows * size_of::<[Scalar; 3]>()
+    }
+
+    /// For `COPY FROM`, the index and kind of each column in a line.
+    pub(crate) fn copied_columns(&self) -> Option<Vec<(usize, Kind)>> {
+        let (Statement::Table(Access::CopyIn(columns)), Some((_, table))) = (&self.statement, &self.target)
+        else {
+            return None;
+        };
+        Some(columns.iter().map(|column| (*column, table.shape.kinds()[*column])).collect())
+    }
+}
+
+impl Session {
+    /// `declared` has the types that the client gives the parameters.
+    pub(crate) async fn prepare(
+        &mut self,
+        tree: &ast::Statement,
+        declared: &[u32],
+    ) -> Result<Prepared, SqlError> {
+        if !matches!(tree, ast::Statement::Commit { .. } | ast::Statement::Rollback { .. }) {
+            self.check_not_failed()?;
+        }
+        self.node.start_statement(&self.settings);
+        let Some((name, writes)) = statement::target(tree)? else { return matched(tree, None, declared) };
+        // The native table's definition never changes, and running the statement finds out if it was dropped.
+        if self.block.transaction.is_blank()
+            && let Some(table) = self.cached_table(&name).filter(|table| table.prefix.is_empty())
+        {
+            return matched(tree, Some((name, table)), declared);
+        }
+        // An RO must be able to reject a write without its RW. The RW's own state is always current.
+        if writes
+            && !self.node.is_rw
+            && let Ok(table) = self.table(&name, Consistency::Eventual).await
+            && let Ok(prepared) = matched(tree, Some((name.clone(), table)), declared)
+        {
+            return Ok(prepared);
+        }
+        let level = match (self.node.is_rw, writes) {
+            (true, _) => Consistency::Eventual,
+            (false, true) => Consistency::Strong,
+            (false, false) => self.settings.consistency,
+        };
+        let table = self.table(&name, level).await?;
+        matched(tree, Some((name, table)), declared)
+    }
+
+    async fn table(&mut self, name: &TableName, level: Consistency) -> Result<Arc<Table>, SqlError> {
+        let catalog = self.block.transaction.catalog(self.node.load_catalog(level).await?)?;
+        Ok(catalog.locate(self.node.catalog.database(), name, &self.settings.search_path)?.table)
+    }
+
+    /// The table in the cached catalog, if a name can mean no other for as long as that table exists.
+    pub(super) fn cached_table(&self, name: &TableName) -> Option<Arc<Table>> {
+        let (cache, path) = (&self.node.catalog, &self.settings.search_path);
+        let (schema, table) = cache.newest.as_ref()?.find(cache.database(), name, path)?;
+        (cache.knows_database() && name.schemas(path).first() == Some(schema)).then(|| table.clone())
+    }
+}
+
+fn matched(
+    tree: &ast::Statement,
+    target: Option<(TableName, Arc<Table>)>,
+    declared: &[u32],
+) -> Result<Prepared, SqlError> {
+    let (statement, parameters) =
+        Statement::of(tree, target.as_ref().map(|(name, table)| Target { name, table }), declared)?;
+    let types = parameters.iter().enumerate().map(|(index, kind)| match declared.get(index) {
+        Some(&oid) if oid != 0 => oid,
+        _ => kind.to_type().oid(),
+    });
+    Ok(Prepared { types: types.collect(), columns: statement.columns(), statement, parameters, target })
+}

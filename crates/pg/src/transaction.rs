@@ -1,0 +1,155 @@
+//! An optimistic transaction: it buffers writes, records what they depend on, and ends in one atomic commit.
+//!
+//! The node keeps no old versions, but entries are immutable and a shard's seqnos never repeat. A shard's bounds
+//! at one LSN therefore identify its rows at that LSN: a later scan returns the same entries, or finds them gone.
+
+mod commit;
+mod pending;
+mod reads;
+
+pub(crate) use pending::{Edit, View};
+pub(crate) use reads::Group;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_protocol::commit::ITEM_BYTES;
+use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
+use headwater_protocol::{Lsn, ShardName};
+
+use crate::catalog::{Catalog, Change, Located};
+use crate::error::{SqlError, sqlstate};
+use crate::node::State;
+use crate::settings::Isolation;
+use pending::Pending;
+
+/// The buffer may exceed a commit's size by this much, so that an entry of the largest size fits with its name
+/// and marker. The exact limit is checked at the commit.
+pub(crate) const SLACK_BYTES: usize = 4 << 10;
+
+#[derive(Default)]
+pub(crate) struct Transaction {
+    pub(crate) isolation: Isolation,
+    /// Whether it ran `SELECT ... FOR UPDATE` or similar. Its later reads are validated even if it writes nothing.
+    pub(crate) has_locks: bool,
+    /// Every read shows the state at this LSN. Set from `REPEATABLE READ` up, unless there is only one statement.
+    snapshot: Option<Lsn>,
+    /// The first state in which each shard was read, under a snapshot or for validation.
+    seen: BTreeMap<ShardName, State>,
+    /// Prefixes whose shards at the snapshot are all in `seen`.
+    fully_seen: Vec<String>,
+    /// Prefixes that were read for validation, and at which LSN.
+    listed: BTreeMap<String, Lsn>,
+    /// The writes in order, each with the state that it was based on.
+    edits: Vec<(ShardName, State, Edit)>,
+    /// The net effect of `edits`.
+    pending: BTreeMap<ShardName, Pending>,
+    /// The size of `edits`.
+    bytes: usize,
+    changes: Vec<Change>,
+    /// The prefixes of dropped tables, and the LSN at which their shards were listed.
+    dropped: Vec<(String, Lsn)>,
+}
+
+/// A point to which the writes can be rolled back. Reads are never forgotten: the client has seen them.
+#[derive(Clone, Copy)]
+pub(crate) struct Mark {
+    edits: usize,
+    changes: usize,
+    dropped: usize,
+}
+
+impl Transaction {
+    pub(crate) fn new(isolation: Isolation) -> Transaction {
+        Transaction { isolation, ..Transaction::default() }
+    }
+
+    /// Whether no earlier statement affects the next one.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.snapshot.is_none() && !self.has_locks && self.edits.is_empty() && self.changes.is_empty()
+    }
+
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// Whether the commit requires that everything read is unchanged.
+    fn validates(&self) -> bool {
+        self.isolation == Isolation::Serializable || self.has_locks
+    }
+
+    /// Buffers a write to a shard that `view` shows. `bytes_max` is the size limit of a commit.
+    pub(crate) fn edit(&mut self, view: &mut View, edit: Edit, bytes_max: usize) -> Result<(), SqlError> {
+        if self.edits.len() >= COMMIT_OPERATIONS_MAX
+            || self.bytes + size(&view.shard, &edit) > bytes_max + SLACK_BYTES
+        {
+            return Err(too_large(bytes_max));
+        }
+        self.record(view.shard.clone(), view.stored, edit);
+        *view = self.pending[&view.shard].view(view.shard.clone(), view.stored);
+        Ok(())
+    }
+
+    fn record(&mut self, shard: ShardName, stored: State, edit: Edit) {
+        self.bytes += size(&shard, &edit);
+        self.pending.entry(shard.clone()).or_insert_with(|| Pending::new(stored)).apply(stored, &edit);
+        self.edits.push((shard, stored, edit));
+    }
+
+    /// The data of buffered entries, from [`View::buffered_from`] on.
+    pub(crate) fn buffered(&self, shard: &ShardName) -> &[Bytes] {
+        self.pending.get(shard).map_or(&[], Pending::appended)
+    }
+
+    pub(crate) fn change(&mut self, change: Change) -> Result<(), SqlError> {
+        if self.changes.len() >= COMMIT_OPERATIONS_MAX {
+            let why = format!("the transaction uses or changes more than {COMMIT_OPERATIONS_MAX} tables");
+            return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
+        }
+        self.changes.push(change);
+        Ok(())
+    }
+
+    /// Makes the transaction fail if another one drops the table.
+    pub(crate) fn depend_on(&mut self, table: &Located) -> Result<(), SqlError> {
+        // Only the uses after the last DDL count: the name may have meant another table before.
+        let mut uses = self.changes.iter().rev().map_while(|change| match change {
+            Change::Use(used) => Some(used),
+            _ => None,
+        });
+        if uses.any(|used| used == table) { Ok(()) } else { self.change(Change::Use(table.clone())) }
+    }
+
+    /// The catalog as this transaction sees it, given the newest committed one.
+    pub(crate) fn catalog(&self, mut catalog: Arc<Catalog>) -> Result<Arc<Catalog>, SqlError> {
+        let applied = self.changes.iter().try_for_each(|change| catalog.apply(change));
+        applied.map(|()| catalog).ok_or_else(|| SqlError::conflict("a table or schema that it uses"))
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        Mark { edits: self.edits.len(), changes: self.changes.len(), dropped: self.dropped.len() }
+    }
+
+    pub(crate) fn roll_back_to(&mut self, mark: Mark) {
+        self.changes.truncate(mark.changes);
+        self.dropped.truncate(mark.dropped);
+        if mark.edits < self.edits.len() {
+            let edits = std::mem::take(&mut self.edits);
+            (self.pending, self.bytes) = (BTreeMap::new(), 0);
+            for (shard, stored, edit) in edits.into_iter().take(mark.edits) {
+                self.record(shard, stored, edit);
+            }
+        }
+    }
+}
+
+fn size(shard: &ShardName, edit: &Edit) -> usize {
+    ITEM_BYTES + shard.as_str().len() + if let Edit::Append(_, data) = edit { data.len() } else { 0 }
+}
+
+pub(crate) fn too_large(bytes_max: usize) -> SqlError {
+    SqlError::new(sqlstate::LIMIT_EXCEEDED, "the transaction is too large for one atomic commit")
+        .detail(format!("The limits are {COMMIT_OPERATIONS_MAX} operations and {bytes_max} bytes (entry_bytes_max)."))
+        .hint("Split it. Load a large table in sorted parts, and delete its shards in parts before dropping it.")
+}

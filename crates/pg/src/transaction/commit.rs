@@ -1,0 +1,133 @@
+//! Turns a transaction into one atomic commit.
+
+use std::sync::Arc;
+
+use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
+use headwater_protocol::text::Name;
+use headwater_protocol::{Consistency, Seqno};
+
+use super::{Transaction, too_large};
+use crate::catalog::{self, Change, format};
+use crate::error::{Cause, SqlError};
+use crate::node::Node;
+use crate::table::MARKERS;
+
+/// How often a commit is rebuilt after concurrent changes that do not affect it.
+const ATTEMPTS_MAX: usize = 100;
+
+impl Transaction {
+    /// Commits, or fails with nothing written; only 40003 leaves the outcome unknown. Returns a warning, if any.
+    pub(crate) async fn commit(mut self, node: &mut Node) -> Result<Option<SqlError>, SqlError> {
+        let has_ddl = self.changes.iter().any(|change| !matches!(change, Change::Use(_)));
+        // Without writes, the transaction serializes at its snapshot.
+        if self.pending.is_empty() && !has_ddl && !self.has_locks {
+            return Ok(None);
+        }
+        let mut warning = None;
+        for _ in 0..ATTEMPTS_MAX {
+            let mut commit = self.read_conditions();
+            let strict = commit.conditions.len();
+            self.add_writes(&mut commit, node, warning.is_none())?;
+            let can_omit_marker = is_first_write_with_marker(&commit);
+            let bytes_max = node.shared.entry_bytes_max;
+            let result = match commit.check(bytes_max) {
+                Ok(()) => node.commit(commit).await,
+                Err(_) => Err(too_large(bytes_max).cause(Cause::Unwritable)),
+            };
+            match result {
+                Ok(Outcome::Committed { .. }) => return Ok(warning),
+                Ok(Outcome::Conflict { condition, .. }) if (condition as usize) < strict => {
+                    let conditions = self.read_conditions().conditions;
+                    let read = &conditions[condition as usize];
+                    let what = if matches!(read, Condition::Version { .. }) { "" } else { "a " };
+                    let prefix = if what.is_empty() { "" } else { "with the prefix " };
+                    return Err(SqlError::conflict(format_args!(
+                        "{what}shard {prefix}\"{}\"",
+                        Name(read.name())
+                    )));
+                }
+                Ok(outcome) => self.rebase(node, Consistency::AtLeast(outcome.lsn())).await?,
+                // Release 0.1.0 accepted this statement and stored no marker.
+                Err(error) if error.cause == Cause::Unwritable && can_omit_marker => {
+                    warning = Some(SqlError::marker_not_stored(&error.message));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(SqlError::conflict("a shard that it deletes from"))
+    }
+
+    /// The conditions whose failure ends the transaction.
+    fn read_conditions(&self) -> Commit {
+        let mut commit = Commit::new();
+        let prefixes = self.listed.iter().chain(self.dropped.iter().map(|(prefix, since)| (prefix, since)));
+        for (prefix, since) in prefixes.filter(|(prefix, _)| prefix.len() <= SHARD_NAME_BYTES_MAX) {
+            commit.conditions.push(Condition::PrefixUnchanged { prefix: prefix.clone(), since: *since });
+        }
+        // Under a snapshot all reads have one LSN, so a prefix's condition implies those of its shards.
+        let is_implied =
+            |name: &str| self.snapshot.is_some() && self.listed.keys().any(|prefix| name.starts_with(prefix));
+        for (shard, state) in
+            self.seen.iter().filter(|(shard, _)| self.validates() && !is_implied(shard.as_str()))
+        {
+            commit.conditions.push(Condition::Version { shard: shard.clone(), lsn: state.lsn() });
+        }
+        commit
+    }
+
+    fn add_writes(&self, commit: &mut Commit, node: &Node, with_markers: bool) -> Result<(), SqlError> {
+        for (shard, pending) in &self.pending {
+            if !self.validates() || !self.seen.contains_key(shard) {
+                commit.conditions.push(pending.condition(shard));
+            }
+            if with_markers || !shard.as_str().starts_with(MARKERS) {
+                pending.operations(shard, &mut commit.operations);
+            }
+        }
+        let stored = node.catalog.newest.clone().unwrap_or_default();
+        let catalog = self.catalog(Arc::clone(&stored))?;
+        commit.conditions.push(node.catalog.condition());
+        if Arc::ptr_eq(&catalog, &stored) || catalog == stored {
+            return Ok(());
+        }
+        let (data, is_format_2) = format::encode(&catalog);
+        let (shard, next) = (&*catalog::SHARD, node.catalog.version().and_then(Seqno::next));
+        // Format 2 is written with a truncate that removes something. Such a commit needs log format 2, so the RW
+        // rejects it while any member could not read the catalog.
+        if is_format_2 && next.is_none() {
+            commit
+                .operations
+                .push(Operation::Append { shard: shard.clone(), data: format::encode(&stored).0 });
+        }
+        commit.operations.push(Operation::Append { shard: shard.clone(), data });
+        if let Some(cut) = next.or(Seqno::ZERO.next()).filter(|_| is_format_2) {
+            commit.operations.push(Operation::Truncate { shard: shard.clone(), cut });
+        }
+        Ok(())
+    }
+
+    /// Rereads the catalog and the written shards. Fails if the writes no longer fit.
+    async fn rebase(&mut self, node: &mut Node, level: Consistency) -> Result<(), SqlError> {
+        self.catalog(node.load_catalog(level).await?)?;
+        let shards: Vec<_> = self.pending.keys().cloned().collect();
+        let (states, _) = node.states(&shards, level).await?;
+        for ((shard, pending), state) in self.pending.iter_mut().zip(states) {
+            if !pending.fits(state) {
+                return Err(SqlError::conflict(format_args!("shard {}", Name(shard.as_str()))));
+            }
+            pending.stored = state;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the commit only creates one shard and its marker.
+fn is_first_write_with_marker(commit: &Commit) -> bool {
+    let [Operation::Begin { shard: a, .. }, Operation::Begin { shard: b, .. }] = &*commit.operations else {
+        return false;
+    };
+    [(a, b), (b, a)]
+        .iter()
+        .any(|(marker, shard)| marker.as_str().strip_prefix(MARKERS) == Some(shard.as_str()))
+}
