@@ -6,6 +6,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use headwater_node::{Counters, Stop, Timer, lease_clock_us};
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::status::FailoverStatus;
@@ -152,16 +153,16 @@ impl State {
 
     /// Keeps a list of the nodes that keep a log, unless this node has it or a later one: by these the next RW can be found, with this one gone
     /// (E5), and whoever promotes sees who is missing (E4).
-    pub(crate) fn learn_members(&self, members: Members) -> Result<(), FileError> {
+    pub(crate) fn learn_members(&self, members: WithFormats<Members>) -> Result<(), FileError> {
         let _learning = self.learning.lock();
-        if members.version() <= self.seeds.lock().members().version() {
+        if members.value.version() <= self.seeds.lock().members().version() {
             return Ok(());
         }
         // On disk first: a list that this node says it has must be there after a restart.
         if let Some(dir) = &self.dir {
-            dir.set_members(&members)?;
+            dir.set_members_with_formats(&members)?;
         }
-        self.seeds.lock().learn(members);
+        self.seeds.lock().learn(members.value);
         Ok(())
     }
 

@@ -117,7 +117,7 @@ pub fn reign(
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
     let writer = Arc::new(Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max));
     let commit = new_commit(config, &wal, &log, &writer, &table_region);
-    let members = open_members(host, config, &wal, &commit.replicas)?;
+    let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;
     let archive =
         archive.map(|archive| Arc::new(Keeper::new(archive, wal.clone(), host.common.archive_every)));
@@ -233,15 +233,16 @@ fn open_members(
     host: &Host,
     config: &Config,
     wal: &Wal,
-    replicas: &Arc<Replicas>,
+    commit: &Commit,
 ) -> Result<Arc<Members>, ReignError> {
     let dir = wal.dir();
     let (name, address) = (host.common.name.clone(), host.address.clone());
     let own = Member { node: dir.node(), name, address, counts: false };
     let (needed, before) = (config.commit.replicas(), dir.commit()?);
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
+    let (replicas, gate) = (commit.replicas.clone(), commit.writer.gate.clone());
     let members =
-        Members::open(dir.clone(), own, wal.history(), replicas.clone(), needed.into(), is_same_mode)?;
+        Members::open(dir.clone(), own, wal.history(), replicas, gate, needed.into(), is_same_mode)?;
     // Persist the mode last. Otherwise a crash in between would hide a mode change from the next start.
     dir.set_commit(config.commit).map_err(OpenError::from)?;
     Ok(Arc::new(members))

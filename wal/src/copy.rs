@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_protocol::formats::FIRST;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_sync::atomic::{AtomicU64, Ordering};
 use headwater_sync::thread::{self, JoinHandle};
@@ -43,6 +44,8 @@ struct Stretch {
     ring_bytes: u64,
     words: Vec<u64>,
     last: LastRecord,
+    /// The newest log format among its records.
+    format: u32,
 }
 
 #[derive(Default)]
@@ -139,16 +142,23 @@ impl LogCopy {
 
     /// Queues the next record, with its words as they appear in the log.
     pub fn push(&self, received: &Received, header: &[u64], body: &[u64]) {
-        self.queue(received, Some(&received.record), header, body);
+        self.queue(received, Some(&received.record), FIRST, header, body);
     }
 
     /// Like [`LogCopy::push`], for a record of any format.
     pub fn push_v2(&self, received: &Received<RecordV2>, header: &[u64], body: &[u64]) {
         let record = if let RecordV2::V1(record) = &received.record { Some(record) } else { None };
-        self.queue(received, record, header, body);
+        self.queue(received, record, received.record.format(), header, body);
     }
 
-    fn queue<R>(&self, received: &Received<R>, record: Option<&Record>, header: &[u64], body: &[u64]) {
+    fn queue<R>(
+        &self,
+        received: &Received<R>,
+        record: Option<&Record>,
+        format: u32,
+        header: &[u64],
+        body: &[u64],
+    ) {
         let mut waiting = self.shared.waiting.lock();
         let before = waiting.bytes;
         waiting.bytes += size_of_val(header) + size_of_val(body);
@@ -165,12 +175,14 @@ impl LogCopy {
                 ring_bytes: starts.unwrap_or_default(),
                 words: Vec::new(),
                 last: received.last_record(),
+                format,
             });
         }
         if let Some(stretch) = waiting.stretches.back_mut() {
             stretch.words.extend_from_slice(header);
             stretch.words.extend_from_slice(body);
             stretch.last = received.last_record();
+            stretch.format = stretch.format.max(format);
         }
         drop(waiting);
         if wakes {
@@ -280,6 +292,10 @@ impl Writer {
         let Stretch { at, words, last, .. } = stretch;
         let until = at.advance(size_of_val(&words[..]) as u64);
         debug_assert!(self.end <= *at && until == last.lsn, "{} {at} {until}", self.end);
+        if stretch.format > FIRST {
+            let raise = || self.dir.raise_format(stretch.format);
+            retry(self.dir.health(), &self.gives_up, FileError::is_shortage, raise)?;
+        }
         let (mut at, mut words) = (*at, &words[..]);
         if stretch.ring_bytes > 0 {
             // The epoch's first file has its first record when it gets its name, and the epoch before ends with its last byte.
@@ -362,7 +378,14 @@ mod tests {
     #[test]
     fn an_awaited_record_skips_the_batch_window() {
         let last = LastRecord::default();
-        let stretch = Stretch { at: Lsn::ZERO, epoch: Epoch::new(1), ring_bytes: 0, words: vec![7], last };
+        let stretch = Stretch {
+            at: Lsn::ZERO,
+            epoch: Epoch::new(1),
+            ring_bytes: 0,
+            words: vec![7],
+            last,
+            format: FIRST,
+        };
         let waiting = Mutex::new(Waiting { stretches: [stretch].into(), ..Waiting::default() });
         let shared = Arc::new(Shared { waiting, changed: Condvar::new(), persisted: AtomicU64::new(0) });
         let copy = LogCopy { shared: shared.clone(), thread: None };

@@ -4,17 +4,19 @@
 //! | --- | --- |
 //! | `<first LSN>.wal` | a log segment (`segment.rs`) |
 //! | `lock` | locked by the process that has the directory open |
-//! | `node` | the node id, generated when the directory was empty |
+//! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
 //! | `pledge` | the node's promise, JSON |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
 //! | `log.origin` | where the log starts after such a checkpoint |
 //! | `log.copied` | how much of an RO's log is durable (`copy.rs`) |
-//! | `members` | the member list, JSON |
+//! | `members` | the member list and the members' log formats, JSON |
 //! | `commit` | the cluster's default commit mode, JSON |
 //! | `<why>-<n>/` | quarantined files |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
+
+mod node_file;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -22,6 +24,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Lsn};
@@ -32,12 +35,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use self::node_file::NodeFile;
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
-use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, remove_if_there, sync_dir};
+use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, sync_dir};
 
-const NODE_FILE: &str = "node";
 const PLEDGE_FILE: &str = "pledge";
 const MEMBERS_FILE: &str = "members";
 const COMMIT_FILE: &str = "commit";
@@ -47,7 +50,8 @@ const ORIGIN_FILE: &str = "log.origin";
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    node: Mutex<Uuid>,
+    /// Changes only under `writing`.
+    node: Mutex<NodeFile>,
     locked: Instant,
     /// Held by whoever writes one of the small files: each is written beside its place first, and two would do that in the same file. And by who reads
     /// one: what was to be written before then is there.
@@ -82,7 +86,7 @@ impl DataDir {
         for folder in files_with(path, &[MOVING])? {
             move_log(path, &folder)?;
         }
-        let node = Mutex::new(node_id(path)?);
+        let node = Mutex::new(NodeFile::read_or_create(path)?);
         Ok(DataDir {
             path: path.to_owned(),
             node,
@@ -105,15 +109,34 @@ impl DataDir {
 
     /// The node id. An epoch's start records it for the epoch's RW.
     pub fn node(&self) -> Uuid {
-        *self.node.lock()
+        self.node.lock().id
+    }
+
+    /// The log format that a program must read to open this directory.
+    pub fn format(&self) -> u32 {
+        self.node.lock().format
+    }
+
+    /// Durably bars programs that do not read `format`. Call it before the first such record is written here.
+    pub fn raise_format(&self, format: u32) -> Result<(), FileError> {
+        if self.format() < format {
+            self.change_node_file(|node| node.format = node.format.max(format))?;
+        }
+        Ok(())
+    }
+
+    fn change_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<NodeFile, FileError> {
+        let _writing = self.writing.lock();
+        let mut node = *self.node.lock();
+        change(&mut node);
+        node.write(&self.path)?;
+        *self.node.lock() = node;
+        Ok(node)
     }
 
     /// Gives the node a new id, durably, and keeps its files: it may lack what was acknowledged under the old one (F3).
     pub fn renew_node_id(&self) -> Result<Uuid, FileError> {
-        let (_writing, renewed) = (self.writing.lock(), Uuid::new_v4());
-        write_node_id(&self.path, renewed)?;
-        *self.node.lock() = renewed;
-        Ok(renewed)
+        Ok(self.change_node_file(|node| node.id = Uuid::new_v4())?.id)
     }
 
     /// When the directory was locked. No earlier process has used it since.
@@ -138,6 +161,16 @@ impl DataDir {
 
     /// Persists the member list.
     pub fn set_members(&self, members: &Members) -> Result<(), FileError> {
+        self.write_json(MEMBERS_FILE, members)
+    }
+
+    /// The member list and the log formats that were stored with it.
+    pub fn members_with_formats(&self) -> Result<WithFormats<Members>, OpenError> {
+        self.read_json(MEMBERS_FILE)
+    }
+
+    /// Persists the member list and its members' log formats.
+    pub fn set_members_with_formats(&self, members: &WithFormats<Members>) -> Result<(), FileError> {
         self.write_json(MEMBERS_FILE, members)
     }
 
@@ -215,21 +248,22 @@ impl DataDir {
         let folder = self.path.join(format!("{why}-{number}.{MOVING}"));
         fs::create_dir(&folder).map_err(FileError::of("create", &folder))?;
         sync_dir(&self.path)?;
-        let mut node = self.node.lock();
+        let (_writing, mut node) = (self.writing.lock(), self.node.lock());
         let folder = move_log(&self.path, &folder)?;
-        *node = node_id(&self.path)?;
+        *node = NodeFile::read_or_create(&self.path)?;
         Ok(Some(folder))
     }
 }
 
 /// Moves everything of the log in `dir` into a folder there, from wherever that was interrupted, and takes [`MOVING`] off the folder's name.
 fn move_log(dir: &Path, folder: &Path) -> Result<PathBuf, OpenError> {
-    if read_node_id(folder)?.is_none()
-        && let Some(node) = read_node_id(dir)?
+    if NodeFile::read(folder)?.is_none()
+        && let Some(node) = NodeFile::read(dir)?
     {
-        write_node_id(folder, node)?;
+        node.write(folder)?;
     }
-    write_node_id(dir, Uuid::new_v4())?;
+    // Every version completes an interrupted move before it reads the log, so the format can be reset already.
+    NodeFile::new(Uuid::new_v4()).write(dir)?;
     for file in files_of_log(dir)? {
         let name = file.file_name().unwrap_or_default();
         fs::rename(&file, folder.join(name)).map_err(FileError::of("quarantine", &file))?;
@@ -268,37 +302,9 @@ fn files_with(dir: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, FileError
     Ok(files)
 }
 
-/// The node's id; drawn, and durable, where the node begins: with another one it would not know that it reigned last.
-fn node_id(dir: &Path) -> Result<Uuid, OpenError> {
-    if let Some(node) = read_node_id(dir)? {
-        return Ok(node);
-    }
-    let path = dir.join(NODE_FILE);
-    // Left by a first start that was interrupted: it is of no log.
-    remove_if_there(&path.with_extension(UNNAMED))?;
-    if !files_of_log(dir)?.is_empty() {
-        return Err(OpenError::SmallFile { file: path, what: "it is missing, but the directory has a log" });
-    }
-    let node = Uuid::new_v4();
-    write_node_id(dir, node)?;
-    Ok(node)
-}
-
-fn write_node_id(dir: &Path, node: Uuid) -> Result<(), FileError> {
-    write_durably(&dir.join(NODE_FILE), format!("{node}\n").as_bytes())
-}
-
-/// The id of the node that lives in a data directory; none if none does.
+/// The node id in a data directory, if it has one.
 pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
-    let path = dir.join(NODE_FILE);
-    match fs::read(&path) {
-        Ok(text) => match Uuid::try_parse_ascii(text.trim_ascii()) {
-            Ok(node) => Ok(Some(node)),
-            Err(_) => Err(OpenError::SmallFile { file: path, what: "it does not contain a node id" }),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(FileError::of("read", &path)(error).into()),
-    }
+    Ok(NodeFile::read(dir)?.map(|node| node.id))
 }
 
 /// Writes a small file, whole or not at all.
@@ -339,8 +345,8 @@ mod tests {
             let aside = dir.join("diverged-1");
             fs::create_dir(aside.with_extension(MOVING)).unwrap();
             if moved > 0 {
-                write_node_id(&aside.with_extension(MOVING), node).unwrap();
-                write_node_id(dir, Uuid::new_v4()).unwrap();
+                NodeFile::new(node).write(&aside.with_extension(MOVING)).unwrap();
+                NodeFile::new(Uuid::new_v4()).write(dir).unwrap();
             }
             for file in &files[..moved] {
                 fs::rename(dir.join(file), aside.with_extension(MOVING).join(file)).unwrap();

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_protocol::formats::Formats;
 use headwater_protocol::regions::{log, region};
 use headwater_protocol::replication::{Attach, SILENT_LEASES, STEP_MAX, Stand, ToRw, Transport, Welcome};
 use headwater_rdma::verbs::{self, Route, Side};
@@ -70,6 +71,15 @@ impl Better {
 
 /// Makes one attempt to attach to the RW.
 pub fn attach(peer: &Peer, stand: Stand, choice: Choice) -> Result<Attached, AttachError> {
+    Ok(attach_with_formats(peer, stand, choice)?.0)
+}
+
+/// Like [`attach`], and also returns the log formats of the members in the RW's welcome.
+pub fn attach_with_formats(
+    peer: &Peer,
+    stand: Stand,
+    choice: Choice,
+) -> Result<(Attached, Formats), AttachError> {
     let first = by_tcp(peer)?;
     let (mut why, mut better) = (Vec::new(), Vec::new());
     let wanted: &[Transport] = match choice {
@@ -84,8 +94,11 @@ pub fn attach(peer: &Peer, stand: Stand, choice: Choice) -> Result<Attached, Att
             _ => by_verbs(peer, &first.welcome, stand, &why.join("; ")),
         };
         match tried {
-            Ok((link, log_region, welcome, keeps)) => {
-                return Ok(Attached { link, log_region, welcome, keeps, why: why.join("; "), better });
+            Ok((link, log_region, welcome, formats, keeps)) => {
+                return Ok((
+                    Attached { link, log_region, welcome, keeps, why: why.join("; "), better },
+                    formats,
+                ));
             }
             // It is the history or the cluster that does not fit, and it will not by another transport either.
             Err(Not::Now(error @ AttachError::Refused { .. })) => return Err(error),
@@ -106,11 +119,11 @@ pub fn attach(peer: &Peer, stand: Stand, choice: Choice) -> Result<Attached, Att
     let mut conversation = if better.is_empty() { first } else { by_tcp(peer)? };
     let (log_region, exports) = own_region(&conversation.welcome)?;
     let (token, keeps) = conversation.ask_for(attach_by(Transport::Tcp, stand, &why))?;
-    let conversation::Conversation { address, stream, welcome } = conversation;
+    let conversation::Conversation { address, stream, welcome, formats } = conversation;
     let second = join(peer, token)?;
     let silence_max = welcome.lease() * SILENT_LEASES;
     let link = tcp::link(second, stream, exports, silence_max).map_err(AttachError::io(&address))?;
-    Ok(Attached { link, log_region, welcome, keeps, why, better })
+    Ok((Attached { link, log_region, welcome, keeps, why, better }, formats))
 }
 
 /// Why not by one transport.
@@ -138,7 +151,7 @@ impl From<Not> for AttachError {
     }
 }
 
-type Up = (Arc<dyn Link>, Arc<Region>, Welcome, bool);
+type Up = (Arc<dyn Link>, Arc<Region>, Welcome, Formats, bool);
 
 fn by_shm(peer: &Peer, welcome: &Welcome, stand: Stand) -> Result<Up, Not> {
     let socket = shm_socket(welcome)?;
@@ -146,7 +159,7 @@ fn by_shm(peer: &Peer, welcome: &Welcome, stand: Stand) -> Result<Up, Not> {
     let (log_region, exports) = own_region(&conversation.welcome)?;
     let (_, keeps) = conversation.ask_for(attach_by(Transport::Shm, stand, ""))?;
     let link = shm::link(conversation.stream, exports, STEP_MAX).map_err(AttachError::link(socket))?;
-    Ok((link, log_region, conversation.welcome, keeps))
+    Ok((link, log_region, conversation.welcome, conversation.formats, keeps))
 }
 
 /// The socket by which an RO on the RW's host reaches it, or why there is none.
@@ -168,7 +181,7 @@ fn by_verbs(peer: &Peer, welcome: &Welcome, stand: Stand, why: &str) -> Result<U
     let side = Side::Connecting(route, token.into_bytes());
     let link = verbs::link(side, conversation.stream, exports, silence_max)
         .map_err(AttachError::link(&conversation.address))?;
-    Ok((link, log_region, conversation.welcome, keeps))
+    Ok((link, log_region, conversation.welcome, conversation.formats, keeps))
 }
 
 /// A way to one of the RW's RDMA addresses, or why there is none.

@@ -6,9 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use headwater_protocol::Epoch;
+use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
 use headwater_protocol::replication::{Hello, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
 use headwater_security::{Identity, Wire, greet_blocking};
+use serde::Serialize;
 use uuid::Uuid;
 
 use crate::Peer;
@@ -23,6 +25,8 @@ pub(crate) struct Conversation<S> {
     pub(crate) address: String,
     pub(crate) stream: S,
     pub(crate) welcome: Welcome,
+    /// The log formats of the members in `welcome`.
+    pub(crate) formats: Formats,
 }
 
 impl<S: Read + Write> Conversation<S> {
@@ -32,7 +36,9 @@ impl<S: Read + Write> Conversation<S> {
         hello: &Hello,
         at_least: Epoch,
     ) -> Result<Conversation<S>, AttachError> {
-        match ask(&mut stream, address, &ToRw::Hello(hello.clone()))? {
+        let hello = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
+        let WithFormats { value: response, formats, .. } = ask(&mut stream, address, &hello)?;
+        match response {
             ToRo::Welcome(welcome) => {
                 let layout = layout(&welcome).validate().err().map(|error| error.to_string());
                 let epoch = welcome.epoch().map(|epoch| epoch.epoch).unwrap_or_default();
@@ -40,7 +46,9 @@ impl<S: Read + Write> Conversation<S> {
                     None if epoch < at_least => {
                         Err(AttachError::Deposed { address: address.to_owned(), epoch, at_least })
                     }
-                    None => Ok(Conversation { address: address.to_owned(), stream, welcome: *welcome }),
+                    None => {
+                        Ok(Conversation { address: address.to_owned(), stream, welcome: *welcome, formats })
+                    }
                     Some(what) => Err(AttachError::Nonsense { address: address.to_owned(), what }),
                 }
             }
@@ -50,12 +58,12 @@ impl<S: Read + Write> Conversation<S> {
 
     /// Asks for something else.
     pub(crate) fn ask(&mut self, what: &ToRw) -> Result<ToRo, AttachError> {
-        ask(&mut self.stream, &self.address, what)
+        Ok(ask(&mut self.stream, &self.address, what)?.value)
     }
 
     /// Asks for a link, and gives the token that names it, and whether what was received may be kept.
     pub(crate) fn ask_for(&mut self, what: ToRw) -> Result<(Uuid, bool), AttachError> {
-        match ask(&mut self.stream, &self.address, &what)? {
+        match self.ask(&what)? {
             ToRo::Attached { token, keeps } => Ok((token, keeps)),
             _ => Err(AttachError::Unexpected { address: self.address.clone() }),
         }
@@ -104,11 +112,15 @@ fn dial(address: &str, identity: &Identity) -> Result<Wire, AttachError> {
     Err(io(failure))
 }
 
-fn ask(stream: &mut (impl Read + Write), address: &str, message: &ToRw) -> Result<ToRo, AttachError> {
+fn ask(
+    stream: &mut (impl Read + Write),
+    address: &str,
+    message: &impl Serialize,
+) -> Result<WithFormats<ToRo>, AttachError> {
     let io = AttachError::io(address);
     send(stream, message).map_err(&io)?;
     match receive(stream).map_err(&io)? {
-        ToRo::Refused { refusal, message, rw } => {
+        WithFormats { value: ToRo::Refused { refusal, message, rw }, .. } => {
             Err(AttachError::Refused { address: address.to_owned(), refusal, message, rw })
         }
         answer => Ok(answer),

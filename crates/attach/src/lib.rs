@@ -11,7 +11,7 @@ mod choose;
 mod probe;
 
 pub use checkpoint::{Partial, discard, fetch_checkpoint, look};
-pub use choose::{Attached, Better, Choice, attach, layout};
+pub use choose::{Attached, Better, Choice, attach, attach_with_formats, layout};
 pub use error::AttachError;
 pub use probe::probe;
 

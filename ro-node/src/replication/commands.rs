@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::{Epoch, EpochStart, Error, Lsn};
@@ -20,16 +21,21 @@ const COPIED_MAX: Duration = Duration::from_millis(2500);
 
 impl State {
     /// Carries out an order. An error: it is not carried out, and nothing has changed.
-    pub(crate) async fn execute(self: Arc<State>, order: Order) -> Result<Obeyed, Error> {
-        match order {
+    pub(crate) async fn execute(self: Arc<State>, order: WithFormats<Order>) -> Result<Obeyed, Error> {
+        match order.value {
             Order::StandDown(_) => Err(refused("this node is an RO, and cannot step down")),
             Order::Pledge(pledge) => self.pledge(pledge).await,
             Order::Release(pledge) => self.release(pledge).await,
             Order::Forget { .. } => Err(refused("this node is an RO; send the command to the RW")),
-            Order::Members(members) => self.learn(members).await,
+            Order::Members(members) => self.learn(WithFormats::new(members, order.formats)).await,
             Order::Reign { pledge, handed_out, members } => {
                 let state = self.clone();
-                on_disk(move || state.learn_members(members)).await?;
+                on_disk(move || {
+                    // A promotion's list has no formats, so this node keeps those that it knows.
+                    let stored = state.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
+                    state.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
+                })
+                .await?;
                 let mut copying = self.copying.subscribe();
                 if timeout(COPIED_MAX, copying.wait_for(|copying| !copying)).await.is_err() {
                     return Err(refused("this node has not flushed its log yet: its disk is full or slow"));
@@ -103,8 +109,8 @@ impl State {
         on_disk(move || dir.set_pledge(pledge)).await
     }
 
-    async fn learn(self: Arc<State>, members: Members) -> Result<Obeyed, Error> {
-        let epoch = members.epoch;
+    async fn learn(self: Arc<State>, members: WithFormats<Members>) -> Result<Obeyed, Error> {
+        let epoch = members.value.epoch;
         let follows = || match *self.control.following.borrow() {
             (Some(following), stand) if following == epoch => Ok(Obeyed { received: stand.received }),
             _ => Err(refused(format!("this node does not follow epoch {epoch}"))),

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Attached, Choice, Peer, attach, layout, look};
+use headwater_attach::{AttachError, Attached, Choice, Peer, attach_with_formats, layout, look};
 use headwater_node::{EXIT_DISK_FAILED, Stop};
+use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Stand, Welcome};
 use headwater_protocol::{LastRecord, Lsn};
@@ -142,8 +143,8 @@ impl FollowerTask {
                 held = begun.unwrap_or(held);
                 self.state.control.rests(held.stand());
             }
-            match attach(&peer, held.stand(), self.transport) {
-                Ok(attached) => {
+            match attach_with_formats(&peer, held.stand(), self.transport) {
+                Ok((attached, formats)) => {
                     (ever, retry, ask_another) = (true, RETRY.0, false);
                     rw.clone_from(&peer.rw);
                     said.clear();
@@ -151,7 +152,7 @@ impl FollowerTask {
                     let in_vain = left_for_better && !attached.better.is_empty();
                     better_retry =
                         if in_vain { (better_retry * 2).min(BETTER_RETRY.1) } else { BETTER_RETRY.0 };
-                    if !self.adopt_history(&peer, &attached, &held)? {
+                    if !self.adopt_history(&peer, &attached, formats, &held)? {
                         attached.link.close();
                         continue;
                     }
@@ -230,7 +231,13 @@ impl FollowerTask {
     }
 
     /// Takes over the RW's history, commit mode and member list. False if this link cannot be followed.
-    fn adopt_history(&self, peer: &Peer, attached: &Attached, held: &Held) -> Result<bool, FollowError> {
+    fn adopt_history(
+        &self,
+        peer: &Peer,
+        attached: &Attached,
+        formats: Formats,
+        held: &Held,
+    ) -> Result<bool, FollowError> {
         if let Err(divergence) = self.check_whole(held, attached) {
             attached.link.close();
             return self.resynchronize(peer, divergence).map(|()| false);
@@ -240,7 +247,8 @@ impl FollowerTask {
         if !self.state.control.follows(history.epoch()) {
             return Ok(false);
         }
-        match self.state.learn_commit(*commit).and_then(|()| self.state.learn_members(members.clone())) {
+        let members = WithFormats::new(members.clone(), formats);
+        match self.state.learn_commit(*commit).and_then(|()| self.state.learn_members(members)) {
             Err(error) if error.is_shortage() => {
                 self.state.control.rests(held.stand());
                 wait_for_room(&self.state, &error);

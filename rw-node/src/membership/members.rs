@@ -5,12 +5,15 @@
 //! An RO's own list contains all earlier members, because the RW persists the list before it accepts the RO.
 //! The list also records which members count. A restarted RW reuses that information. A promoted RW uses the
 //! last list it received, which never counts too many.
+//!
+//! Each member's log format is stored and distributed with the list, so it is known while the member is down.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use headwater_failover::membership::{counted, enroll, missing_confirmations};
 use headwater_protocol::History;
+use headwater_protocol::formats::{Formats, NEWEST, WithFormats};
 use headwater_protocol::replication::{Hello, Member, Members as List};
 use headwater_wal::{DataDir, FileError, OpenError};
 use parking_lot::Mutex;
@@ -18,6 +21,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::membership::format_gate::FormatGate;
 use crate::replication::replicas::Replicas;
 
 /// Log filters match this name, so it does not follow the module path.
@@ -30,6 +34,7 @@ const MEMBERS_MAX: usize = 64;
 pub(crate) struct Members {
     dir: Arc<DataDir>,
     replicas: Arc<Replicas>,
+    gate: Arc<FormatGate>,
     /// ROs that a write waits for by default: *k*.
     needed: usize,
     inner: Mutex<Inner>,
@@ -41,6 +46,8 @@ pub(crate) struct Members {
 
 struct Inner {
     list: List,
+    /// Of the members on `list`. A change takes a new revision.
+    formats: Formats,
     /// The revision that each has on disk, as far as it has said so in this reign.
     known: HashMap<Uuid, u64>,
 }
@@ -64,10 +71,12 @@ impl Members {
         own: Member,
         history: &History,
         replicas: Arc<Replicas>,
+        gate: Arc<FormatGate>,
         needed: usize,
         is_same_mode: bool,
     ) -> Result<Members, OpenError> {
-        let List { epoch: before, mut nodes, .. } = dir.members()?;
+        let WithFormats { value: List { epoch: before, mut nodes, .. }, formats, .. } =
+            dir.members_with_formats()?;
         let own = Member { counts: nodes.is_empty(), ..own };
         nodes.iter_mut().for_each(|member| member.counts &= is_same_mode);
         // It has written the list that this one goes on with.
@@ -75,10 +84,10 @@ impl Members {
         let author = author.filter(|_| nodes.iter().any(|member| member.node == own.node));
         enroll(&mut nodes, own);
         let epoch = history.epoch();
-        let inner = Inner { list: List { epoch, ..List::default() }, known: HashMap::new() };
+        let inner = Inner { list: List { epoch, ..List::default() }, formats, known: HashMap::new() };
         let (inner, changing, news) = (Mutex::new(inner), Mutex::default(), Notify::new());
-        let members = Members { dir, replicas, needed, inner, changing, news };
-        members.change(|_, list| {
+        let members = Members { dir, replicas, gate, needed, inner, changing, news };
+        members.change(Some((members.dir.node(), NEWEST)), |_, list| {
             *list = nodes;
             true
         })?;
@@ -92,25 +101,36 @@ impl Members {
         self.inner.lock().list.clone()
     }
 
-    /// One says hello. Gives the list that it is to keep, with itself in it if it keeps a log. An error: it cannot be written down, and is to come again;
-    /// one that is on the list already can follow meanwhile.
-    pub(crate) fn join(&self, hello: &Hello) -> Result<List, FileError> {
+    /// The list as it is sent to ROs.
+    pub(crate) fn list_with_formats(&self) -> WithFormats<List> {
+        let inner = self.inner.lock();
+        WithFormats::new(inner.list.clone(), inner.formats.clone())
+    }
+
+    /// An RO that reads up to `format` says hello. Returns the list that it must persist, which includes it if it
+    /// keeps a log. Fails if the list cannot be persisted, except that a member may still follow while the disk is full.
+    pub(crate) fn join(&self, hello: &Hello, format: u32) -> Result<WithFormats<List>, FileError> {
         let member = Member {
             node: hello.node,
             name: hello.name.clone(),
             address: hello.address.clone(),
             counts: false,
         };
-        let joins = |_: &Inner, nodes: &mut Vec<Member>| {
+        let joins = |inner: &Inner, nodes: &mut Vec<Member>| {
             // F3: the entry of an id names the copy that is attached.
             let is_taken = self.replicas.rival(hello.node, &hello.name, &hello.address).is_some();
-            hello.keeps_log && !is_taken && enroll(nodes, member) && nodes.len() <= MEMBERS_MAX
+            let has_other_format = inner.formats.of(hello.node) != format;
+            hello.keeps_log
+                && !is_taken
+                && (enroll(nodes, member) || has_other_format)
+                && nodes.len() <= MEMBERS_MAX
         };
-        let joined = self.change(joins);
-        let list = self.list();
+        let joined = self.change(Some((hello.node, format)), joins);
+        let list = self.list_with_formats();
         match joined {
             Err(error)
-                if !error.is_shortage() || list.nodes.iter().all(|member| member.node != hello.node) =>
+                if !error.is_shortage()
+                    || list.value.nodes.iter().all(|member| member.node != hello.node) =>
             {
                 Err(error)
             }
@@ -134,7 +154,7 @@ impl Members {
                 return false;
             }
         }
-        let counted = self.change(|inner, nodes| {
+        let counted = self.change(None, |inner, nodes| {
             nodes.iter_mut().for_each(|member| member.counts = true);
             all_may_count(inner)
         });
@@ -203,28 +223,40 @@ impl Members {
 
     /// Takes a node off the list, durably. False, and nothing is changed, if it has come back since it was expected to be gone.
     pub(crate) fn forget(&self, node: Uuid) -> Result<bool, FileError> {
-        self.change(|inner, nodes| {
+        self.change(None, |inner, nodes| {
             nodes.retain(|member| member.node != node);
             !inner.known.contains_key(&node) && !self.replicas.has(node)
         })
     }
 
-    /// Has the list changed, durably, if `change` says so; gives what it says.
-    fn change(&self, change: impl FnOnce(&Inner, &mut Vec<Member>) -> bool) -> Result<bool, FileError> {
+    /// Persists the changed list if `change` returns true, and returns that value. `reported` is a member's current
+    /// log format.
+    fn change(
+        &self,
+        reported: Option<(Uuid, u32)>,
+        change: impl FnOnce(&Inner, &mut Vec<Member>) -> bool,
+    ) -> Result<bool, FileError> {
         let _changing = self.changing.lock();
-        let list = {
+        let stored = {
             let inner = self.inner.lock();
             let List { epoch, revision, mut nodes } = inner.list.clone();
             if !change(&inner, &mut nodes) {
                 return Ok(false);
             }
-            List { epoch, revision: revision + 1, nodes }
+            let format = |&Member { node, .. }: &Member| {
+                reported.filter(|(reporter, _)| *reporter == node).unwrap_or((node, inner.formats.of(node)))
+            };
+            let formats = nodes.iter().map(format).collect();
+            WithFormats::new(List { epoch, revision: revision + 1, nodes }, formats)
         };
-        self.dir.set_members(&list)?;
+        self.dir.set_members_with_formats(&stored)?;
+        let WithFormats { value: list, formats, .. } = stored;
+        let is_old = |member: &&Member| formats.of(member.node) < NEWEST;
+        self.gate.set_old_members(list.nodes.iter().filter(is_old).cloned().collect());
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
         self.replicas.count(counted(&list, self.dir.node()).collect());
-        inner.list = list;
+        (inner.list, inner.formats) = (list, formats);
         self.news.notify_one();
         Ok(true)
     }

@@ -11,8 +11,10 @@ use headwater_client::{ClientError, Connection};
 use headwater_failover::NodeView;
 use headwater_failover::serving::{Reconcile, reconcile};
 use headwater_node::Stop;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::replication::Member;
+use headwater_protocol::request::Request;
 use tokio::time::{Interval, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
@@ -44,14 +46,16 @@ async fn distribute_member_list(rw: &Arc<Rw>) {
             _ = every.tick() => {}
             () = rw.attacher.members.news() => {}
         }
-        let (list, untold) = (rw.attacher.members.list(), rw.attacher.members.untold());
-        let order = Order::Members(list.clone());
+        let WithFormats { value: list, formats, .. } = rw.attacher.members.list_with_formats();
+        let (revision, untold) = (list.revision, rw.attacher.members.untold());
+        let order = WithFormats::new(Order::Members(list), formats);
         let tell = async |member: &Member| {
             let connection = Connection::open_as(&rw.identity, &member.address, ANSWER_MAX).await?;
-            connection.order(&order, ANSWER_MAX).await
+            let json = serde_json::to_vec(&order).unwrap_or_default();
+            connection.call(Request::Order(json.into()), ANSWER_MAX).await
         };
         join_all(untold.iter().map(async |member| match tell(member).await {
-            Ok(_) => learnt(rw.clone(), member.node, list.revision).await,
+            Ok(_) => learnt(rw.clone(), member.node, revision).await,
             Err(error) => debug!(
                 target: LOG_TARGET, member = member.name, %error,
                 "cannot send the member list"

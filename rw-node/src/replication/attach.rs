@@ -1,6 +1,8 @@
 //! The replication handshake: identifies an RO, checks that its history is a prefix of the RW's (E1), and
 //! sets up the transport.
 
+mod checks;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,23 +12,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use headwater_failover::membership::Claim;
-use headwater_node::{ACCEPT_PAUSE, Stop, lease_clock_us};
+use headwater_node::{ACCEPT_PAUSE, Stop};
+use headwater_protocol::Lsn;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::{PROBE_WORDS, progress, region};
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Transport, Welcome, receive, send,
 };
-use headwater_protocol::text::Name;
-use headwater_protocol::{LastRecord, Lsn};
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
-use headwater_wal::{OpenError, ReadError, Wal, checkpoint};
+use headwater_wal::{OpenError, Wal, checkpoint};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::lease::leader::Holds;
+use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
 use crate::replication::rdma_listener::RdmaListener;
 use crate::replication::replicas::Replica;
@@ -183,7 +185,8 @@ impl Attacher {
 
     fn converse(self: &Arc<Self>, mut stream: Stream) -> Result<(), AttachError> {
         stream.patience(Some(STEP_MAX))?;
-        let hello = match receive(&mut stream)? {
+        let WithFormats { value: first, formats, .. } = receive(&mut stream)?;
+        let hello = match first {
             ToRw::Hello(hello) => hello,
             ToRw::Join { token } => {
                 let Stream::Tcp(stream) = stream else { return Err(AttachError::JoinsNothing) };
@@ -196,6 +199,9 @@ impl Attacher {
         if let Some((refusal, message)) = self.stranger(&hello).or_else(|| self.duplicate(&hello)) {
             return self.refuse(&mut stream, refusal, message);
         }
+        let format = formats.of(hello.node);
+        // Held until the member list has recorded the format. Without a log, the peer may only be probing.
+        let _joining = if hello.keeps_log { self.admit(&mut stream, &hello, format)? } else { None };
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
         if pledged > ours && self.pledged.fetch_max(pledged.get(), Ordering::Relaxed) < pledged.get() {
             warn!(
@@ -206,10 +212,11 @@ impl Attacher {
             );
         }
         let mut welcome = self.welcome.clone();
-        welcome.members = self.members.join(&hello).map_err(io::Error::other)?;
+        let list = self.members.join(&hello, format).map_err(io::Error::other)?;
+        welcome.members = list.value;
         let welcomed = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        send(&mut stream, &ToRo::Welcome(Box::new(welcome)))?;
+        send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), list.formats))?;
         // It makes its ring now, which can have many GiB. One that only looked hangs up.
         stream.patience(Some(RING_MAX))?;
         let attach = receive(&mut stream);
@@ -217,7 +224,10 @@ impl Attacher {
         let attach = match attach {
             Ok(ToRw::Attach(attach)) => attach,
             Ok(ToRw::Probe { transport }) => return self.probe(stream, transport),
-            Ok(ToRw::Checkpoint { from, have }) => return self.give_checkpoint(&hello, stream, from, have),
+            Ok(ToRw::Checkpoint { from, have }) => {
+                let _reader = self.admit(&mut stream, &hello, format)?;
+                return self.give_checkpoint(&hello, stream, from, have);
+            }
             Ok(_) => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
             // It only looked: the conversation goes on elsewhere.
             Err(error)
@@ -227,6 +237,7 @@ impl Attacher {
             }
             Err(error) => return Err(error.into()),
         };
+        let reader = self.admit(&mut stream, &hello, format)?;
         let (applied, history) = (&attach.stand.applied, self.wal.history());
         let diverged = self.diverged(applied)?;
         // After that: what it looked for may have been recycled just then.
@@ -265,10 +276,25 @@ impl Attacher {
         ];
         let silence_max = self.welcome.lease() * SILENT_LEASES;
         let link = self.link(stream, attach.transport, keeps, exports, silence_max)?;
-        self.ship(hello.clone(), welcomed, attach, start, link, progress_region)?;
+        let shipper = self.shipper(hello.clone(), welcomed, attach, start, link, progress_region);
+        self.commit.replicas.add(shipper.replica.clone(), move || {
+            shipper.run(start);
+            drop(reader);
+        })?;
         // A copy with the same id may have replaced this node's entry during the handshake. Now none can (F3).
-        self.members.join(&hello).map_err(io::Error::other)?;
+        self.members.join(&hello, format).map_err(io::Error::other)?;
         Ok(())
+    }
+
+    /// Refuses an RO that cannot read the log's format.
+    fn admit(
+        &self,
+        stream: &mut Stream,
+        hello: &Hello,
+        format: u32,
+    ) -> Result<Option<OldReader>, AttachError> {
+        let admitted = self.commit.writer.gate.admit(hello, format);
+        admitted.or_else(|message| self.refuse(stream, Refusal::Invalid, message).map(|()| None))
     }
 
     /// Makes the link over which the peer goes on.
@@ -357,7 +383,7 @@ impl Attacher {
         }
     }
 
-    fn ship(
+    fn shipper(
         &self,
         hello: Hello,
         welcomed: u64,
@@ -365,7 +391,7 @@ impl Attacher {
         start: Lsn,
         link: Arc<dyn Link>,
         progress: Arc<Region>,
-    ) -> io::Result<()> {
+    ) -> Shipper {
         let replica = Arc::new(Replica {
             node: hello.node,
             name: hello.name,
@@ -380,8 +406,8 @@ impl Attacher {
             heard: Mutex::new(Instant::now()),
             claims: Mutex::default(),
         });
-        let shipper = Shipper {
-            replica: replica.clone(),
+        Shipper {
+            replica,
             wal: self.wal.clone(),
             commit: self.commit.clone(),
             members: self.members.clone(),
@@ -389,86 +415,12 @@ impl Attacher {
             stop: self.stop.clone(),
             closing: self.closing.clone(),
             holds: self.holds.clone(),
-        };
-        self.commit.replicas.add(replica, move || shipper.run(start))
+        }
     }
 
     fn refuse(&self, stream: &mut Stream, refusal: Refusal, message: String) -> Result<(), AttachError> {
         send(stream, &ToRo::Refused { refusal, message: message.clone(), rw: String::new() })?;
         Err(AttachError::Refused(refusal, message))
-    }
-
-    /// Why whoever says hello is not one of ours.
-    fn stranger(&self, hello: &Hello) -> Option<(Refusal, String)> {
-        let ours = &self.welcome;
-        if self.stop.is_stopped() {
-            return Some((Refusal::Stopping, "the RW is stopping".into()));
-        }
-        if hello.cluster != ours.cluster {
-            let message = format!("this is cluster {}, not {}", Name(&ours.cluster), Name(&hello.cluster));
-            return Some((Refusal::OtherCluster, message));
-        }
-        if hello.cluster_id.is_some_and(|id| id != ours.cluster_id) {
-            let message = format!(
-                "this is another cluster named {}: its id is {}, but the RO's data belongs to {}",
-                Name(&ours.cluster),
-                ours.cluster_id,
-                hello.cluster_id.unwrap_or_default()
-            );
-            return Some((Refusal::OtherCluster, message));
-        }
-        None
-    }
-
-    /// F3. Refuses an id that this RW or an attached RO has.
-    fn duplicate(&self, hello: &Hello) -> Option<(Refusal, String)> {
-        let (node, ours) = (hello.node, &self.welcome);
-        let both = |name: &str, address: &str| {
-            format!("{} at {} has the node id {node} of {name} at {address}", hello.name, hello.address)
-        };
-        if node == ours.node {
-            return Some((Refusal::Itself, both(&ours.name, &ours.address)));
-        }
-        let rival = self.commit.replicas.rival(node, &hello.name, &hello.address)?;
-        let claim = rival.claims.lock().claim(lease_clock_us(), rival.word(progress::CLOCK_ECHO));
-        // ROs of every version retry after `Stopping`.
-        let refusal = if claim == Claim::Duplicate { Refusal::Itself } else { Refusal::Stopping };
-        Some((refusal, both(&rival.name, &rival.address)))
-    }
-
-    /// Where the RO's history is no prefix of ours (E1, E2), exactly; none if it is one.
-    fn diverged(&self, applied: &LastRecord) -> io::Result<Option<String>> {
-        // Whether or not its bytes are there still, what comes after it may say that it was there.
-        let is_continued = || self.wal.history().continues(applied) || self.wal.continues(applied);
-        if applied.lsn == Lsn::ZERO || is_continued() {
-            return Ok(None);
-        }
-        let at = format!("LSN {} of epoch {}", applied.lsn, applied.epoch);
-        if applied.lsn > self.wal.appended() {
-            return Ok(Some(format!(
-                "the RO's last record ends at {at}, the RW's log at {}",
-                self.wal.appended()
-            )));
-        }
-        Ok(match self.wal.record_at_v2(applied.start) {
-            // It says nothing about the history, and must not make either side give up its log.
-            Err(ReadError::Io(error)) if applied.start >= self.wal.oldest() => {
-                return Err(io::Error::other(error));
-            }
-            Ok(record)
-                if record.end == applied.lsn
-                    && record.epoch == applied.epoch
-                    && record.chain == applied.chain =>
-            {
-                None
-            }
-            Ok(record) => Some(format!(
-                "the RO's last record ends at {at} with checksum {:016x}; the RW's record that begins at {} ends at {} in \
-                 epoch {} with checksum {:016x}",
-                applied.chain, applied.start, record.end, record.epoch, record.chain
-            )),
-            Err(error) => Some(format!("the RO's last record ends at {at}; the RW has none there: {error}")),
-        })
     }
 }
 

@@ -16,6 +16,7 @@ use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 
+use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
 
 /// A shard's interval as decided, when that is ahead of what is visible.
@@ -127,6 +128,7 @@ impl Decided {
 pub(crate) struct Writer {
     /// What the records in flight wait for from ROs.
     pub(crate) awaited: Arc<Awaited>,
+    pub(crate) gate: Arc<FormatGate>,
     log: Arc<ShardLog>,
     in_flight_max: usize,
     entry_bytes_max: usize,
@@ -148,8 +150,16 @@ impl Writer {
         in_flight_max: usize,
         entry_bytes_max: usize,
     ) -> Writer {
+        let gate = FormatGate::new(appender.wal().dir().clone(), log.format());
         let state = State { appender, tentative: HashMap::new(), in_flight: VecDeque::new(), refuses: false };
-        Writer { awaited: Arc::default(), log, in_flight_max, entry_bytes_max, state: Mutex::new(state) }
+        Writer {
+            awaited: Arc::default(),
+            gate,
+            log,
+            in_flight_max,
+            entry_bytes_max,
+            state: Mutex::new(state),
+        }
     }
 
     /// Appends `data` iff `expected` is the head.

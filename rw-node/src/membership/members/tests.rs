@@ -64,7 +64,7 @@ impl Life {
 
     /// It attaches, or hears what is new, and has the whole log then.
     fn follow(&mut self, node: usize, hears_of_members: bool) {
-        let list = self.members.join(&hello(&self.dirs, node)).unwrap();
+        let list = self.members.join(&hello(&self.dirs, node), NEWEST).unwrap().value;
         self.keep(node, &list);
         self.members.learnt(self.dirs[node].node(), list.revision);
         if hears_of_members {
@@ -157,7 +157,8 @@ fn reign(dirs: &[Arc<DataDir>], history: &mut History, rw: usize, needed: usize)
     history.0.push(EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node });
     let Hello { name, address, .. } = hello(dirs, rw);
     let own = Member { node, name, address, counts: false };
-    Members::open(dirs[rw].clone(), own, history, Arc::default(), needed, true).unwrap()
+    let gate = FormatGate::new(dirs[rw].clone(), NEWEST);
+    Members::open(dirs[rw].clone(), own, history, Arc::default(), gate, needed, true).unwrap()
 }
 
 #[test]
@@ -219,7 +220,7 @@ fn f3_a_copy_does_not_replace_the_entry_of_an_attached_ro() {
     let ro = life.members.replicas.add_fake(false);
     let copy = Hello { node: ro.node, ..hello(&life.dirs, 1) };
     let original = Hello { name: ro.name.clone(), address: ro.address.clone(), ..copy.clone() };
-    let list = life.members.join(&original).unwrap();
-    assert_eq!(list.nodes.len(), 2);
-    assert_eq!(life.members.join(&copy).unwrap(), list);
+    let list = life.members.join(&original, NEWEST).unwrap();
+    assert_eq!(list.value.nodes.len(), 2);
+    assert_eq!(life.members.join(&copy, NEWEST).unwrap(), list);
 }

@@ -1,0 +1,102 @@
+//! The file `node`: a line with the node id and, after format 1, a line such as `log format 2`.
+//!
+//! Version 0.1.0 would cut a record of an unknown kind as a torn tail. It reads this file before any other, and
+//! exits if it holds more than an id.
+
+use std::path::Path;
+use std::{fs, io};
+
+use headwater_protocol::formats::{FIRST, NEWEST};
+use uuid::Uuid;
+
+use super::{files_of_log, write_durably};
+use crate::error::{FileError, OpenError};
+use crate::segment::{UNNAMED, remove_if_there};
+
+const NAME: &str = "node";
+const FORMAT_PREFIX: &str = "\nlog format ";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeFile {
+    pub(super) id: Uuid,
+    /// No record in the directory's segments has a later format.
+    pub(super) format: u32,
+}
+
+impl NodeFile {
+    pub(super) fn new(id: Uuid) -> NodeFile {
+        NodeFile { id, format: FIRST }
+    }
+
+    /// Creates the file only in a directory without a log: under a new id, a node would not know that it was the RW.
+    pub(super) fn read_or_create(dir: &Path) -> Result<NodeFile, OpenError> {
+        if let Some(node) = NodeFile::read(dir)? {
+            return Ok(node);
+        }
+        let file = dir.join(NAME);
+        // An interrupted first start leaves this file, which is not part of a log.
+        remove_if_there(&file.with_extension(UNNAMED))?;
+        if !files_of_log(dir)?.is_empty() {
+            return Err(OpenError::SmallFile { file, what: "it is missing, but the directory has a log" });
+        }
+        let node = NodeFile::new(Uuid::new_v4());
+        node.write(dir)?;
+        Ok(node)
+    }
+
+    pub(super) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
+        let file = dir.join(NAME);
+        match fs::read(&file).map(|text| NodeFile::parse(&text)) {
+            Ok(Some(node)) if node.format <= NEWEST => Ok(Some(node)),
+            Ok(Some(node)) => Err(OpenError::Version { file, found: node.format, known: NEWEST }),
+            Ok(None) => Err(OpenError::SmallFile { file, what: "it does not contain a node id" }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(FileError::of("read", &file)(error).into()),
+        }
+    }
+
+    fn parse(text: &[u8]) -> Option<NodeFile> {
+        let text = std::str::from_utf8(text.trim_ascii()).ok()?;
+        match text.split_once(FORMAT_PREFIX) {
+            Some((id, format)) => Some(NodeFile { id: id.parse().ok()?, format: format.parse().ok()? }),
+            None => text.parse().ok().map(NodeFile::new),
+        }
+    }
+
+    pub(super) fn write(self, dir: &Path) -> Result<(), FileError> {
+        let text = match self {
+            NodeFile { id, format: FIRST } => format!("{id}\n"),
+            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n"),
+        };
+        write_durably(&dir.join(NAME), text.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DataDir;
+
+    #[test]
+    fn the_format_survives_a_new_id_and_moves_with_a_quarantined_log() {
+        let files = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(files.path()).unwrap();
+        dir.raise_format(NEWEST).unwrap();
+        let id = dir.renew_node_id().unwrap();
+        drop(dir);
+        let dir = DataDir::open(files.path()).unwrap();
+        assert_eq!((dir.node(), dir.format()), (id, NEWEST));
+
+        fs::write(files.path().join("0.wal"), "").unwrap();
+        let quarantine = dir.set_aside("diverged").unwrap().unwrap();
+        assert_eq!((NodeFile::read(&quarantine).unwrap().unwrap().format, dir.format()), (NEWEST, FIRST));
+    }
+
+    #[test]
+    fn a_later_format_is_refused() {
+        let files = tempfile::tempdir().unwrap();
+        NodeFile { id: Uuid::nil(), format: NEWEST + 1 }.write(files.path()).unwrap();
+        let error = DataDir::open(files.path()).unwrap_err();
+        assert!(matches!(error, OpenError::Version { known: NEWEST, .. }), "{error}");
+    }
+}
