@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 /// The one frame in `bytes`.
-fn only(mut bytes: BytesMut) -> Frame {
+pub(crate) fn only(mut bytes: BytesMut) -> Frame {
     let frame = split(&mut bytes, FRAME_BYTES_MAX).unwrap().unwrap();
     assert!(bytes.is_empty());
     frame
@@ -25,14 +25,14 @@ fn decode_request(bytes: BytesMut) -> Result<RequestFrame, Malformed> {
 }
 
 /// The frame's bytes with its length word made to fit.
-fn fit(mut bytes: BytesMut) -> BytesMut {
+pub(crate) fn fit(mut bytes: BytesMut) -> BytesMut {
     let length = u32::try_from(bytes.len() - 4).unwrap();
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     bytes
 }
 
 /// Bytes of length word, kind and id.
-const FIXED_BYTES: usize = 13;
+pub(crate) const FIXED_BYTES: usize = 13;
 
 proptest! {
     #[test]

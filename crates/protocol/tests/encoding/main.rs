@@ -7,4 +7,5 @@ mod common;
 mod frames;
 mod outgoing;
 mod replication;
+mod v2;
 mod words;

@@ -24,7 +24,7 @@ fn pattern(hex: &str) -> Vec<Option<u8>> {
     pairs.map(|pair| (pair != "..").then(|| u8::from_str_radix(pair, 16).unwrap())).collect()
 }
 
-fn bytes(hex: &str) -> BytesMut {
+pub(crate) fn bytes(hex: &str) -> BytesMut {
     pattern(hex).into_iter().map(Option::unwrap).collect()
 }
 
@@ -134,7 +134,7 @@ async fn a_lease_holder_serves_a_protocol_1_session() {
     assert_eq!(ro.status().await.served["lease"], 3);
 }
 
-fn replay(node: &Node, session: &str) {
+pub(crate) fn replay(node: &Node, session: &str) {
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     for line in fixture_lines(session) {

@@ -1,5 +1,6 @@
 //! The JSON messages of protocol 1: the replication handshake, control commands and node status.
 
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::replication::{ToRo, ToRw};
 use headwater_protocol::status::NodeStatus;
@@ -7,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::support::fixture_lines;
+use crate::support::{fixture_lines, fixture_value};
 
 /// Whether `new` equals `old` except for additional fields, which the release ignores.
 fn extends(new: &Value, old: &Value) -> bool {
@@ -38,6 +39,25 @@ fn every_message_decodes_and_encodes() {
             "obeyed" => round_trip::<Obeyed>(json),
             "status" => round_trip::<NodeStatus>(json),
             other => panic!("unknown message type {other}"),
+        }
+    }
+}
+
+#[test]
+fn the_field_formats_is_optional_and_version_1_ignores_it() {
+    fn check<M: Serialize + DeserializeOwned>(new: &str, old: &str) {
+        let json = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+        round_trip::<WithFormats<M>>(new);
+        assert!(serde_json::from_str::<WithFormats<M>>(old).unwrap().formats.is_empty());
+        assert_eq!(serde_json::to_value(serde_json::from_str::<M>(new).unwrap()).unwrap(), json(old));
+    }
+    for line in fixture_lines("messages-2.txt") {
+        let (name, new) = line.split_once(' ').unwrap();
+        let old = fixture_value("messages.txt", name);
+        match name.split('/').next().unwrap() {
+            "to-rw" => check::<ToRw>(new, &old),
+            "to-ro" => check::<ToRo>(new, &old),
+            _ => check::<Order>(new, &old),
         }
     }
 }

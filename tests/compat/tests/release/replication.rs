@@ -36,7 +36,7 @@ const RING: u64 = 512;
 const RO_REGIONS: &[[u64; 2]] = &[[LOG | WRITABLE, RING + 32_768]];
 const RW_REGIONS: &[[u64; 2]] = &[[TIMESTAMPS | READABLE, 10 + 16 + 32], [PROGRESS | WRITABLE, 512]];
 
-fn message(name: &str) -> Value {
+pub(crate) fn message(name: &str) -> Value {
     serde_json::from_str(&fixture_value("messages.txt", name)).unwrap()
 }
 
@@ -45,13 +45,13 @@ fn to_bytes(words: &[u64]) -> Vec<u8> {
 }
 
 /// One of the two connections of a link, and the words that the node has written through it.
-struct Peer {
+pub(crate) struct Peer {
     stream: TcpStream,
     memory: BTreeMap<u64, u64>,
 }
 
 impl Peer {
-    fn new(mut stream: TcpStream) -> Peer {
+    pub(crate) fn new(mut stream: TcpStream) -> Peer {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.write_all(b"HDWTRREP\x01\0\x01\0\0\0\0\0").unwrap();
         let mut peer = Peer { stream, memory: BTreeMap::new() };
@@ -59,6 +59,10 @@ impl Peer {
         // The newest supported version may rise. The oldest stays 1.
         assert_eq!((&preamble[..8], &preamble[10..12]), (&b"HDWTRREP"[..], &[1, 0][..]));
         peer
+    }
+
+    pub(crate) fn connect(node: &Node) -> Peer {
+        Peer::new(TcpStream::connect(node.address()).unwrap())
     }
 
     fn bytes<const N: usize>(&mut self) -> [u8; N] {
@@ -75,15 +79,19 @@ impl Peer {
         self.stream.write_all(&to_bytes(words)).unwrap();
     }
 
-    fn send(&mut self, message: &Value) {
+    pub(crate) fn send(&mut self, message: &Value) {
         let json = message.to_string();
         self.stream.write_all(&[&(json.len() as u32).to_le_bytes()[..], json.as_bytes()].concat()).unwrap();
     }
 
-    fn receive(&mut self, say: &str) -> Value {
+    pub(crate) fn receive_any(&mut self) -> Value {
         let mut json = vec![0; u32::from_le_bytes(self.bytes()) as usize];
         self.stream.read_exact(&mut json).unwrap();
-        let message: Value = serde_json::from_slice(&json).unwrap();
+        serde_json::from_slice(&json).unwrap()
+    }
+
+    pub(crate) fn receive(&mut self, say: &str) -> Value {
+        let message = self.receive_any();
         assert_eq!(message["say"], say, "{message}");
         pins::check("handshake.txt", say, &fields(&message));
         message
@@ -135,22 +143,30 @@ fn exchange_regions(incoming: &mut Peer, outgoing: &mut Peer, ours: &[[u64; 2]],
     assert!(theirs.iter().all(|region| announced.contains(region)), "{announced:?}");
 }
 
+/// Settings for an RW that exports `RW_REGIONS`.
+pub(crate) const SCRIPTED_LINK: [(&str, &str); 4] =
+    [LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
+
+/// Continues an RO's handshake after the welcome, and returns the link's outgoing connection.
+pub(crate) fn attach(rw: &Node, incoming: &mut Peer) -> Peer {
+    incoming.send(&message("to-rw/attach"));
+    let token = incoming.receive("attached")["token"].take();
+    let mut outgoing = Peer::connect(rw);
+    outgoing.send(&json!({ "say": "join", "token": token }));
+    exchange_regions(incoming, &mut outgoing, RO_REGIONS, RW_REGIONS);
+    outgoing
+}
+
 #[tokio::test]
 async fn an_rw_ships_to_a_protocol_1_ro() {
-    let flags = [LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
-    let cluster = Cluster::start(&flags, &[]).await;
-    let connect = || Peer::new(TcpStream::connect(cluster.rw.address()).unwrap());
+    let cluster = Cluster::start(&SCRIPTED_LINK, &[]).await;
     let (_reserved, closed) = closed_address();
     let mut hello = message("to-rw/hello");
     hello["address"] = closed.into();
-    let mut incoming = connect();
+    let mut incoming = Peer::connect(&cluster.rw);
     incoming.send(&hello);
     incoming.receive("welcome");
-    incoming.send(&message("to-rw/attach"));
-    let token = incoming.receive("attached")["token"].take();
-    let mut outgoing = connect();
-    outgoing.send(&json!({ "say": "join", "token": token }));
-    exchange_regions(&mut incoming, &mut outgoing, RO_REGIONS, RW_REGIONS);
+    let mut outgoing = attach(&cluster.rw, &mut incoming);
 
     // The RW echoes the RO's clock, which grants the epoch lease.
     outgoing.write(PROGRESS, 8, &[0, 0, 0, 1234, 0]);

@@ -17,7 +17,7 @@ use crate::support::{cli, closed_address, command, fixture, read_json, succeed, 
 const NODES: [&str; 3] = ["rw", "ro1", "ro2"];
 
 /// A node on the data directory `dir/name`. It has no archive to recover from.
-fn node(dir: &Path, name: &str) -> Node {
+pub(crate) fn node(dir: &Path, name: &str) -> Node {
     let settings = &read_json(dir.join("expected.json"))["settings"];
     let mut node = Node::rw(dir, name);
     for flag in ["segment-bytes", "ring-bytes", "entry-bytes-max", "checkpoint-bytes"] {
@@ -28,7 +28,7 @@ fn node(dir: &Path, name: &str) -> Node {
 }
 
 /// Replaces the addresses in a `members` file, as the recorded ports may belong to other processes here.
-fn readdress(node: &Node, address_of: impl Fn(&str) -> String) {
+pub(crate) fn readdress(node: &Node, address_of: impl Fn(&str) -> String) {
     let file = node.data_dir().join("members");
     let mut members = read_json(file.clone());
     for member in members["nodes"].as_array_mut().unwrap() {
@@ -37,11 +37,11 @@ fn readdress(node: &Node, address_of: impl Fn(&str) -> String) {
     fs::write(file, members.to_string()).unwrap();
 }
 
-fn file_names(dir: &Path) -> Vec<String> {
+pub(crate) fn file_names(dir: &Path) -> Vec<String> {
     fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-fn remove_files(dir: &Path, matches: impl Fn(&str) -> bool) {
+pub(crate) fn remove_files(dir: &Path, matches: impl Fn(&str) -> bool) {
     for name in file_names(dir).iter().filter(|name| matches(name)) {
         fs::remove_file(dir.join(name)).unwrap();
     }
@@ -56,7 +56,7 @@ fn entry(json: &Value) -> Entry {
 }
 
 /// Checks that the node serves exactly the entries in `expected.json` and has quarantined no file.
-async fn assert_complete(dir: &Path, node: &Node) {
+pub(crate) async fn assert_complete(dir: &Path, node: &Node) {
     let shards = read_json(dir.join("expected.json"))["shards"].take();
     let expected: BTreeMap<String, Vec<Value>> = serde_json::from_value(shards).unwrap();
     let client = node.client(PATIENCE).await;

@@ -1,0 +1,188 @@
+//! The frames of protocol version 2.
+
+use bytes::{Buf, BytesMut};
+use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
+use headwater_protocol::frame::Outgoing;
+use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, HEADS_MAX};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::v2::{Request, RequestFrame, Response};
+use headwater_protocol::{Consistency, Malformed, Served, ShardInfo, ShardName};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+
+use crate::common::{self as v1, consistency, data, lsn, name, seqno};
+use crate::frames::{FIXED_BYTES, fit, only};
+
+const TEXT: &str = ".{0,20}";
+
+fn commit() -> impl Strategy<Value = Commit> {
+    let condition = prop_oneof![
+        (name(), option::of(seqno())).prop_map(|(shard, expected)| Condition::Head { shard, expected }),
+        (name(), lsn()).prop_map(|(shard, lsn)| Condition::Version { shard, lsn }),
+        (TEXT, lsn()).prop_map(|(prefix, since)| Condition::PrefixUnchanged { prefix, since }),
+    ];
+    let operation = (0..5, name(), seqno(), data()).prop_map(|(kind, shard, seqno, data)| match kind {
+        0 => Operation::Append { shard, data },
+        1 => Operation::Begin { shard, seqno, data },
+        2 => Operation::Truncate { shard, cut: seqno },
+        3 => Operation::Delete { shard },
+        _ => Operation::Recreate { shard, seqno, data },
+    });
+    (vec(condition, 0..4), vec(operation, 0..4)).prop_map(|(conditions, operations)| {
+        let mut commit = Commit::new();
+        (commit.conditions, commit.operations) = (conditions, operations);
+        commit
+    })
+}
+
+fn request() -> impl Strategy<Value = RequestFrame> {
+    let request = prop_oneof![
+        3 => (commit(), v1::commit()).prop_map(|(commit, mode)| Request::Commit { commit, mode }),
+        1 => (vec(name(), 0..4), any::<bool>(), consistency())
+            .prop_map(|(shards, with_data, consistency)| Request::Heads { shards, with_data, consistency }),
+        1 => (name(), any::<(u32, u32)>(), consistency()).prop_map(|(shard, (limit, bytes_max), consistency)| {
+            Request::Tail { shard, limit, bytes_max, consistency }
+        }),
+        1 => (TEXT, TEXT, any::<(u32, bool)>(), consistency()).prop_map(
+            |(prefix, after, (limit, with_deleted), consistency)| {
+                Request::List { prefix, after, limit, with_deleted, consistency }
+            }
+        ),
+        1 => TEXT.prop_map(|prefix| Request::WatchPrefix { prefix }),
+    ];
+    (any::<u64>(), any::<u32>(), request)
+        .prop_map(|(id, deadline_ms, request)| RequestFrame::new(id, deadline_ms, request))
+}
+
+fn shard() -> impl Strategy<Value = ShardInfo> {
+    prop_oneof![
+        (name(), seqno(), lsn()).prop_map(|(name, head, lsn)| ShardInfo::tombstone(name, head, lsn)),
+        (name(), seqno(), seqno(), lsn(), any::<u64>(), option::of(data())).prop_map(
+            |(name, lo, head, lsn, data_bytes, head_data)| {
+                let mut shard = ShardInfo::new(name, lo, head, lsn, data_bytes);
+                shard.head_data = head_data;
+                shard
+            }
+        ),
+    ]
+}
+
+fn response() -> impl Strategy<Value = Response> {
+    let reflects =
+        || (lsn(), select(Served::ALL.to_vec())).prop_map(|(lsn, served)| Reflects { lsn, served });
+    let effect = prop_oneof![seqno().prop_map(Effect::Appended), any::<u64>().prop_map(Effect::Removed)];
+    prop_oneof![
+        (lsn(), vec(effect, 0..5))
+            .prop_map(|(lsn, effects)| Response::Commit(Outcome::Committed { lsn, effects })),
+        (any::<(u32, bool)>(), option::of(seqno()), lsn()).prop_map(|((condition, deleted), head, lsn)| {
+            Response::Commit(Outcome::Conflict { condition, head, deleted, lsn })
+        }),
+        (vec(option::of(shard()), 0..4), reflects())
+            .prop_map(|(shards, reflects)| Response::Heads { shards, reflects }),
+        (vec(shard(), 0..4), any::<bool>(), reflects()).prop_map(|(shards, more, reflects)| Response::List {
+            shards,
+            more,
+            reflects
+        }),
+        (vec(shard(), 0..4), any::<bool>(), lsn()).prop_map(|(shards, more, lsn)| Response::Changed {
+            shards,
+            more,
+            lsn
+        }),
+    ]
+}
+
+fn request_bytes(frame: &RequestFrame) -> BytesMut {
+    // The encoder patches the length afterwards, so it must cope with earlier frames in the buffer.
+    let mut out = BytesMut::from("earlier");
+    frame.clone().encode(&mut out);
+    out.split_off("earlier".len())
+}
+
+fn response_bytes(response: &Response, id: u64) -> BytesMut {
+    let mut out = Outgoing::default();
+    response.encode(id, &mut out);
+    BytesMut::from(out.copy_to_bytes(out.remaining()))
+}
+
+fn decode_request(bytes: BytesMut) -> Result<RequestFrame, Malformed> {
+    let frame = only(fit(bytes));
+    RequestFrame::decode(frame.kind, frame.id, frame.body)
+}
+
+fn decode_response(bytes: BytesMut) -> Result<Response, Malformed> {
+    let frame = only(fit(bytes));
+    Response::decode(frame.kind, frame.body)
+}
+
+proptest! {
+    #[test]
+    fn frames_round_trip(request in request(), response in response(), id: u64) {
+        let frame = only(request_bytes(&request));
+        prop_assert_eq!(RequestFrame::decode(frame.kind, frame.id, frame.body), Ok(request));
+        let frame = only(response_bytes(&response, id));
+        prop_assert_eq!((frame.id, Response::decode(frame.kind, frame.body)), (id, Ok(response)));
+    }
+
+    #[test]
+    fn version_1_frames_keep_their_bytes(old in v1::request(), response in v1::response(), id: u64) {
+        let new = RequestFrame::new(old.id, old.deadline_ms, old.request.clone().into());
+        prop_assert_eq!(request_bytes(&new), v1::request_bytes(&old));
+        prop_assert_eq!(decode_request(v1::request_bytes(&old)), Ok(new));
+        let bytes = v1::response_bytes(&response, id);
+        prop_assert_eq!(&response_bytes(&response.clone().into(), id), &bytes);
+        prop_assert_eq!(decode_response(bytes), Ok(response.into()));
+    }
+
+    #[test]
+    fn a_truncated_frame_is_an_error(request in request(), response in response(), at: Index) {
+        let cut = |mut bytes: BytesMut| bytes.split_to(FIXED_BYTES + at.index(bytes.len() - FIXED_BYTES));
+        let request = decode_request(cut(request_bytes(&request)));
+        prop_assert!(matches!(request, Err(Malformed::Short(_))), "{:?}", request);
+        let response = decode_response(cut(response_bytes(&response, 1)));
+        prop_assert!(matches!(response, Err(Malformed::Short(_))), "{:?}", response);
+    }
+
+    #[test]
+    fn trailing_bytes_are_an_error(request in request(), response in response(), more in 1..9_usize) {
+        let extend = |bytes: BytesMut| bytes.into_iter().chain(vec![0; more]).collect();
+        prop_assert_eq!(decode_request(extend(request_bytes(&request))), Err(Malformed::Long(more)));
+        prop_assert_eq!(decode_response(extend(response_bytes(&response, 1))), Err(Malformed::Long(more)));
+    }
+
+    #[test]
+    fn a_changed_byte_is_never_ignored(request in request(), response in response(), at: Index, change in 1..=255_u8) {
+        let changed = |mut bytes: BytesMut| {
+            let at = FIXED_BYTES + at.index(bytes.len() - FIXED_BYTES);
+            bytes[at] ^= change;
+            bytes
+        };
+        prop_assert_ne!(decode_request(changed(request_bytes(&request))), Ok(request));
+        prop_assert_ne!(decode_response(changed(response_bytes(&response, 1))), Ok(response));
+    }
+}
+
+#[test]
+fn decoding_stops_one_item_past_a_limit() {
+    let shard = ShardName::new("s").unwrap();
+    let decode = |request| decode_request(request_bytes(&RequestFrame::new(1, 0, request))).unwrap().request;
+    let commit = |conditions, operations| {
+        let commit = (0..conditions).fold(Commit::new(), |commit, _| commit.if_head(&shard, None));
+        let commit = (0..operations).fold(commit, |commit, _| commit.delete(&shard));
+        let Request::Commit { commit, .. } = decode(Request::Commit { commit, mode: None }) else { panic!() };
+        (commit.conditions.len(), commit.operations.len(), commit.check(ENTRY_BYTES_MAX).is_ok())
+    };
+    let (conditions, operations) = (COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX);
+    assert_eq!(commit(conditions, operations), (conditions, operations, true));
+    assert_eq!(commit(1, operations + 9), (1, operations + 1, false));
+    assert_eq!(commit(conditions + 9, 1), (conditions + 1, 0, false));
+    let heads = |count| Request::Heads {
+        shards: vec![shard.clone(); count],
+        with_data: true,
+        consistency: Consistency::Strong,
+    };
+    assert!(decode(heads(HEADS_MAX)) == heads(HEADS_MAX));
+    assert!(decode(heads(HEADS_MAX + 9)) == heads(HEADS_MAX + 1));
+}

@@ -1,0 +1,158 @@
+//! The bytes that client protocol 2 adds, and what a protocol 1 client sees of their effects.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use bytes::{Buf, BytesMut};
+use headwater_harness::cluster::{Cluster, Node, PATIENCE};
+use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
+use headwater_protocol::frame::{self, Frame, Outgoing};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::v2::{Request, RequestFrame, Response};
+use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Seqno, Served, ShardInfo, ShardName};
+
+use crate::client_protocol::{bytes, replay};
+use crate::support::fixture_value;
+
+const ID: u64 = 7;
+
+pub(crate) fn shard(name: &str) -> ShardName {
+    ShardName::new(name).unwrap()
+}
+
+pub(crate) fn seqno(number: u64) -> Seqno {
+    Seqno::new(number).unwrap()
+}
+
+/// Sends one request on a new protocol 2 connection.
+pub(crate) fn call(node: &Node, deadline_ms: u32, request: Request) -> Response {
+    let mut stream = TcpStream::connect(node.address()).unwrap();
+    stream.set_read_timeout(Some(PATIENCE * 2)).unwrap();
+    let mut preamble = *b"HDWTRCLI\x02\0\x01\0\0\0\0\0";
+    stream.write_all(&preamble).unwrap();
+    stream.read_exact(&mut preamble).unwrap();
+    assert_eq!(&preamble[..12], b"HDWTRCLI\x02\0\x01\0");
+    let mut buffer = BytesMut::new();
+    RequestFrame::new(ID, deadline_ms, request).encode(&mut buffer);
+    stream.write_all(&buffer.split()).unwrap();
+    loop {
+        if let Some(frame) = frame::split(&mut buffer, 1 << 20).unwrap() {
+            return Response::decode(frame.kind, frame.body).unwrap();
+        }
+        let mut chunk = [0; 4096];
+        let read = stream.read(&mut chunk).unwrap();
+        assert!(read > 0, "the node closed the connection");
+        buffer.extend_from_slice(&chunk[..read]);
+    }
+}
+
+/// Commits in the default commit mode, and returns the LSN.
+pub(crate) fn commit(rw: &Node, commit: Commit) -> Result<Lsn, Error> {
+    match call(rw, PATIENCE.as_millis() as u32, Request::Commit { commit, mode: None }) {
+        Response::Commit(Outcome::Committed { lsn, .. }) => Ok(lsn),
+        other => Err(other.error().unwrap_or_else(|| panic!("{other:?}")).clone()),
+    }
+}
+
+fn pinned(name: &str, encoded: &[u8]) -> Frame {
+    let mut expected = bytes(&fixture_value("client-frames-2.txt", name));
+    assert_eq!(encoded, expected, "{name}");
+    frame::split(&mut expected, 1024).unwrap().unwrap()
+}
+
+#[test]
+fn requests() {
+    let (s, lsn, consistency) = (shard("s"), Lsn::new(64), Consistency::Strong);
+    let commit = |commit| Request::Commit { commit, mode: None };
+    let condition = |condition| {
+        let mut only = Commit::new();
+        only.conditions.push(condition);
+        commit(only)
+    };
+    let several = Commit::new().if_head(&s, Some(seqno(3))).append(&s, "data").delete(&s);
+    for (name, request) in [
+        ("commit", Request::Commit { commit: several, mode: Some(CommitMode::Flushed(2)) }),
+        ("if-unwritten", commit(Commit::new().if_head(&s, None))),
+        ("if-version", condition(Condition::Version { shard: s.clone(), lsn })),
+        ("if-prefix-unchanged", condition(Condition::PrefixUnchanged { prefix: "p".into(), since: lsn })),
+        ("begin", commit(Commit::new().begin(&s, seqno(3), "data"))),
+        ("truncate", commit(Commit::new().truncate(&s, seqno(3)))),
+        ("recreate", commit(Commit::new().recreate(&s, seqno(3), "data"))),
+        (
+            "heads",
+            Request::Heads {
+                shards: vec![s.clone(); 2],
+                with_data: true,
+                consistency: Consistency::AtLeast(lsn),
+            },
+        ),
+        ("tail", Request::Tail { shard: s.clone(), limit: 4, bytes_max: 5, consistency }),
+        (
+            "list",
+            Request::List {
+                prefix: "p".into(),
+                after: "a".into(),
+                limit: 4,
+                with_deleted: true,
+                consistency,
+            },
+        ),
+        ("watch-prefix", Request::WatchPrefix { prefix: "p".into() }),
+    ] {
+        let request = RequestFrame::new(ID, 1000, request);
+        let mut encoded = BytesMut::new();
+        request.clone().encode(&mut encoded);
+        let Frame { kind, id, body } = pinned(&format!("request/{name}"), &encoded);
+        assert_eq!(RequestFrame::decode(kind, id, body), Ok(request));
+    }
+}
+
+#[test]
+fn responses() {
+    let lsn = Lsn::new(64);
+    let reflects = Reflects { lsn, served: Served::Page };
+    let tombstone = ShardInfo::tombstone(shard("s"), seqno(3), lsn);
+    let bounds = ShardInfo::new(shard("s"), seqno(1), seqno(3), lsn, 9);
+    let mut with_data = bounds.clone();
+    with_data.head_data = Some("data".into());
+    let heads = vec![None, Some(tombstone.clone()), Some(bounds.clone()), Some(with_data.clone())];
+    let effects = vec![Effect::Appended(seqno(3)), Effect::Removed(2)];
+    let conflict = |head, deleted| Response::Commit(Outcome::Conflict { condition: 2, head, deleted, lsn });
+    for (name, response) in [
+        ("committed", Response::Commit(Outcome::Committed { lsn, effects })),
+        ("conflict", conflict(Some(seqno(3)), true)),
+        ("conflict-unwritten", conflict(None, false)),
+        ("heads", Response::Heads { shards: heads, reflects }),
+        ("list", Response::List { shards: vec![tombstone.clone(), bounds], more: true, reflects }),
+        ("changed", Response::Changed { shards: vec![tombstone, with_data], more: false, lsn }),
+    ] {
+        let mut encoded = Outgoing::default();
+        response.encode(ID, &mut encoded);
+        let Frame { kind, id, body } =
+            pinned(&format!("response/{name}"), &encoded.copy_to_bytes(encoded.remaining()));
+        assert_eq!((id, Response::decode(kind, body)), (ID, Ok(response)));
+    }
+}
+
+/// These errors travel as version 1 errors, so clients of other releases recognize them by how their text starts.
+#[test]
+fn the_texts_that_mark_new_errors() {
+    assert!(Error::InvalidArgument("the shard was deleted: s".into()).is_shard_deleted());
+    assert!(Error::Overloaded("the memory quota is exhausted: 1 GiB".into()).is_memory_quota());
+    assert!(Error::InvalidArgument("this write needs log format 2: ro".into()).is_upgrade_needed());
+}
+
+#[tokio::test]
+async fn a_protocol_1_client_sees_the_same_bytes_in_a_format_2_cluster() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let gone = shard("gone");
+    commit(&cluster.rw, Commit::new().append(&gone, "a").append(&gone, "b").delete(&gone)).unwrap();
+    // Its listing must not show the tombstone.
+    replay(&cluster.rw, "client-session.txt");
+
+    let mut stream = TcpStream::connect(cluster.rw.address()).unwrap();
+    let (sent, mut received) = (*b"HDWTRCLI\x01\0\x01\0\0\0\0\0", [0; 16]);
+    stream.write_all(&sent).unwrap();
+    stream.read_exact(&mut received).unwrap();
+    assert_eq!(received, sent);
+}
