@@ -3,12 +3,16 @@
 use std::fmt::Debug;
 
 use bytes::{Buf, BytesMut};
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::frame::{Frame, Outgoing, VERSIONS, oversized, read_opening, split};
-use headwater_protocol::limits::FRAME_BYTES_MAX;
+use headwater_protocol::limits::{
+    COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, FRAME_BYTES_MAX, HEADS_MAX,
+};
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeStatus;
+use headwater_protocol::v2;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -22,6 +26,8 @@ pub(crate) fn run(input: &[u8]) {
     while let Ok(Some(frame)) = split(&mut bytes, FRAME_BYTES_MAX) {
         request(&frame);
         response(&frame);
+        request_v2(&frame);
+        response_v2(&frame);
     }
 }
 
@@ -30,6 +36,7 @@ fn request(frame: &Frame) {
     let Ok(request) = RequestFrame::decode(frame.kind, frame.id, frame.body.clone()) else { return };
     if let Request::Order(json) = &request.request {
         read_json::<Order>(json);
+        read_json::<WithFormats<Order>>(json);
     }
     let mut encoded = BytesMut::new();
     request.encode(&mut encoded);
@@ -48,6 +55,41 @@ fn response(frame: &Frame) {
     response.encode(frame.id, &mut out);
     let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
     assert_eq!(Response::decode(again.kind, again.body), Ok(response));
+}
+
+/// A new request has exactly one encoding, unless the decoder stopped one item past a limit.
+fn request_v2(frame: &Frame) {
+    let decoded = v2::RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
+    if !v2::RequestFrame::is_new(frame.kind) {
+        let v1 = RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
+        return assert_eq!(decoded.map(|frame| frame.request), v1.map(|frame| frame.request.into()));
+    }
+    let Ok(request) = decoded else { return };
+    let is_cut = |items: usize, max: usize| {
+        assert!(items <= max + 1, "{items} items were decoded");
+        items > max
+    };
+    let is_cut = match &request.request {
+        v2::Request::Commit { commit, .. } => {
+            let is_cut = is_cut(commit.conditions.len(), COMMIT_CONDITIONS_MAX)
+                | is_cut(commit.operations.len(), COMMIT_OPERATIONS_MAX);
+            assert!(commit.check(ENTRY_BYTES_MAX).is_err() || !is_cut, "a part of a commit is accepted");
+            is_cut
+        }
+        v2::Request::Heads { shards, .. } => is_cut(shards.len(), HEADS_MAX),
+        _ => false,
+    };
+    let mut encoded = BytesMut::new();
+    request.encode(&mut encoded);
+    assert!(is_cut || whole(encoded) == *frame, "the request has another encoding");
+}
+
+fn response_v2(frame: &Frame) {
+    let Ok(response) = v2::Response::decode(frame.kind, frame.body.clone()) else { return };
+    let mut out = Outgoing::default();
+    response.encode(frame.id, &mut out);
+    let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
+    assert_eq!(v2::Response::decode(again.kind, again.body), Ok(response));
 }
 
 fn whole(mut encoded: BytesMut) -> Frame {

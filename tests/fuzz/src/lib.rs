@@ -7,6 +7,7 @@
 
 mod attach;
 mod checkpoint;
+mod commits;
 mod config;
 mod edits;
 mod frames;
@@ -14,6 +15,8 @@ mod link;
 mod messages;
 mod records;
 mod recovery;
+mod state;
+mod tombstones;
 mod written;
 
 use std::sync::Once;
@@ -59,13 +62,15 @@ impl Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 8] = [
+pub static TARGETS: [Target; 10] = [
     Target::new("frames", frames::run, 2 << 20),
     Target::new("messages", messages::run, 1 << 20),
     Target::new("attach", attach::run, 1 << 20),
     Target::new("records", records::run, 1 << 20),
     Target::new("recovery", recovery::run, 4 << 20),
     Target::new("checkpoint", checkpoint::run, 8 << 20),
+    Target::new("commits", commits::run, 8 << 20),
+    Target::new("tombstones", tombstones::run, 8 << 20),
     Target::new("link", link::run, 1 << 20),
     Target::new("config", config::run, 4 << 20),
 ];

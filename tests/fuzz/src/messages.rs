@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use headwater_attach::layout;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::replication::{ToRo, ToRw, Welcome, receive};
+use headwater_protocol::replication::{Members, ToRo, ToRw, Welcome, receive};
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::{LogCopy, LogIdentity, Receiver, turn_flushing_off};
@@ -24,6 +25,10 @@ pub(crate) fn run(input: &[u8]) {
     read_json::<ToRw>(input);
     read_json::<ToRo>(input);
     read_json::<Order>(input);
+    read_json::<WithFormats<ToRw>>(input);
+    read_json::<WithFormats<ToRo>>(input);
+    read_json::<WithFormats<Order>>(input);
+    read_json::<WithFormats<Members>>(input);
     read_json::<Obeyed>(input);
     read_json::<NodeStatus>(input);
     if let Ok(ToRo::Welcome(welcome)) = serde_json::from_slice(input)

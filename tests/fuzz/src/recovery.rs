@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::About;
-use headwater_wal::{DataDir, Recovered, ReignOptions, Wal, turn_flushing_off};
+use headwater_wal::{DataDir, RecordV2, Recovered, ReignOptions, Wal, turn_flushing_off};
 
 use crate::edits::edit;
 use crate::written::{FILES, LOG, data_dir, read, seal_segments};
@@ -50,11 +50,11 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 /// Recovers as a node does.
-pub(crate) fn recover(dir: &DataDir, origin: Option<&About>) -> Option<Recovered> {
+pub(crate) fn recover(dir: &DataDir, origin: Option<&About>) -> Option<Recovered<RecordV2>> {
     let log = ShardLog::new();
     let cluster = origin.map_or("fuzz", |origin| &origin.cluster);
-    let recovered = dir.recover(cluster, origin, &mut |change, lsn| {
-        log.replay(change, lsn).map(drop).map_err(|violation| violation.to_string())
+    let recovered = dir.recover_v2(cluster, origin, &mut |record, lsn| {
+        record.replay(&log, lsn).map_err(|violation| violation.to_string())
     });
     recovered.ok().flatten()
 }

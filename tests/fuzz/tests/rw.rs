@@ -14,10 +14,11 @@ use fastrand::Rng;
 use headwater_protocol::frame::{CLIENT, Frame, OPENING_BYTES, REPLICATION, opening, split};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::replication::{ToRo, ToRw, receive, send};
-use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
+use headwater_protocol::v2::{self, RequestFrame};
 use headwater_server::{Program, run_with};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Conversations of each kind.
 const CONVERSATIONS: u64 = 300;
@@ -48,7 +49,8 @@ fn an_rw_outlives_whatever_it_is_told() {
 
     let kept =
         |name: &str| fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name)).unwrap();
-    let (messages, requests) = (kept("messages/to-rw"), kept("frames/requests"));
+    let (messages, requests) =
+        (kept("messages/to-rw"), [kept("frames/requests"), kept("frames/requests-2")].concat());
     let mut attached = 0;
     for seed in 0..CONVERSATIONS {
         let mut random = Rng::with_seed(seed);
@@ -83,6 +85,10 @@ fn attach(address: &str, messages: &[u8], random: &mut Rng) -> io::Result<bool> 
         } else {
             random.choice(&said).unwrap().clone()
         };
+        // As an old member, it would keep every commit from being written.
+        if let Some(node) = message["node"].as_str().map(str::to_owned) {
+            message["formats"] = json!({ node: 2 });
+        }
         if random.bool() {
             renumber(&mut message, random);
         }
@@ -129,19 +135,19 @@ fn ask(address: &str, requests: &[u8], random: &mut Rng) {
         }
         // An order would have it stand down, which is no fault.
         if let Ok(request) = RequestFrame::decode(kind, id, body.into())
-            && !matches!(request.request, Request::Order(_))
+            && !matches!(request.request, v2::Request::V1(Request::Order(_)))
         {
             request.encode(&mut out);
         }
     }
-    RequestFrame { id: LAST, deadline_ms: 0, request: Request::Status }.encode(&mut out);
+    RequestFrame::new(LAST, 0, Request::Status.into()).encode(&mut out);
     stream.write_all(&out).unwrap();
     let mut answers = BytesMut::new();
     loop {
         while let Some(Frame { kind, id, body }) = split(&mut answers, FRAME_BYTES_MAX).unwrap() {
-            let answer = Response::decode(kind, body).unwrap();
+            let answer = v2::Response::decode(kind, body).unwrap();
             if id == LAST {
-                assert!(matches!(answer, Response::Status(_)), "{answer:?}");
+                assert!(matches!(answer, v2::Response::V1(Response::Status(_))), "{answer:?}");
                 return;
             }
         }

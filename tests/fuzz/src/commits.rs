@@ -1,0 +1,54 @@
+//! Commit records (kind 6) with valid checksums and arbitrary bodies, and the state that they produce.
+
+use headwater_protocol::{History, LastRecord};
+use headwater_shard_log::ShardLog;
+use headwater_wal::{Flaw, HEADER_BYTES, LogReader, Prepared, RecordV2};
+
+use crate::state::check_state;
+use crate::written::{BLOCK_BYTES, FILES, LOG, seal_records};
+
+const COMMIT_KIND: u64 = 6;
+
+/// The input is a sequence of bodies, each after a byte with its length.
+pub(crate) fn run(mut input: &[u8]) {
+    let epoch_start = LOG.records[0].0;
+    let mut log = FILES[0][BLOCK_BYTES..][..epoch_start.end.get() as usize].to_vec();
+    while let Some((length, rest)) = input.split_first() {
+        let body;
+        (body, input) = rest.split_at(rest.len().min(usize::from(*length)));
+        let end = log.len() + HEADER_BYTES + body.len().next_multiple_of(8);
+        let lengths = body.len() as u64 | COMMIT_KIND << 32;
+        let header = [lengths, end as u64, epoch_start.epoch.get(), 0, epoch_start.time_ms, 0, 0];
+        log.extend(header.iter().flat_map(|word| word.to_le_bytes()));
+        log.extend(body);
+        log.resize(end, 0);
+    }
+    seal_records(&mut log, 0);
+
+    let mut reader = LogReader::new(History(LOG.history.0[..1].to_vec()), LastRecord::default());
+    reader.push(&log);
+    let (applied, replayed) = (ShardLog::new(), ShardLog::new());
+    loop {
+        let (info, record) = match reader.read_record_v2() {
+            Ok(Some(read)) => read,
+            Ok(None) => break,
+            Err(flaw) => {
+                assert!(matches!(flaw, Flaw::Content | Flaw::Length(0)), "the body was not reached: {flaw}");
+                break;
+            }
+        };
+        if let RecordV2::Commit(steps) = &record {
+            assert_eq!(Prepared::commit(steps).log_bytes(), info.end.since(info.start));
+        }
+        if record.clone().apply(&applied, info.end).is_err() {
+            // A node discards the state.
+            return;
+        }
+        // Replaying what a checkpoint already has changes nothing.
+        for _ in 0..2 {
+            record.clone().replay(&replayed, info.end).expect("a record that applies also replays");
+        }
+    }
+    assert_eq!(applied.digest(), replayed.digest());
+    check_state(&applied);
+}
