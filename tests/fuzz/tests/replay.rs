@@ -2,24 +2,26 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::{env, fs, slice};
 
-use headwater_fuzz::TARGETS;
+use headwater_fuzz::{TARGETS, target};
 
-/// Changed copies that each target gets.
+/// The default number of mutated inputs per target. `FUZZ_MUTATIONS` overrides it, and `FUZZ_TARGET` selects one target.
 const CHANGED: u64 = 1000;
 
 #[test]
 fn no_input_breaks_anything() {
+    let mutations = env::var("FUZZ_MUTATIONS").map_or(CHANGED, |count| count.parse().unwrap());
+    let targets = env::var("FUZZ_TARGET").map_or(&TARGETS[..], |name| slice::from_ref(target(&name)));
     // Of all threads: a link has some of its own.
     let panics = Arc::new(Mutex::new(Vec::new()));
     let seen = panics.clone();
     std::panic::set_hook(Box::new(move |panic| seen.lock().unwrap().push(panic.to_string())));
     let mut broken = Vec::new();
-    for target in &TARGETS {
+    for target in targets {
         let mut check = |what: String, input: &[u8]| {
             let _ = catch_unwind(AssertUnwindSafe(|| target.check(input)));
             for panic in panics.lock().unwrap().drain(..) {
@@ -33,7 +35,7 @@ fn no_input_breaks_anything() {
         for (file, input) in files.iter().zip(&kept) {
             check(file.display().to_string(), input);
         }
-        for seed in 0..CHANGED {
+        for seed in 0..mutations {
             check(format!("seed {seed}"), &changed(&kept, seed));
         }
     }
