@@ -58,6 +58,7 @@ impl Client {
     ///
     /// It retries unknown outcomes until the deadline. After an error, repeat the call: a determinate error only means
     /// that this call wrote nothing. The entry and its receipt together must fit the RW's `entry_bytes_max`.
+    /// A repeated result is as durable as the RW's default commit mode, even if this client requests more.
     pub async fn append_once(
         &self,
         producer: &ShardName,

@@ -375,3 +375,13 @@ async fn status_is_of_every_node_once_also_with_the_rw_down() {
     let error = client.within(SHORT).truncate(&shard(), seqno(1)).await.unwrap_err();
     assert!(matches!(&error, ClientError::Unreachable { address, .. } if *address == gone), "{error}");
 }
+
+#[tokio::test]
+async fn a_write_past_the_memory_quota_is_not_retried() {
+    let full = |_, _: &Request| Reply::Answer(Response::Error(Error::memory_quota("test")));
+    let main = Node::start(rw(&[]), full).await;
+    let error =
+        connect(&[&main], LONG).await.compare_and_set(&shard(), None, Bytes::new()).await.unwrap_err();
+    assert!(error.is_memory_quota(), "{error}");
+    assert_eq!(main.seen().len(), 1);
+}

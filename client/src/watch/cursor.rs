@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use headwater_protocol::request::Request;
-use headwater_protocol::{Consistency, Entry, Seqno, ShardName};
+use headwater_protocol::{Consistency, Entry, Seqno, ShardInfo, ShardName};
 
 use crate::ClientError;
 
@@ -124,6 +124,12 @@ impl Cursor {
             bytes_max: RECENT_BYTES_MAX,
             consistency,
         })
+    }
+
+    /// Whether the shard reached every recent entry, and has removed them all.
+    pub(super) fn is_removed_from(&self, shard: &ShardInfo) -> bool {
+        let lo = if shard.deleted { shard.head.get() + 1 } else { shard.lo.get() };
+        self.recent.back().is_some_and(|last| last.seqno.get() < lo)
     }
 
     /// The first recent entry that is different or missing in the result of [`Cursor::rescan`], other than by truncation.

@@ -1,5 +1,6 @@
 //! A watch's own connection to one node.
 
+use std::slice::from_ref;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -78,10 +79,19 @@ impl Subscription {
         consistency: Consistency,
     ) -> Result<Option<Seqno>, ClientError> {
         let Some(scan) = cursor.rescan(consistency) else { return Ok(None) };
-        match self.call(scan).await? {
-            Response::Scan { entries, .. } => Ok(cursor.first_difference(&entries)),
-            _ => Err(self.malformed("it is not the result of a scan")),
+        let Response::Scan { entries, .. } = self.call(scan).await? else {
+            return Err(self.malformed("it is not the result of a scan"));
+        };
+        if entries.is_empty() && self.version >= v2::VERSION {
+            // A deleted shard has no entries either. The watch itself then reports the deletion.
+            self.send_call(operation::v2::heads(from_ref(&cursor.shard), false, consistency).request).await?;
+            if let v2::Response::Heads { shards, .. } = self.owed_response().await?
+                && shards.iter().flatten().any(|shard| cursor.is_removed_from(shard))
+            {
+                return Ok(None);
+            }
         }
+        Ok(cursor.first_difference(&entries))
     }
 
     /// Requests the entries from the cursor on.
