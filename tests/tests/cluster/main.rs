@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod ablations;
+mod append_once;
 mod archive;
 mod automatic_failover;
 mod bad_input;
@@ -11,9 +12,11 @@ mod checkpoints;
 mod cli;
 mod commit_losses;
 mod commit_modes;
+mod commits;
 mod contract;
 mod damaged_files;
 mod degraded;
+mod deletion;
 mod disk;
 mod durability;
 mod faults;
@@ -27,6 +30,7 @@ mod linearizable;
 mod manual;
 mod overload;
 mod page;
+mod prefix_watch;
 mod programs;
 mod promotion;
 mod rdma;

@@ -72,6 +72,34 @@ async fn reads_and_writes() {
 }
 
 #[tokio::test]
+async fn commits_and_deletion() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (dir, rw) = (cluster.dir.path(), &cluster.rw);
+    let commit = r#"{"conditions": [{"if": "head", "shard": "a", "head": null}], "operations": [
+        {"op": "append", "shard": "a", "data": "x"}, {"op": "append", "shard": "b", "data": "x"},
+        {"op": "truncate", "shard": "b", "cut": 0}]}"#;
+    for file in ["first.json", "again.json"] {
+        fs::write(dir.join(file), commit).unwrap();
+    }
+    for args in [
+        "commit first.json",
+        "commit again.json",
+        "append a text --producer p --sequence 1",
+        "delete b --expected 7",
+        "delete b",
+        "append b text",
+        "heads a b missing",
+        "shards --deleted",
+        "recreate b text",
+    ] {
+        online(dir, rw, args);
+    }
+    let mut watch = Process::spawn(&mut cli(dir, rw.address(), "watch --prefix b --existing"));
+    let facts = (0..2).flat_map(|_| fields(&watch.next_json().unwrap())).collect();
+    pins::check(PINS, "watch --prefix", &facts);
+}
+
+#[tokio::test]
 async fn a_write_with_an_unknown_outcome() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let before = cluster.rw.status().await.positions.appended;

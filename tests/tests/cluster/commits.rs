@@ -1,0 +1,141 @@
+//! Atomic commits and multi-shard reads, through the client and the CLI.
+
+pub(crate) mod relay;
+pub(crate) mod support;
+
+use std::fs;
+use std::path::Path;
+
+use headwater_client::{ClientError, Commit, Consistency, Effect, ErrorKind, Options, Outcome, ReadFrom};
+use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
+use headwater_tests::cluster::{Cluster, connect};
+use serde_json::{Value, json};
+
+use relay::{Fault, Relay};
+use support::{cli, cli_with_input, client, committed, contents, name, options, seqno};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_is_applied_whole_or_not_at_all() {
+    let cluster = Cluster::start(&[], &["tcp"]).await;
+    let (client, [a, b, c]) = (client(&cluster).await, ["a", "b", "c"].map(name));
+    let commit = Commit::new().if_head(&b, None).append(&a, "a0").append(&a, "a1").begin(&b, seqno(7), "b7");
+    let commit = commit.truncate(&a, seqno(1));
+    let Outcome::Committed { lsn, effects } = client.commit(&commit).await.unwrap() else { panic!() };
+    assert_eq!(effects[..3], [0, 1, 7].map(|number| Effect::Appended(seqno(number))));
+    assert_eq!((effects[3], client.position()), (Effect::Removed(1), lsn));
+    let conflict = Outcome::Conflict { condition: 0, head: Some(seqno(7)), deleted: false, lsn };
+    assert_eq!(client.commit(&commit).await, Ok(conflict));
+
+    let misfit = Commit::new().append(&a, "x").truncate(&b, seqno(8));
+    let too_large = Commit::new().append(&a, vec![0; 9000]).append(&b, vec![0; 9000]);
+    for (commit, cause) in [(misfit, "index 1"), (too_large, "entry_bytes_max")] {
+        let error = client.commit(&commit).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Determinate && error.to_string().contains(cause), "{error}");
+    }
+    let too_many = (0..=COMMIT_OPERATIONS_MAX).fold(Commit::new(), |commit, _| commit.append(&a, ""));
+    assert!(matches!(client.commit(&too_many).await, Err(ClientError::InvalidArgument(_))), "it is not sent");
+
+    let heads = client.heads(&[b, c, a], Consistency::Eventual).await.unwrap().shards;
+    let heads =
+        heads.into_iter().map(|shard| shard.map(|shard| (shard.lo.get(), shard.lsn, shard.head_data)));
+    assert_eq!(
+        Vec::from_iter(heads),
+        [Some((7, lsn, Some("b7".into()))), None, Some((1, lsn, Some("a1".into())))]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_commits_binary_data_and_reads_it_back() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let rw = cluster.rw.address();
+    let document = json!({
+        "conditions": [{ "if": "prefix-unchanged", "prefix": "z", "since": 0 }, { "if": "head", "shard": "a", "head": null }],
+        "operations": [
+            { "op": "append", "shard": "a", "data": "one" },
+            { "op": "append", "shard": "a", "data_base64": "/wA=" },
+            { "op": "begin", "shard": "b", "seqno": 5, "data": "" },
+        ],
+    });
+    let (code, done) = cli_with_input(rw, "commit -", &document.to_string()).await;
+    assert_eq!((code, &done["effects"][2]), (0, &json!({ "shard": "b", "seqno": 5 })), "{done}");
+    let (code, again) = cli_with_input(rw, "commit -", &document.to_string()).await;
+    assert_eq!((code, &again["condition"], &again["head"]), (3, &json!(1), &json!(1)), "{again}");
+
+    let (_, heads) = cli(rw, "heads missing a").await;
+    let expected = json!({
+        "shard": "a", "first": 0, "head": 1, "entries": 2, "bytes": 5, "deleted": false, "changed_lsn": done["lsn"],
+        "entry": { "seqno": 1, "bytes": 2, "data_base64": "/wA=" },
+    });
+    assert_eq!((&heads["shards"][0]["head"], &heads["shards"][1]), (&Value::Null, &expected));
+    let (_, list) = cli(rw, "shards --long --limit 1").await;
+    assert_eq!(
+        (&list["shards"], &list["details"][0]["bytes"], &list["more"]),
+        (&json!(["a"]), &json!(5), &json!(true))
+    );
+    assert_eq!(cli(rw, "scan a --last 1").await.1["entries"], json!([expected["entry"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_entries_may_exceed_one_response() {
+    let flags = [("entry-bytes-max", "4MiB"), ("ring-bytes", "16MiB"), ("segment-bytes", "16MiB")];
+    let cluster = Cluster::start(&flags, &[]).await;
+    let (client, shard) = (client(&cluster).await, name("s"));
+    let entries = [b"a".to_vec(), b"b".to_vec(), vec![b'c'; 4 << 20], vec![b'd'; 4 << 20]];
+    for data in &entries {
+        committed(&client, Commit::new().append(&shard, data.clone())).await;
+    }
+    let tail = client.tail(&shard, 3, Consistency::Strong).await.unwrap();
+    assert_eq!((tail.entries.len(), tail.entries[0].seqno, tail.more), (2, seqno(2), true));
+    let (_, last) = cli(cluster.rw.address(), "scan s --last 3").await;
+    let seqnos = last["entries"].as_array().unwrap().iter().map(|entry| entry["seqno"].as_u64().unwrap());
+    assert_eq!(Vec::from_iter(seqnos), [1, 2, 3]);
+}
+
+/// Writes a log `s` with the versions from 5 on. Returns their data.
+fn write_log(dir: &Path, sizes: impl Iterator<Item = usize>) -> Vec<String> {
+    fs::create_dir_all(dir.join("s")).unwrap();
+    let write = |(version, size)| {
+        let data = format!("{version:0size$}");
+        fs::write(dir.join(format!("s/{version}.json")), &data).unwrap();
+        data
+    };
+    (5..).zip(sizes).map(write).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_writes_batches_within_the_limit_of_the_rw() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let dir = cluster.dir.path().join("logs");
+    // The limit is 16 KiB: one entry meets it exactly, and the last exceeds it.
+    let log = write_log(&dir, [100; 300].into_iter().chain([16 << 10, 100, 100, (16 << 10) + 1]));
+    let (code, report) = cli(cluster.rw.address(), &format!("import {}", dir.display())).await;
+    assert_eq!((code, &report["entries_added"]), (1, &json!(303)), "{report}");
+    assert!(report["shards"][0]["error"].as_str().unwrap().starts_with("version 308: "), "{report}");
+    assert_eq!(contents(&client(&cluster).await, "s").await, log[..303]);
+    let (_, wal) = cli(cluster.rw.address(), &format!("wal check {}", cluster.rw.data_dir().display())).await;
+    assert!(wal["records"].as_u64().unwrap() < 20, "{wal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_protocol_1_is_named_or_avoided() {
+    let cluster = Cluster::start(&[], &["tcp"]).await;
+    let old_rw = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    let client = connect(Options { read_from: ReadFrom::Rw, ..options(&old_rw.address) }).await;
+    let errors = [
+        client.delete(&name("s")).await.unwrap_err(),
+        client.heads(&[], Consistency::Strong).await.unwrap_err(),
+    ];
+    for error in errors {
+        assert!(error.is_upgrade_needed() && error.kind() == ErrorKind::Determinate, "{error}");
+        assert!(error.to_string().contains(&old_rw.address), "{error}");
+    }
+
+    let dir = cluster.dir.path().join("logs");
+    let log = write_log(&dir, [1; 5].into_iter());
+    assert_eq!(cli(&old_rw.address, &format!("import {}", dir.display())).await.0, 0);
+    assert_eq!(contents(&client, "s").await, log);
+
+    let old_ro = Relay::start(cluster.ros[0].address(), Fault::OldProtocol).await;
+    let (code, heads) = cli(&old_ro.address, "heads s").await;
+    assert_eq!((code, &heads["served"]), (0, &json!("rw")), "{heads}");
+}

@@ -1,0 +1,108 @@
+//! Deleting and recreating shards, through the client and the CLI.
+
+use std::fs;
+
+use headwater_client::{ClientError, Commit, Consistency, Seqno};
+use headwater_protocol::request::Request as V1;
+use headwater_protocol::{Error, v2};
+use headwater_tests::cluster::Cluster;
+use serde_json::json;
+
+use crate::commits::relay::{Fault, Relay};
+use crate::commits::support::{cli, client, committed, contents, name, seqno};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_stale_write_succeeds_after_a_deletion() {
+    let mut cluster = Cluster::start(&[], &["tcp"]).await;
+    let (client, shard) = (client(&cluster).await, name("s"));
+    assert_eq!(client.delete(&shard).await, Err(ClientError::Refused(Error::UnknownShard)));
+    assert_eq!(client.recreate(&shard, "x".into()).await, Err(ClientError::Refused(Error::UnknownShard)));
+    committed(&client, Commit::new().append(&shard, "0").append(&shard, "1")).await;
+    assert_eq!(client.recreate(&shard, "x".into()).await, Err(Error::NotEmpty { head: seqno(1) }.into()));
+    assert_eq!(client.delete(&shard).await.unwrap().removed, 2);
+    cluster.crash_rw().await;
+
+    assert_eq!(client.head(&shard, Consistency::Strong).await.unwrap().entry, None);
+    assert!(client.list("", "", 10, Consistency::Strong).await.unwrap().shards.is_empty());
+    let tombstone = client.list_with_deleted("", "", 10, Consistency::Strong).await.unwrap().shards.remove(0);
+    assert_eq!((tombstone.deleted, tombstone.head), (true, seqno(1)));
+    assert_eq!(client.delete(&shard).await.unwrap().removed, 0);
+    for error in [
+        client.append(&shard, "x".into()).await.unwrap_err(),
+        client.compare_and_set(&shard, None, "x".into()).await.unwrap_err(),
+        client.compare_and_set(&shard, Some(seqno(1)), "x".into()).await.unwrap_err(),
+        client.begin(&shard, seqno(9), "x".into()).await.unwrap_err(),
+    ] {
+        assert!(error.is_shard_deleted(), "{error}");
+    }
+    assert_eq!(client.recreate(&shard, "new".into()).await.unwrap().0, seqno(2));
+    assert_eq!(contents(&client, "s").await, ["new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_watch_reports_a_deletion_and_not_a_changed_history() {
+    let mut cluster = Cluster::start(&[], &["tcp"]).await;
+    let (client, shard) = (client(&cluster).await, name("s"));
+    client.append(&shard, "0".into()).await.unwrap();
+    let mut watch = client.watch(&shard, Seqno::ZERO).await.unwrap();
+    assert_eq!(watch.next().await.unwrap().unwrap().data, "0");
+    cluster.ros[0].pause();
+    client.delete(&shard).await.unwrap();
+    cluster.ros[0].kill();
+    let error = watch.next().await.unwrap().unwrap_err();
+    assert!(error.is_shard_deleted(), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_deletes_and_import_says_how_to_continue() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (rw, dir) = (cluster.rw.address(), cluster.dir.path().join("logs"));
+    fs::create_dir_all(dir.join("s")).unwrap();
+    for version in 0..4 {
+        fs::write(dir.join(format!("s/{version}.json")), format!("v{version}")).unwrap();
+    }
+    assert_eq!(cli(rw, "delete s").await.0, 5);
+    cli(rw, "append s v0").await;
+    let (code, mismatch) = cli(rw, "delete s --expected 1").await;
+    assert_eq!((code, &mismatch["head"]), (3, &json!(0)));
+    let (code, deleted) = cli(rw, "delete s --expected 0").await;
+    assert_eq!((code, &deleted["removed"]), (0, &json!(1)));
+    let (code, refused) = cli(rw, "append s x").await;
+    assert_eq!((code, &refused["error"]["reason"]), (5, &json!("shard-deleted")));
+    assert_eq!(cli(rw, "shards --deleted").await.1["details"][0]["deleted"], true);
+
+    let import = format!("import {}", dir.display());
+    let (code, report) = cli(rw, &import).await;
+    let advice = "`headwater recreate` with the data of version 1";
+    assert!(code == 1 && report["shards"][0]["error"].as_str().unwrap().contains(advice), "{report}");
+    assert_eq!(cli(rw, "recreate s v1").await.1["seqno"], 1);
+    assert_eq!(cli(rw, &import).await.0, 0);
+    assert_eq!(contents(&client(&cluster).await, "s").await, ["v1", "v2", "v3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_leaves_out_a_shard_that_is_deleted_meanwhile() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let client = client(&cluster).await;
+    let before_head = |request: &_| matches!(request, v2::Request::V1(V1::Head { .. }));
+    let before_scan = |request: &_| matches!(request, v2::Request::V1(V1::Scan { .. }));
+    for (prefix, fault) in [("h", Fault::Hold(before_head)), ("s", Fault::Hold(before_scan))] {
+        let [gone, kept] = ["gone", "kept"].map(|suffix| name(&format!("{prefix}-{suffix}")));
+        committed(&client, Commit::new().append(&gone, "x").append(&kept, "x")).await;
+        let (relay, dir) = (Relay::start(cluster.rw.address(), fault).await, cluster.dir.path().join(prefix));
+        let delete = async {
+            relay.held().await;
+            client.delete(&gone).await.unwrap();
+            relay.release().await;
+        };
+        let export = format!("export {} --prefix {prefix}", dir.display());
+        let ((code, report), ()) = tokio::join!(cli(&relay.address, &export), delete);
+        assert_eq!(
+            (code, &report["exported"], &report["deleted"]),
+            (0, &json!(1), &json!([gone])),
+            "{report}"
+        );
+        let (code, report) = cli(cluster.rw.address(), &format!("import {}", dir.display())).await;
+        assert_eq!((code, &report["verified"], &report["already_there"]), (0, &json!(true), &json!(1)));
+    }
+}

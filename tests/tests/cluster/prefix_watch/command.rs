@@ -1,0 +1,89 @@
+//! `headwater watch --prefix` and its cursor file.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, ChildStdout};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::commits::support::{cli, command};
+
+struct Watcher {
+    child: Child,
+    reader: BufReader<ChildStdout>,
+}
+
+impl Watcher {
+    fn start(cluster: &Cluster, args: &str) -> Watcher {
+        let args = format!("watch --prefix p --cursor cursor.json {args}");
+        let mut command = command(cluster.rw.address(), args.trim());
+        let mut child = command.current_dir(cluster.dir.path()).spawn().unwrap();
+        Watcher { reader: BufReader::new(child.stdout.take().unwrap()), child }
+    }
+
+    fn line(&mut self) -> Value {
+        serde_json::from_str(&(&mut self.reader).lines().next().unwrap().unwrap()).unwrap()
+    }
+
+    fn terminate(&mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        assert_eq!(self.child.wait().unwrap().code(), Some(130));
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_resumes_from_its_cursor_file() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (client, shard) = (client(&cluster).await, name("p1"));
+    client.append(&shard, "before".into()).await.unwrap();
+    // Killed as soon as it has started.
+    assert_eq!(Watcher::start(&cluster, "").line()["event"], "complete");
+
+    client.append(&shard, "one".into()).await.unwrap();
+    let mut watcher = Watcher::start(&cluster, "");
+    assert_eq!(
+        watcher.line(),
+        json!({ "event": "entry", "shard": "p1", "seqno": 1, "bytes": 3, "data": "one" })
+    );
+    watcher.terminate();
+
+    committed(&client, Commit::new().append(&shard, "two").delete(&shard)).await;
+    let mut watcher = Watcher::start(&cluster, "");
+    assert_eq!(watcher.line()["error"]["code"], "gap");
+    assert_eq!(watcher.child.wait().unwrap().code(), Some(1));
+    let mut watcher = Watcher::start(&cluster, "--skip-gaps");
+    let gap = json!({ "event": "gap", "shard": "p1", "first": 2, "last": 2, "maybe_unwritten": false });
+    assert_eq!(
+        [watcher.line(), watcher.line()],
+        [gap, json!({ "event": "deleted", "shard": "p1", "head": 2 })]
+    );
+    watcher.terminate();
+
+    let file = cluster.dir.path().join("cursor.json");
+    let other_prefix = format!("watch --prefix q --cursor {}", file.display());
+    assert_eq!(cli(cluster.rw.address(), &other_prefix).await.0, 2);
+    fs::write(&file, "notes").unwrap();
+    assert_eq!(cli(cluster.rw.address(), &other_prefix).await.0, 2);
+    assert_eq!(fs::read_to_string(file).unwrap(), "notes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_a_stalled_reader_did_not_get_is_printed_again() {
+    let cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
+    // More than a pipe holds.
+    client(&cluster).await.append(&name("p1"), vec![b'x'; 512 << 10].into()).await.unwrap();
+    let mut watcher = Watcher::start(&cluster, "--existing");
+    // The line has begun to arrive, and nothing reads the rest.
+    assert!(!watcher.reader.fill_buf().unwrap().is_empty());
+    watcher.terminate();
+    assert_eq!(Watcher::start(&cluster, "--existing").line()["seqno"], 0);
+}
