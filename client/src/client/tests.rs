@@ -190,7 +190,7 @@ async fn a_write_is_never_sent_again_once_it_may_have_happened() {
         }
         // The node has seen what was sent before this.
         client.head(&name, Consistency::Strong).await.unwrap();
-        let writes = main.seen().iter().filter(|request| operation::is_write(request)).count();
+        let writes = main.seen().iter().filter(|request| request.is_write()).count();
         assert_eq!(writes, 4, "{nth}");
     }
 }
