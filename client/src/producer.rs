@@ -4,8 +4,9 @@
 //! sequence number commits at most once, however many attempts are in flight.
 
 use bytes::Bytes;
+use headwater_protocol::status::NodeReport;
 use headwater_protocol::text::Name;
-use headwater_protocol::{Consistency, Entry, Error, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Entry, Error, ErrorKind, Lsn, Seqno, ShardName};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
@@ -58,7 +59,7 @@ impl Client {
     ///
     /// It retries unknown outcomes until the deadline. After an error, repeat the call: a determinate error only means
     /// that this call wrote nothing. The entry and its receipt together must fit the RW's `entry_bytes_max`.
-    /// A repeated result is as durable as the RW's default commit mode, even if this client requests more.
+    /// A repetition also waits for this client's [commit mode](Client::with_commit).
     pub async fn append_once(
         &self,
         producer: &ShardName,
@@ -99,7 +100,7 @@ impl Append<'_> {
         // The write truncates this shard, so it must not be one with other data.
         self.parse(&last)?;
         if last.seqno >= self.sequence {
-            self.find_receipt().await
+            self.repeat().await
         } else if last.seqno.next() == Some(self.sequence) {
             self.write(Some(last.seqno)).await
         } else {
@@ -146,6 +147,34 @@ impl Append<'_> {
         self.client.write(|| operation::v2::commit(commit, self.client.commit_mode()), self.expires).await
     }
 
+    /// The first result, once it meets the commit mode. The first attempt may have fallen back to the RW's default.
+    async fn repeat(&self) -> Result<Option<Appended>, ClientError> {
+        let Some(mode) = self.client.commit_mode().filter(|mode| mode.replicas() > 0) else {
+            return self.find_receipt().await;
+        };
+        let rw_status = || self.client.write(operation::status, self.expires);
+        let epoch = rw_status().await?.epoch;
+        let Some(appended) = self.find_receipt().await? else { return Ok(None) };
+        let mut retries = Retries::until(self.expires);
+        while let Ok(rw) = rw_status().await {
+            // LSNs are comparable only within one history.
+            if rw.epoch != epoch {
+                return Ok(None);
+            }
+            if is_met(mode, &rw, appended.lsn) {
+                return Ok(Some(appended));
+            }
+            if !retries.pause().await {
+                break;
+            }
+        }
+        let seqno = appended.seqno;
+        Err(Error::Unknown(format!(
+            "the entry is visible at seqno {seqno}, but has not met the commit mode `{mode}`"
+        ))
+        .into())
+    }
+
     async fn find_receipt(&self) -> Result<Option<Appended>, ClientError> {
         let scan = |consistency| operation::scan(self.producer, self.sequence, 1, consistency);
         let page = self.client.read(Consistency::Strong, scan, self.expires).await?;
@@ -176,4 +205,14 @@ impl Append<'_> {
         let (sequence, producer) = (self.sequence, Name(self.producer.as_str()));
         ClientError::InvalidArgument(format!("sequence number {sequence} of producer {producer} {why}"))
     }
+}
+
+/// Whether enough of the RW's replicas have the log up to `lsn`.
+fn is_met(mode: CommitMode, rw: &NodeReport, lsn: Lsn) -> bool {
+    let positions = rw.replicas.iter().filter(|ro| ro.uncounted.is_empty()).map(|ro| match mode {
+        CommitMode::Local | CommitMode::Received(_) => ro.received,
+        CommitMode::Flushed(_) => ro.persisted,
+        CommitMode::Applied(_) => ro.applied,
+    });
+    positions.filter(|position| *position >= lsn).count() >= usize::from(mode.replicas())
 }

@@ -113,7 +113,8 @@ impl PrefixCursor {
         Seqno::new(self.shards.get(shard)?.next).ok()
     }
 
-    pub(super) fn has_started(&self) -> bool {
+    /// Whether a watch has reached a node with this cursor, and has fixed its starting positions.
+    pub fn has_started(&self) -> bool {
         self.start.is_none()
     }
 

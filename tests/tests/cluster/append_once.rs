@@ -1,7 +1,9 @@
 //! Settling an append of unknown outcome.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
-use headwater_client::{Commit, RECEIPTS_KEPT};
+use headwater_client::{Client, Commit, CommitMode, Options, RECEIPTS_KEPT};
 use headwater_tests::cluster::{Cluster, connect};
 use serde_json::json;
 
@@ -92,6 +94,21 @@ async fn racing_repetitions_agree_and_receipts_stay_bounded() {
         assert!(error.to_string().contains(cause), "{error}");
     }
     assert_eq!(contents(&client, "s").await.len() as u64, 2 * count);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repetition_waits_for_its_commit_mode() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    let (client, [producer, shard]) = (client(&cluster).await, ["p", "s"].map(name));
+    let append = async |client: Client| client.append_once(&producer, 0, &shard, "x".into()).await;
+    append(client.clone()).await.unwrap();
+    let deadline = Duration::from_millis(500);
+    let impatient = connect(Options { deadline, ..options(cluster.rw.address()) }).await;
+    append(impatient.with_commit(CommitMode::Received(1))).await.expect_err("there is no RO");
+    cluster.add_ro("tcp").await;
+    for mode in [CommitMode::Received(1), CommitMode::Flushed(1), CommitMode::Applied(1)] {
+        assert!(append(client.with_commit(mode)).await.unwrap().repeated);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,14 +23,14 @@ pub(super) struct CursorFile {
 }
 
 impl CursorFile {
-    /// Returns the stored cursor, or `initial` if the file does not exist.
+    /// Returns the stored cursor, or `initial` if no watch has started from this file.
     pub(super) fn open(
         path: Option<PathBuf>,
         initial: PrefixCursor,
     ) -> Result<(CursorFile, PrefixCursor), Failure> {
         let mut cursor = initial;
         if let Some(path) = &path {
-            cursor = load(path, cursor.prefix())?.unwrap_or(cursor);
+            cursor = load(path, cursor.prefix())?.filter(PrefixCursor::has_started).unwrap_or(cursor);
             // Fails before any output if the file cannot be replaced.
             store(path, &cursor).map_err(Failure::file("write", path))?;
         }

@@ -45,6 +45,9 @@ async fn the_command_resumes_from_its_cursor_file() {
     let cluster = Cluster::start(&[], &[]).await;
     let (client, shard) = (client(&cluster).await, name("p1"));
     client.append(&shard, "before".into()).await.unwrap();
+    // As an earlier `--existing` leaves it if it reaches no node. It must not override this command's start.
+    let file = cluster.dir.path().join("cursor.json");
+    fs::write(&file, serde_json::to_vec(&PrefixCursor::new("p")).unwrap()).unwrap();
     // Killed as soon as it has started.
     assert_eq!(Watcher::start(&cluster, "").line()["event"], "complete");
 
@@ -68,7 +71,6 @@ async fn the_command_resumes_from_its_cursor_file() {
     );
     watcher.terminate();
 
-    let file = cluster.dir.path().join("cursor.json");
     let other_prefix = format!("watch --prefix q --cursor {}", file.display());
     assert_eq!(cli(cluster.rw.address(), &other_prefix).await.0, 2);
     fs::write(&file, "notes").unwrap();
