@@ -5,15 +5,17 @@
 
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_node::config::Common;
-use headwater_node::{Answer, Call, Counters, Host, Query, Service};
+use headwater_node::{Answer, AnswerV2, Call, Counters, Host, Query, Service, SnapshotQuery};
+use headwater_protocol::commit::{Operation, Outcome};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::Role;
-use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName};
+use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName, v2};
 use headwater_security::Wire;
 use headwater_shard_log::{Change, ShardLog};
 use serde_json::json;
@@ -23,33 +25,51 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 struct Node {
-    log: ShardLog,
+    log: Arc<ShardLog>,
     /// An RO has no RW here: it knows nothing that must be the newest.
     role: Role,
     counters: Arc<Counters>,
 }
 
+impl Node {
+    fn read(&self, query: Query, consistency: Consistency) -> Answer {
+        Answer::Now(match (self.role, consistency) {
+            (Role::Ro, Consistency::Strong) => {
+                Response::Error(Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() })
+            }
+            (Role::Ro, _) => query.answer(&self.log, Lsn::ZERO, Served::Local).0,
+            (Role::Rw, _) => query.answer(&self.log, Lsn::ZERO, Served::Rw).0,
+        })
+    }
+}
+
 impl Service for Node {
+    /// Each test has one client, so a commit's conditions always hold.
+    fn call_v2(self: &Arc<Self>, request: v2::Request, _: Instant, _: Instant) -> AnswerV2 {
+        let commit = match SnapshotQuery::of(request) {
+            Ok((query, consistency)) => {
+                return query.answer(&self.log, |query| self.read(query, consistency));
+            }
+            Err(v2::Request::Commit { commit, .. }) => commit,
+            Err(other) => unreachable!("no test asks for {other:?}"),
+        };
+        for operation in commit.operations {
+            let (Operation::Append { shard, data } | Operation::Begin { shard, data, .. }) = operation else {
+                unreachable!("no test asks for {operation:?}");
+            };
+            let seqno =
+                self.log.bounds(shard.as_str()).map_or(Seqno::ZERO, |bounds| bounds.head.next().unwrap());
+            self.log.apply(Change::Append { shard, seqno, data }, Lsn::ZERO).unwrap();
+        }
+        AnswerV2::Now(v2::Response::Commit(Outcome::Committed { lsn: Lsn::ZERO, effects: Vec::new() }))
+    }
+
     fn call(self: &Arc<Self>, Call { request, .. }: Call) -> Answer {
         let request = match Query::of(request) {
-            Ok((_, Consistency::Strong)) if self.role == Role::Ro => {
-                let error = Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() };
-                return Answer::Now(Response::Error(error));
-            }
-            Ok((query, _)) => return Answer::Now(query.answer(&self.log, Lsn::ZERO, Served::Rw).0),
+            Ok((query, consistency)) => return self.read(query, consistency),
             Err(request) => request,
         };
         Answer::Now(match request {
-            Request::CompareAndSet { shard, expected, data, .. } => {
-                let head = self.log.head(shard.as_str()).map(|(entry, _)| entry.seqno);
-                if head == expected {
-                    let seqno = expected.map_or(Seqno::ZERO, |seqno| seqno.next().unwrap());
-                    self.log.apply(Change::Append { shard, seqno, data }, Lsn::ZERO).unwrap();
-                    Response::Committed { seqno, lsn: Lsn::ZERO }
-                } else {
-                    Response::Mismatch { head, lsn: Lsn::ZERO }
-                }
-            }
             Request::Status => {
                 let status = json!({
                     "role": self.role, "name": "", "address": "", "cluster": "", "version": "", "uptime_s": 0, "epoch": 0, "positions": {},
@@ -82,7 +102,7 @@ fn start(role: Role, log: ShardLog) -> Config {
             }
             started.send(door.address)
         });
-        let node = Arc::new(Node { log, role, counters: Arc::default() });
+        let node = Arc::new(Node { log: Arc::new(log), role, counters: Arc::default() });
         host.serve(server, node, ENTRY_BYTES_MAX, &host.stop).unwrap();
     });
     let address = address.recv().unwrap();
@@ -244,7 +264,6 @@ async fn who_takes_what_is_old_needs_no_other_node() {
     let client = connect(&start(Role::Ro, log_of("@pg/tables", 0, 1, &tables))).await;
     let read = "SELECT DISTINCT shard FROM t";
     assert_eq!(refused(&client, read).await, SqlState::T_R_SERIALIZATION_FAILURE);
-    // The built-in table needs no catalog lookup, so here the read itself is refused.
     let built_in = "SELECT DISTINCT shard FROM consensus";
     assert_eq!(refused(&client, built_in).await, SqlState::T_R_SERIALIZATION_FAILURE);
     values(&client, "SET headwater.consistency = eventual").await;

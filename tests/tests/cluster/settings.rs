@@ -236,16 +236,18 @@ async fn a_member_is_found_by_any_spelling_of_its_address() {
 }
 
 #[tokio::test]
-async fn sql_settings_without_an_effect_cause_a_warning() {
+async fn sql_settings_in_pgoptions_take_effect() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::rw(dir.path(), "rw");
     node.set("pg-listen", "127.0.0.1:0").start().await;
     let url = format!("postgres://ann@{}/headwater", node.status().await.doors.pg.unwrap());
     let mut psql = Command::new("psql");
-    psql.env("PGOPTIONS", "-c idle_session_timeout=5min -c synchronous_commit=local");
-    let output = psql.args([&url, "-Xc", "SET synchronous_commit = remote_apply"]).output().unwrap();
+    psql.env(
+        "PGOPTIONS",
+        "-c idle_session_timeout=5min -c synchronous_commit=remote_apply -c statement_timeout=1s",
+    );
+    let output = psql.args([&url, "-Xc", "INSERT INTO consensus VALUES ('a', 0, '')"]).output().unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
-    for name in ["idle_session_timeout", "synchronous_commit"] {
-        assert_eq!(text.matches(&format!("\"{name}\" has no effect")).count(), 1, "{text}");
-    }
+    // No RO can apply the write.
+    assert!(text.contains("outcome unknown") && !text.contains("WARNING"), "{text}");
 }

@@ -24,7 +24,7 @@ fn drivers() -> PathBuf {
 }
 
 /// Runs a program with the door at `address` in its environment; gives what it writes.
-async fn run(mut command: Command, address: &str) -> String {
+pub(crate) async fn run(mut command: Command, address: &str) -> String {
     let (host, port) = address.rsplit_once(':').unwrap();
     for (name, value) in [
         ("PGHOST", host),

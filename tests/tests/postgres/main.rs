@@ -8,6 +8,12 @@ mod compared;
 mod races;
 mod session;
 mod clients;
+mod script;
+mod transactions;
+mod tables;
+mod settings;
+mod copy;
+mod materialize;
 
 use headwater_tests::cluster::{Cluster, Node};
 

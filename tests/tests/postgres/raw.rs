@@ -18,9 +18,13 @@ pub(crate) struct Raw {
 impl Raw {
     /// Connects, and waits until it may ask.
     pub(crate) async fn connect(address: &str) -> io::Result<Raw> {
+        Raw::connect_to(address, "postgres").await
+    }
+
+    pub(crate) async fn connect_to(address: &str, database: &str) -> io::Result<Raw> {
         let mut raw = Raw { stream: TcpStream::connect(address).await?, input: BytesMut::new() };
         let mut startup = Startup::new();
-        for (name, value) in [("user", "postgres"), ("database", "postgres")] {
+        for (name, value) in [("user", "postgres"), ("database", database)] {
             startup.parameters.insert(name.into(), value.into());
         }
         let answers = raw.ask([PgWireFrontendMessage::Startup(startup)]).await?;
@@ -57,7 +61,7 @@ impl Raw {
         answers
     }
 
-    async fn ask(
+    pub(crate) async fn ask(
         &mut self,
         messages: impl IntoIterator<Item = PgWireFrontendMessage>,
     ) -> io::Result<Vec<String>> {

@@ -121,7 +121,15 @@ async fn who_comes_in_is_who_he_says_and_gets_what_he_may() {
         (connect("reader", "sesame").await.unwrap(), connect("writer", "sesame").await.unwrap());
     writer.execute("INSERT INTO consensus VALUES ('his/a', 0, '')", &[]).await.unwrap();
     reader.query_one("SELECT * FROM consensus WHERE shard = 'his/a'", &[]).await.unwrap();
+    // A marker belongs to its shard, and a whole table is what the user may access.
+    let markers = "INSERT INTO consensus VALUES ('his/b', -1, ''), ('his/b', 5, ''), ('his/a', 1, '')";
+    assert_eq!(writer.execute(markers, &[]).await.unwrap(), 3);
+    assert_eq!(writer.query("SELECT * FROM consensus", &[]).await.unwrap().len(), 4);
     for (client, denied) in [
+        (&reader, "DELETE FROM consensus"),
+        (&writer, "DROP TABLE consensus"),
+        (&writer, "SELECT count(*) FROM consensus WHERE shard LIKE 'hers/%'"),
+        (&writer, "INSERT INTO consensus VALUES ('his/c', 0, ''), ('hers/a', -1, '')"),
         (&reader, "INSERT INTO consensus VALUES ('his/a', 1, '')"),
         (&writer, "INSERT INTO consensus VALUES ('hers/a', 0, '')"),
         (&writer, "SELECT * FROM consensus WHERE shard = 'hers/a'"),
@@ -151,6 +159,8 @@ async fn large_results_come_whole() {
     let rows = client.query(scan, &[]).await.unwrap();
     assert!(rows.iter().map(|row| row.get::<_, i64>(0)).eq(0..entries));
     assert!(rows.iter().all(|row| row.get::<_, &[u8]>(1) == data));
+    let rows = client.query(&format!("{scan} ORDER BY 1 DESC"), &[]).await.unwrap();
+    assert!(rows.iter().map(|row| row.get::<_, i64>(0)).eq((0..entries).rev()));
 
     let transaction = client.transaction().await.unwrap();
     let portal = transaction.bind(scan, &[]).await.unwrap();
@@ -177,11 +187,11 @@ async fn a_session_keeps_so_much_and_no_more() {
     for seqno in 0..100i64 {
         client.execute(&insert, &[&seqno, &vec![7u8; 16 << 10]]).await.unwrap();
     }
-    let newest = "SELECT data FROM consensus WHERE shard = 'a' ORDER BY sequence_number DESC LIMIT 100";
+    let sorted = "SELECT data FROM consensus WHERE shard = 'a' ORDER BY data";
     let transaction = client.transaction().await.unwrap();
     let mut portals = Vec::new();
     let refused = loop {
-        portals.push(transaction.bind(newest, &[]).await.unwrap());
+        portals.push(transaction.bind(sorted, &[]).await.unwrap());
         match transaction.query_portal(&portals[portals.len() - 1], 1).await {
             Ok(rows) => assert_eq!(rows.len(), 1),
             Err(refused) => break refused,
@@ -212,26 +222,6 @@ async fn a_message_that_is_too_long_is_passed_over() {
     let refused = client.batch_execute(&format!("SELECT '{}'", "a".repeat(4 << 20))).await.unwrap_err();
     assert_eq!(code(&refused), &SqlState::PROGRAM_LIMIT_EXCEEDED);
     assert!(client.query("SELECT DISTINCT shard FROM consensus", &[]).await.unwrap().is_empty());
-}
-
-/// A transaction is one statement that writes: a second would have to happen with it or not at all.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_writes_once() {
-    let cluster = cluster(0).await;
-    cluster.history().waive("the entries are written by who does not record it");
-    let mut raw = Raw::connect(&door(&cluster.rw).await).await.unwrap();
-    let answers = raw
-        .query("INSERT INTO consensus VALUES ('a', 0, ''); INSERT INTO consensus VALUES ('a', 1, '')")
-        .await;
-    assert_eq!(answers, ["done INSERT 0 1", "error 0A000", "ready Idle"]);
-    let answers = raw.query("BEGIN; INSERT INTO consensus VALUES ('a', 1, ''); SELECT 1; COMMIT").await;
-    assert_eq!(
-        answers[1..],
-        ["done INSERT 0 1", "columns ?column? 23/0", "row 1", "done SELECT 1", "done COMMIT", "ready Idle"]
-    );
-    // One query is a transaction, too, and what it wrote stays.
-    let answers = raw.query("INSERT INTO consensus VALUES ('a', 2, ''); ROLLBACK").await;
-    assert_eq!(answers, ["done INSERT 0 1", "notice 25P01", "error 0A000", "ready Idle"]);
 }
 
 /// Compared with NULL, no row is to go.
@@ -267,7 +257,7 @@ async fn a_node_that_stood_down_does_not_say_any_more_what_is_the_newest() {
     leaves.await.unwrap();
 }
 
-/// A write that nobody can say anything of is no mismatch, and cannot be rolled back either.
+/// A write that nobody can say anything of is no mismatch.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_is_said_to_be_unknown() {
     // It waits for an RO, and there is none.
@@ -276,8 +266,8 @@ async fn an_unknown_outcome_is_said_to_be_unknown() {
     cluster.history().waive("the entry is written by who does not record it");
     let mut raw = Raw::connect(&door(&cluster.rw).await).await.unwrap();
     let answers = raw.query("BEGIN; INSERT INTO consensus VALUES ('a', 0, '')").await;
-    assert_eq!(answers, ["done BEGIN", "error 40003", "ready Error"]);
-    assert_eq!(raw.query("ROLLBACK").await, ["error 0A000", "ready Idle"]);
+    assert_eq!(answers, ["done BEGIN", "done INSERT 0 1", "ready Transaction"]);
+    assert_eq!(raw.query("COMMIT").await, ["error 40003", "ready Idle"]);
 }
 
 /// Whoever watches the node sees how it does for them, too.

@@ -44,7 +44,7 @@ insert into log values ('a', 3, '\x00ff') on conflict do nothing;
 insert into log values ('a', 4, E'a\\\\b');
 -- differs: PostgreSQL leaves a hole; Headwater has none.
 insert into log values ('a', 9, '');
--- differs: a DELETE removes the oldest entries.
+-- differs: so only PostgreSQL has this row.
 DELETE FROM log WHERE shard = 'a' AND sequence_number = 9;
 insert into log values ('a', 5, null);
 insert into log values ('a', 'x', '');
@@ -67,12 +67,10 @@ SELECT max(sequence_number) AS head FROM log WHERE shard = 'a';
 SELECT DISTINCT shard FROM log ORDER BY shard;
 SELECT shard FROM log WHERE shard = NULL;
 SELECT shard FROM log WHERE shard = 'a' LIMIT 0;
--- differs: PostgreSQL says which columns there would be before it finds that out.
 SELECT shard FROM log WHERE shard = 'a' LIMIT -1;
 SELECT shard FROM log WHERE shard = '';
 SELECT nothing FROM log WHERE shard = 'a';
 SELECT * FROM nothing WHERE shard = 'a';
--- differs: the marker at -1 is no entry, and never seen.
 SELECT sequence_number FROM log WHERE shard = 'a' ORDER BY sequence_number LIMIT 1;
 SET bytea_output = 'escape'; SELECT data FROM log WHERE shard = 'a' AND sequence_number > 2; RESET bytea_output;
 
@@ -110,10 +108,8 @@ ROLLBACK;
 BEGIN; BEGIN; COMMIT;
 SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE;
 SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED;
-BEGIN; INSERT INTO log VALUES ('e', 1, 'kept');
--- differs: a write is committed when it is answered, and cannot be taken back. Headwater says so.
+BEGIN; INSERT INTO log VALUES ('e', 1, 'discarded');
 ROLLBACK;
--- differs: so it is still there.
 SELECT sequence_number FROM log WHERE shard = 'e' AND sequence_number >= 1;
 BEGIN READ ONLY; SHOW transaction_read_only; INSERT INTO log VALUES ('e', 2, '');
 ROLLBACK;
@@ -121,6 +117,87 @@ SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY;
 INSERT INTO log VALUES ('e', 2, '');
 CREATE TABLE IF NOT EXISTS log (shard text NOT NULL, sequence_number bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (shard, sequence_number));
 SET default_transaction_read_only = off; SHOW default_transaction_read_only;
+
+-- Buffered writes, and savepoints.
+CREATE TABLE t ("Key" text, n bigint, "the data" bytea, PRIMARY KEY ("Key", n));
+INSERT INTO t VALUES ('b', 1, 'b1'), ('a', -1, ''), ('a', 5, 'a5'), ('b', 0, 'b0'), ('a', 6, 'a6'), ('a_b', 0, '') RETURNING n, "Key" AS k;
+INSERT INTO t VALUES ('c', 0, ''); INSERT INTO t VALUES ('c', 0, '');
+INSERT INTO t VALUES ('c', 0, ''); ROLLBACK;
+INSERT INTO t VALUES ('c', 0, ''); COMMIT; INSERT INTO t VALUES ('c', 1, ''); SELECT nothing FROM t;
+BEGIN; INSERT INTO t VALUES ('a', 7, 'a7'), ('d', 0, 'd0'); DELETE FROM t WHERE "Key" = 'a' AND n BETWEEN 0 AND 5 RETURNING *;
+SELECT * FROM t ORDER BY 1, 2 DESC;
+SAVEPOINT s; DELETE FROM t WHERE "Key" LIKE 'a%'; SAVEPOINT s; DROP TABLE t;
+SELECT * FROM t;
+SELECT 1;
+RELEASE s;
+ROLLBACK TO s; SELECT count(*) FROM t; RELEASE s; ROLLBACK TO SAVEPOINT s; SELECT count(*) FROM t;
+ROLLBACK TO nothing;
+ROLLBACK TO s; COMMIT;
+SAVEPOINT s;
+SELECT 1; SAVEPOINT s;
+BEGIN; CREATE SCHEMA gone; CREATE TABLE gone.t (a text, b bigint, c bytea, PRIMARY KEY (a, b)); INSERT INTO gone.t VALUES ('a', 0, ''); SELECT * FROM gone.t; ROLLBACK;
+SELECT * FROM gone.t;
+BEGIN; CREATE DATABASE d;
+ROLLBACK;
+
+-- Whole tables, aggregates and ordering.
+SELECT * FROM t ORDER BY "Key" DESC, n;
+SELECT count(*), min(n), max(n), min("Key"), max("Key"), count(DISTINCT "Key") FROM t;
+SELECT "Key", count(*) AS rows, min(n), coalesce(max(n), -1) + 1 FROM t GROUP BY "Key" ORDER BY rows DESC, 1 LIMIT 3;
+SELECT count(*), min(n), coalesce(max(n), -1) FROM t WHERE "Key" = 'none';
+SELECT "Key" FROM t WHERE n > 0 GROUP BY 1 ORDER BY 1;
+SELECT DISTINCT "Key" FROM t WHERE "Key" LIKE 'a\_%';
+-- with: a% | 7
+SELECT t.*, 1 FROM t WHERE "Key" LIKE $1 AND n < $2 ORDER BY n;
+SELECT "Key" AS n, n AS "Key" FROM t ORDER BY "Key", n;
+SELECT "the data" AS n FROM t WHERE "Key" = 'b' ORDER BY t.n DESC;
+SELECT -n AS n FROM t WHERE "Key" = 'b' ORDER BY n LIMIT 1;
+SELECT "Key" AS x, n AS x FROM t ORDER BY x;
+SELECT n FROM t ORDER BY 2;
+SELECT n, count(*) FROM t;
+SELECT key FROM t;
+INSERT INTO t VALUES ('b', 1, ''), ('b', 2, '') ON CONFLICT (n, "Key") DO NOTHING RETURNING n;
+INSERT INTO t VALUES ('b', 2, '') ON CONFLICT ON CONSTRAINT t_pkey DO NOTHING;
+INSERT INTO t VALUES ('b', 3, '') ON CONFLICT ("Key") DO NOTHING;
+INSERT INTO t VALUES ('b', 3, '') ON CONFLICT (nothing) DO NOTHING;
+INSERT INTO t VALUES ('b', 3, '') ON CONFLICT ON CONSTRAINT nothing DO NOTHING;
+-- differs: no transaction holds a lock.
+SELECT n FROM t WHERE "Key" = 'c' FOR UPDATE NOWAIT;
+-- differs: no transaction holds a lock.
+SELECT n FROM t WHERE "Key" = 'c' FOR UPDATE SKIP LOCKED;
+COPY (SELECT * FROM t ORDER BY 1, 2) TO STDOUT;
+DELETE FROM t WHERE "Key" = 'a' AND n < 7;
+DELETE FROM t WHERE "Key" = 'b' AND n <= 100;
+INSERT INTO t VALUES ('b', 3, 'again');
+SELECT * FROM t ORDER BY 1, 2;
+DROP TABLE t; CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)); INSERT INTO t VALUES ('b', 0, '');
+SELECT * FROM t;
+
+-- An oracle table.
+CREATE TABLE o (timeline text NOT NULL, read_ts DECIMAL(20,0) NOT NULL, write_ts DECIMAL(20,0) NOT NULL, PRIMARY KEY(timeline));
+-- with: a | 18446744073709551615 | 10000
+INSERT INTO o VALUES ($1, $2, $3) ON CONFLICT (timeline) DO NOTHING RETURNING *;
+INSERT INTO o VALUES ('a', 0, 0);
+-- with: a | 7
+UPDATE o SET write_ts = GREATEST(write_ts+1, $2), read_ts = write_ts - 20000 WHERE timeline = $1 RETURNING *;
+UPDATE o SET write_ts = 99999999999999999999 + 1;
+UPDATE o SET write_ts = NULL;
+UPDATE o SET write_ts = 0 WHERE timeline = 'none';
+BEGIN; DELETE FROM o; INSERT INTO o VALUES ('a', 1, 2), ('b', 4, 3); UPDATE o SET read_ts = read_ts + 1; COMMIT;
+SELECT timeline, GREATEST(read_ts, write_ts) as ts FROM o ORDER BY ts DESC;
+
+-- Settings in transactions.
+BEGIN; SET application_name = 'a'; SAVEPOINT s; SET application_name = 'b'; ROLLBACK TO s; SHOW application_name; ROLLBACK; SHOW application_name;
+BEGIN; SET application_name = 'a'; SET LOCAL application_name = 'b'; SHOW application_name; COMMIT; SHOW application_name;
+SET LOCAL application_name = 'c';
+SET application_name = 'c'; SELECT nothing FROM t;
+SHOW application_name;
+BEGIN ISOLATION LEVEL REPEATABLE READ; SHOW transaction_isolation; SELECT 1; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE;
+ROLLBACK;
+SET TRANSACTION READ ONLY;
+BEGIN READ ONLY; SELECT 1; SET TRANSACTION READ WRITE;
+ROLLBACK;
+SELECT pg_catalog.set_config('client_min_messages', 'error', false); COMMIT; RESET client_min_messages;
 
 -- Sessions.
 SELECT 1;
@@ -150,7 +227,6 @@ SHOW transaction_read_only;
 DISCARD ALL;
 DROP TABLE IF EXISTS nothing;
 DROP TABLE nothing;
--- differs: shards stay, and so does a table that has some.
 DROP TABLE log;
 CREATE TABLE here.empty (shard text NOT NULL, sequence_number bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (shard, sequence_number)); DROP TABLE here.empty;
 SELECT DISTINCT shard FROM here.empty;

@@ -20,8 +20,8 @@ with psycopg.connect(autocommit=True, prepare_threshold=1) as connection:
     except errors.UniqueViolation:
         pass
     try:
-        connection.execute("SELECT count(*) FROM consensus")
-        raise AssertionError("nothing is counted")
+        connection.execute("SELECT sum(sequence_number) FROM consensus")
+        raise AssertionError("there is no sum")
     except errors.FeatureNotSupported:
         pass
     with connection.pipeline():
@@ -32,4 +32,17 @@ with psycopg.connect(autocommit=True, prepare_threshold=1) as connection:
         INSERT INTO consensus SELECT %(shard)s, %(expected)s + 1, %(data)s FROM expected"""
     assert connection.execute(cas, {"shard": "a", "expected": 9, "data": b"ten"}).rowcount == 1
     assert connection.execute(cas, {"shard": "a", "expected": 20, "data": b"ten"}).rowcount == 0
+    # executemany is one pipeline, and so one transaction.
+    try:
+        connection.cursor().executemany(INSERT, [("many", 0, b""), ("many", 0, b"")])
+        raise AssertionError("the second row repeats the first")
+    except errors.UniqueViolation:
+        pass
+    assert connection.execute(SCAN, ("many", 0)).fetchall() == []
+    connection.cursor().executemany(INSERT, [("many", 0, b""), ("many", 1, b"")])
+    with connection.transaction():
+        connection.execute(INSERT, ("many", 2, b""))
+        with connection.transaction(force_rollback=True):
+            connection.execute(INSERT, ("many", 3, b""))
+    assert connection.execute(SCAN, ("many", 0)).fetchall() == [(0, b""), (1, b""), (2, b"")]
 print("as expected")

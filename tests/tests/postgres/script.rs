@@ -1,0 +1,51 @@
+//! Interleaves the statements of several sessions, and checks each result.
+
+use headwater_tests::cluster::Cluster;
+
+use crate::raw::Raw;
+use crate::{cluster, door};
+
+/// The columns of a standard table.
+pub(crate) const COLUMNS: &str =
+    "(shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))";
+
+/// A cluster whose SQL writes are not in the recorded history.
+pub(crate) async fn unrecorded(ros: usize) -> Cluster {
+    let cluster = cluster(ros).await;
+    cluster.history().waive("SQL clients write the entries");
+    cluster
+}
+
+/// Sessions on the RW.
+pub(crate) async fn sessions<const N: usize>(cluster: &Cluster) -> [Raw; N] {
+    let mut sessions = Vec::new();
+    for _ in 0..N {
+        sessions.push(Raw::connect(&door(&cluster.rw).await).await.unwrap());
+    }
+    sessions.try_into().ok().unwrap()
+}
+
+/// A response in short: its error code, else its rows, else its last command tag.
+pub(crate) fn summary(messages: &[String]) -> String {
+    let of = |kind| messages.iter().filter_map(|message| message.strip_prefix(kind)).collect::<Vec<_>>();
+    match (of("error ").pop(), of("row ")) {
+        (Some(code), _) => code.into(),
+        (None, rows) if !rows.is_empty() => rows.join("; "),
+        (None, _) => of("done ").pop().unwrap_or_default().into(),
+    }
+}
+
+/// Runs lines of the form `SESSION: SQL => SUMMARY`. A line without `=>` must succeed.
+pub(crate) async fn play(sessions: &mut [Raw], script: &str) {
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (session, rest) = line.split_once(": ").unwrap();
+        let (sql, expected) = rest.split_once(" => ").unzip();
+        let messages = sessions[session.parse::<usize>().unwrap()].query(sql.unwrap_or(rest)).await;
+        match expected {
+            Some(expected) => assert_eq!(summary(&messages), expected, "{line}\n{messages:?}"),
+            None => {
+                assert!(!messages.iter().any(|message| message.starts_with("error")), "{line}\n{messages:?}")
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Databases, and tables that are dropped and created again.
+
+use headwater_protocol::{Consistency, ShardName};
+
+use crate::door;
+use crate::persist::connect;
+use crate::raw::Raw;
+use crate::script::{COLUMNS, play, sessions, unrecorded};
+
+#[tokio::test]
+async fn a_created_database_is_separate_and_other_names_share_one() {
+    let cluster = unrecorded(1).await;
+    let (rw, ro) = (door(&cluster.rw).await, door(&cluster.ros[0]).await);
+    let script = "
+        0: INSERT INTO consensus VALUES ('shared', 0, '')
+        0: CREATE DATABASE own => CREATE DATABASE
+        0: CREATE DATABASE own => 42P04
+        0: CREATE DATABASE postgres => 42P04";
+    play(&mut sessions::<1>(&cluster).await, script).await;
+    let mut sessions = Vec::new();
+    for (address, database) in [(&rw, "own"), (&ro, "own"), (&rw, "other")] {
+        sessions.push(Raw::connect_to(address, database).await.unwrap());
+    }
+    let script = format!(
+        "0: SELECT * FROM consensus => 42P01
+         0: CREATE TABLE consensus {COLUMNS}; INSERT INTO consensus VALUES ('private', 0, '')
+         1: SELECT shard FROM consensus => private
+         1: SELECT current_database() => own
+         2: SELECT shard FROM consensus => shared
+         0: DROP DATABASE own => 55006
+         2: DROP DATABASE own => DROP DATABASE
+         2: DROP DATABASE own => 3D000
+         0: INSERT INTO consensus VALUES ('private', 1, '') => 3D000
+         1: SELECT shard FROM consensus => 3D000"
+    );
+    play(&mut sessions, &script).await;
+}
+
+#[tokio::test]
+async fn a_prepared_statement_follows_its_table_through_a_drop() {
+    let cluster = unrecorded(0).await;
+    let client = connect(&door(&cluster.rw).await).await;
+    let mut other: [Raw; 1] = sessions(&cluster).await;
+    play(&mut other, &format!("0: CREATE TABLE t {COLUMNS}")).await;
+    let insert = client.prepare("INSERT INTO t VALUES ('a', $1, '')").await.unwrap();
+    let scan = client.prepare("SELECT * FROM t WHERE shard = 'a' AND sequence_number >= $1").await.unwrap();
+    let run = async |statement, seqno: i64| {
+        client.execute(statement, &[&seqno]).await.map_err(|error| error.code().unwrap().code().to_owned())
+    };
+    // Dropped while empty, so that only the catalog can stop a first write.
+    play(&mut other, "0: DROP TABLE t").await;
+    assert_eq!(run(&insert, 0).await, Err("42P01".into()));
+    for _ in 0..2 {
+        play(&mut other, &format!("0: DROP TABLE IF EXISTS t; CREATE TABLE t {COLUMNS}")).await;
+        assert_eq!([run(&insert, 0).await, run(&insert, 1).await], [Ok(1), Ok(1)]);
+    }
+    play(
+        &mut other,
+        &format!("0: DROP TABLE t; CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, '')"),
+    )
+    .await;
+    assert_eq!(run(&scan, 0).await, Ok(1));
+    play(&mut other, "0: DROP TABLE t; CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b))").await;
+    assert_eq!(run(&insert, 1).await, Err("0A000".into()));
+    assert_eq!(cluster.rw.status().await.shards, 1, "only the catalog is left");
+}
+
+#[tokio::test]
+async fn the_native_table_stays_native_and_never_reuses_a_seqno() {
+    let cluster = unrecorded(0).await;
+    let script = format!(
+        "0: INSERT INTO consensus VALUES ('a', 0, ''), ('a', 1, ''); CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, '')
+         0: DROP TABLE consensus
+         1: SELECT * FROM consensus WHERE shard = 'a' AND sequence_number >= 0 => 42P01
+         0: CREATE TABLE consensus {COLUMNS}
+         1: SELECT count(*) FROM consensus => 0
+         1: INSERT INTO consensus VALUES ('a', 0, '') => 23514
+         1: INSERT INTO consensus SELECT 'a', 2, '' WHERE (SELECT max(sequence_number) FROM consensus WHERE shard = 'a') = 1 => INSERT 0 0
+         1: INSERT INTO consensus VALUES ('a', 2, 'new') => INSERT 0 1
+         1: SELECT count(*) FROM t => 1"
+    );
+    play(&mut sessions::<2>(&cluster).await, &script).await;
+    let client = cluster.client().await;
+    for (shard, data) in [("a", "new"), ("@pg/public.t/a", "")] {
+        let head = client.head(&ShardName::new(shard).unwrap(), Consistency::Strong).await.unwrap();
+        assert_eq!(head.entry.unwrap().data, data);
+    }
+}
