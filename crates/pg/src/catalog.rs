@@ -46,13 +46,17 @@ pub(crate) enum Change {
     CreateSchema {
         database: String,
         name: String,
+        if_not_exists: bool,
     },
     /// Its tables must have been dropped.
     DropSchema {
         database: String,
         name: String,
     },
-    CreateTable(Located),
+    CreateTable {
+        at: Located,
+        if_not_exists: bool,
+    },
     DropTable(Located),
     /// Changes nothing, but requires that the table still exists.
     Use(Located),
@@ -106,13 +110,19 @@ impl Catalog {
                 databases.insert(name.clone(), [(PUBLIC.into(), Schema::new())].into()).is_none()
             }
             Change::DropDatabase(name) => databases.remove(name)?.values().all(Schema::is_empty),
-            Change::CreateSchema { database, name } => {
-                databases.get_mut(database)?.insert(name.clone(), Schema::new()).is_none()
+            Change::CreateSchema { database, name, if_not_exists } => {
+                let database = databases.get_mut(database)?;
+                let is_new = !database.contains_key(name);
+                database.entry(name.clone()).or_default();
+                is_new || *if_not_exists
             }
             Change::DropSchema { database, name } => databases.get_mut(database)?.remove(name)?.is_empty(),
-            Change::CreateTable(at) => {
+            Change::CreateTable { at, if_not_exists } => {
                 let schema = databases.get_mut(&at.database)?.get_mut(&at.schema)?;
-                schema.insert(at.name.clone(), at.table.clone()).is_none()
+                let is_new = !schema.contains_key(&at.name);
+                // If another transaction's table stays, any use of this one no longer fits.
+                schema.entry(at.name.clone()).or_insert_with(|| at.table.clone());
+                is_new || *if_not_exists
             }
             Change::DropTable(at) => {
                 databases.get_mut(&at.database)?.get_mut(&at.schema)?.remove(&at.name)? == at.table

@@ -33,6 +33,8 @@ struct Connection {
     skips: bool,
     /// Whether nothing has arrived since the last `ReadyForQuery`.
     is_idle: bool,
+    /// Whether a statement may have committed, and its `Sync` has arrived but has no response yet.
+    owes_ready: bool,
     /// Why the connection ends now, if it does.
     ends: Option<SqlError>,
 }
@@ -61,7 +63,8 @@ impl From<io::Error> for Failure {
 pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     let stop = session.node.shared.stop.clone();
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
-    let mut connection = Connection { wire, session, portals, skips: false, is_idle: true, ends: None };
+    let mut connection =
+        Connection { wire, session, portals, skips: false, is_idle: true, owes_ready: false, ends: None };
     loop {
         while let Some(incoming) = connection.wire.take() {
             connection.is_idle = false;
@@ -77,7 +80,7 @@ pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
                 return connection.wire.end(why, FAREWELL_MAX).await;
             }
             // Pipelined messages are not started.
-            if stop.is_stopped() {
+            if stop.is_stopped() && !connection.owes_ready {
                 return connection.wire.end(stopping(), FAREWELL_MAX).await;
             }
             if connection.wire.out.len() > OUT_BYTES {
@@ -201,7 +204,7 @@ impl Connection {
         self.session.report_settings();
         self.put_asides();
         self.wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(self.session.status)));
-        self.is_idle = true;
+        (self.is_idle, self.owes_ready) = (true, false);
         // The next statement may be here already, and no cancel request so far was meant for it.
         self.session.node.cancel.forget();
         self.wire.flush().await

@@ -49,6 +49,7 @@ pub fn serve(
         entry_bytes_max,
         rw: Mutex::default(),
         updates: UpdateQueues::default(),
+        catalog_changes: 0.into(),
     });
     let startup = StartupContext {
         shared,

@@ -8,6 +8,7 @@ pub(crate) use requests::{State, number_of, seqno_of};
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
@@ -40,6 +41,8 @@ pub(crate) struct Shared {
     /// The RW's native and PostgreSQL addresses, as last seen.
     pub(crate) rw: Mutex<Option<(String, String)>>,
     pub(crate) updates: UpdateQueues,
+    /// Counts this node's commits with DDL. Each is counted before its client gets the response.
+    pub(crate) catalog_changes: AtomicU64,
 }
 
 /// Queues autocommit updates of the same row, so that none starves in retries. Correctness does not depend on it.
@@ -244,6 +247,7 @@ mod tests {
             entry_bytes_max: 0,
             rw: Mutex::default(),
             updates: UpdateQueues::default(),
+            catalog_changes: AtomicU64::new(0),
         };
         let mut node = Node::new(Arc::new(shared), Principal::anybody(), Cancel::default(), String::new());
         node.cancel.request();

@@ -16,6 +16,8 @@ use crate::value::Value;
 /// The limit on a result that must be held in memory at once.
 pub(crate) const RESULT_BYTES: usize = 32 << 20;
 
+const VALUES_MAX: usize = 2_000_000;
+
 /// A row's values; `None` is NULL.
 pub(crate) type Row = Vec<Option<Value>>;
 
@@ -91,7 +93,7 @@ impl Rows {
 
     async fn fill(&mut self, node: &mut Node, wanted: u64) -> Result<(), SqlError> {
         let Some((cursor, outputs, arguments)) = self.rest.as_deref_mut() else { return Ok(()) };
-        for record in cursor.page(node, wanted).await? {
+        for record in cursor.page(node, wanted.min(page_rows(outputs.len()))).await? {
             self.ready.push_back(project(outputs, arguments, &record)?);
         }
         if cursor.is_done() {
@@ -101,7 +103,21 @@ impl Rows {
     }
 }
 
-pub(crate) fn row_bytes(row: &[Option<Value>]) -> usize {
+/// How many rows with this number of columns a page may have.
+pub(crate) fn page_rows(columns: usize) -> u64 {
+    u64::from(SCAN_ENTRIES_MAX) / columns.div_ceil(3).max(1) as u64
+}
+
+/// Checks the size of a result that is computed at once.
+pub(crate) fn check_values(rows: usize, columns: usize) -> Result<(), SqlError> {
+    if rows * columns > VALUES_MAX {
+        let why = format!("the rows to sort, group or return have more than {VALUES_MAX} values");
+        return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Select fewer rows or columns."));
+    }
+    Ok(())
+}
+
+fn row_bytes(row: &[Option<Value>]) -> usize {
     let value = |value: &Option<Value>| match value {
         Some(Value::Text(bytes) | Value::Data(bytes)) => size_of::<Option<Value>>() + bytes.len(),
         _ => size_of::<Option<Value>>(),
@@ -175,7 +191,8 @@ impl Run {
         };
         loop {
             let from = if descends { self.last - (count as i64 - 1) } else { self.first };
-            let (entries, _) = node.scan(shard, from, count, Consistency::AtLeast(node.lsn)).await?;
+            // The node already had these entries when their bounds were read.
+            let (entries, _) = node.scan(shard, from, count, Consistency::Eventual).await?;
             if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
                 return Err(SqlError::moved("the shard was truncated while it was read"));
             }

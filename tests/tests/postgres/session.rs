@@ -260,14 +260,16 @@ async fn a_node_that_stood_down_does_not_say_any_more_what_is_the_newest() {
 /// A write that nobody can say anything of is no mismatch.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_is_said_to_be_unknown() {
-    // It waits for an RO, and there is none.
-    let flags = [DOOR, ("commit", "received 1"), ("deadline", "200ms")];
-    let cluster = Cluster::start(&flags, &[]).await;
-    cluster.history().waive("the entry is written by who does not record it");
-    let mut raw = Raw::connect(&door(&cluster.rw).await).await.unwrap();
-    let answers = raw.query("BEGIN; INSERT INTO consensus VALUES ('a', 0, '')").await;
-    assert_eq!(answers, ["done BEGIN", "done INSERT 0 1", "ready Transaction"]);
-    assert_eq!(raw.query("COMMIT").await, ["error 40003", "ready Idle"]);
+    // It waits for an RO, and there is none. Reads would fail too if that were the default.
+    let insert = "INSERT INTO consensus VALUES ('a', 0, '')";
+    let in_block = format!("BEGIN; SET LOCAL synchronous_commit = remote_write; {insert}; COMMIT");
+    for (default, sql) in [("received 1", insert), ("local", &in_block)] {
+        let cluster = Cluster::start(&[DOOR, ("commit", default), ("deadline", "200ms")], &[]).await;
+        cluster.history().waive("the entry is written by who does not record it");
+        let mut raw = Raw::connect(&door(&cluster.rw).await).await.unwrap();
+        let answers = raw.query(sql).await;
+        assert_eq!(answers[answers.len() - 2..], ["error 40003", "ready Idle"], "{answers:?}");
+    }
 }
 
 /// Whoever watches the node sees how it does for them, too.

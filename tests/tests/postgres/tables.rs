@@ -86,3 +86,38 @@ async fn the_native_table_stays_native_and_never_reuses_a_seqno() {
         assert_eq!(head.entry.unwrap().data, data);
     }
 }
+
+#[tokio::test]
+async fn native_shards_do_not_revive_a_dropped_native_table() {
+    let cluster = unrecorded(0).await;
+    let mut both: [Raw; 2] = sessions(&cluster).await;
+    play(
+        &mut both,
+        "0: DROP TABLE consensus; CREATE TABLE consensus (k text, n bigint, d bytea, PRIMARY KEY (k, n))",
+    )
+    .await;
+    let native = ShardName::new("x").unwrap();
+    let _ = cluster.client().await.compare_and_set(&native, None, "native".into()).await.unwrap();
+    play(
+        &mut both,
+        "1: INSERT INTO consensus VALUES ('x', 1, '') => 23514\n1: SELECT count(k) FROM consensus => 0",
+    )
+    .await;
+}
+
+/// Each table needs two prefix conditions, and a commit can have 100.
+#[tokio::test]
+async fn a_schema_with_many_tables_can_be_dropped() {
+    let cluster = unrecorded(0).await;
+    let tables: String = (0..60).map(|n| format!("CREATE TABLE s.t{n} {COLUMNS};")).collect();
+    let script = format!(
+        "0: CREATE SCHEMA s; {tables} INSERT INTO s.t7 VALUES ('a', 0, '')
+         0: BEGIN; DROP SCHEMA s CASCADE
+         1: INSERT INTO s.t8 VALUES ('a', 0, '')
+         0: COMMIT => 40001
+         0: DROP SCHEMA s => 2BP01
+         0: DROP SCHEMA s CASCADE => DROP SCHEMA"
+    );
+    play(&mut sessions::<2>(&cluster).await, &script).await;
+    assert_eq!(cluster.rw.status().await.shards, 1, "only the catalog is left");
+}

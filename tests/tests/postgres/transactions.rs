@@ -76,6 +76,10 @@ async fn read_committed_fails_only_if_its_writes_no_longer_fit() {
          1: DROP TABLE theirs
          0: COMMIT => 40001
 
+         0: BEGIN; CREATE SCHEMA IF NOT EXISTS s; CREATE TABLE IF NOT EXISTS s.t {COLUMNS}
+         1: CREATE SCHEMA s; CREATE TABLE s.t {COLUMNS}
+         0: COMMIT => COMMIT
+
          0: BEGIN; DROP TABLE mine
          1: INSERT INTO mine VALUES ('a', 0, '')
          0: COMMIT => 40001"

@@ -128,6 +128,7 @@ impl Connection {
                 is_last = self.session.status == TransactionStatus::Idle
                     && matches!(prepared.statement, Statement::Table(_) | Statement::Ddl(_))
                     && self.wire.sync_follows().await?;
+                self.owes_ready = is_last;
                 let run =
                     Run { prepared: &prepared, arguments: &arguments, copied: &copied, is_last, rows_max };
                 match self.run(run).await? {

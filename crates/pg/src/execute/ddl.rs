@@ -50,9 +50,14 @@ impl Executor<'_> {
                 let why = format!("schema \"{name}\" already exists");
                 self.skip(*if_not_exists, SqlError::new(sqlstate::SCHEMA_EXISTS, why))?;
             }
-            Ddl::CreateSchema { name, .. } => {
+            Ddl::CreateSchema { name, if_not_exists } => {
                 check_name(name)?;
-                self.change(Change::CreateSchema { database, name: name.clone() }).await?;
+                self.change(Change::CreateSchema {
+                    database,
+                    name: name.clone(),
+                    if_not_exists: *if_not_exists,
+                })
+                .await?;
             }
             Ddl::DropSchema { names, if_exists, cascade } => {
                 for name in names {
@@ -91,7 +96,8 @@ impl Executor<'_> {
                     let table =
                         Arc::new(self.new_table((&database, schema, &name.name), *shape, columns).await?);
                     let (schema, name) = (schema.clone(), name.name.clone());
-                    self.change(Change::CreateTable(Located { database, schema, name, table })).await?;
+                    let at = Located { database, schema, name, table };
+                    self.change(Change::CreateTable { at, if_not_exists: *if_not_exists }).await?;
                 }
             }
             Ddl::DropTable { tables, if_exists } => {

@@ -6,6 +6,7 @@ use headwater_security::Role;
 use super::{Executor, Outcome, written};
 use crate::error::SqlError;
 use crate::filter::{Keys, Selection};
+use crate::rows::check_values;
 use crate::statement::Delete;
 use crate::table::{DATA, MARKER, Shape, Table};
 use crate::transaction::{Edit, Group};
@@ -17,6 +18,7 @@ impl Executor<'_> {
         if let Some(outputs) = &delete.returning {
             let with_data = outputs.scalars.iter().any(|scalar| scalar.uses(|column| column == DATA));
             records = self.cursor(table.shape, &groups, range, with_data).collect(self.node).await?;
+            check_values(records.len(), outputs.scalars.len())?;
         }
         let mut removed = 0;
         for group in groups {

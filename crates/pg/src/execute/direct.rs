@@ -3,10 +3,12 @@
 //! The table comes from the session's cached catalog, which may be stale. `DROP TABLE` deletes all its shards, so
 //! a response that shows a live shard also shows that the table exists. In any other case these functions return
 //! `None` with nothing written, and the caller takes the general path.
+//!
+//! Native clients can create shards while `public.consensus` is dropped. `Node::has_recent_catalog` covers that.
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome as Committed};
-use headwater_protocol::limits::SCAN_ENTRIES_MAX;
+
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Seqno, ShardName};
@@ -18,7 +20,7 @@ use super::{Outcome, written};
 use crate::error::{Cause, SqlError};
 use crate::filter::{Filter, Keys, Selection};
 use crate::node::{Node, number_of, seqno_of};
-use crate::rows::Rows;
+use crate::rows::{Rows, page_rows};
 use crate::scalar::{Arguments, aggregate, project};
 use crate::statement::{Delete, Grouping, GuardTest, Insert, Order, Select};
 use crate::table::{MARKER, Record, Shape, Table, marker_of};
@@ -73,7 +75,7 @@ impl Direct<'_> {
             }
         } else if !seqnos_descend && from > MARKER {
             let wanted = limit.min(to.abs_diff(from) + 1);
-            let asked = wanted.min(rows_max).min(SCAN_ENTRIES_MAX.into());
+            let asked = wanted.min(rows_max).min(page_rows(outputs.len()));
             let (mut entries, more) = self.node.scan(&shard, from, asked, level).await?;
             if more && (entries.len() as u64) < wanted {
                 return Ok(None);

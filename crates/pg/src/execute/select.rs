@@ -8,7 +8,7 @@ use headwater_security::Role;
 use super::{Executor, Outcome};
 use crate::error::{SqlError, sqlstate};
 use crate::filter::Selection;
-use crate::rows::{Cursor, Row, Rows, Run, Source};
+use crate::rows::{Cursor, Row, Rows, Run, Source, check_values};
 use crate::scalar::{Arguments, aggregate, project};
 use crate::statement::{Grouping, Order, Select, SortKey};
 use crate::table::{DATA, KEY, MARKER, Shape, Table};
@@ -143,6 +143,7 @@ fn finish(
     let keys = if let Order::Sorted(keys) = &select.order { &**keys } else { &[] };
     let mut rows = Vec::new();
     for input in inputs {
+        check_values(rows.len() + 1, keys.len() + select.outputs.scalars.len())?;
         let values = keys.iter().map(|key| key.scalar.evaluate(arguments, input.as_ref()));
         let values = values.collect::<Result<Row, _>>()?;
         rows.push((values, project(&select.outputs.scalars, arguments, input.as_ref())?));

@@ -126,22 +126,25 @@ impl Node {
         }
     }
 
-    /// Lists all shards that the prefixes [cover](covers), with tombstones. Also returns the first page's LSN:
-    /// the listing is the state at that LSN unless it has a later one.
+    /// Lists the shards that the prefixes [cover](covers). Also returns `as_of`, or else the first page's LSN: the
+    /// listing is the state at that LSN unless it has a later one. Earlier tombstones are listed only if `wanted`.
     pub(crate) async fn list(
         &mut self,
         prefixes: &[String],
+        as_of: Option<Lsn>,
+        wanted: impl Fn(&ShardName) -> bool,
         consistency: Consistency,
     ) -> Result<(Vec<(ShardName, State)>, Lsn), SqlError> {
-        let (mut listed, mut first) = (Vec::new(), None);
+        let (mut listed, mut first) = (Vec::new(), as_of);
         for prefix in prefixes.iter().filter(|prefix| prefix.len() <= SHARD_NAME_BYTES_MAX) {
             let mut next = Some(String::new());
             while let Some(after) = next {
                 let consistency = first.map_or(consistency, Consistency::AtLeast);
                 let (page, more, lsn) = self.list_page(prefix, after, SHARDS_NAMES_MAX, consistency).await?;
-                first.get_or_insert(lsn);
+                let as_of = *first.get_or_insert(lsn);
                 next = page.last().filter(|_| more).map(|last| resume_after(prefix, last.name.as_str()));
                 let covered = page.iter().filter(|info| covers(prefix, info.name.as_str()));
+                let covered = covered.filter(|info| !info.deleted || info.lsn > as_of || wanted(&info.name));
                 listed.extend(covered.map(|info| (info.name.clone(), State::of(info))));
                 if listed.len() > LISTED_MAX {
                     let why = format!("the statement covers more than {LISTED_MAX} shards and markers");

@@ -58,7 +58,7 @@ impl Session {
         }
         self.node.start_statement(&self.settings);
         let Some((name, writes)) = statement::target(tree)? else { return matched(tree, None, declared) };
-        // The native table's definition never changes, and running the statement finds out if it was dropped.
+        // Running the statement finds out if the native table was dropped.
         if self.block.transaction.is_blank()
             && let Some(table) = self.cached_table(&name).filter(|table| table.prefix.is_empty())
         {
@@ -90,7 +90,9 @@ impl Session {
     pub(super) fn cached_table(&self, name: &TableName) -> Option<Arc<Table>> {
         let (cache, path) = (&self.node.catalog, &self.settings.search_path);
         let (schema, table) = cache.newest.as_ref()?.find(cache.database(), name, path)?;
-        (cache.knows_database() && name.schemas(path).first() == Some(schema)).then(|| table.clone())
+        let is_trusted = !table.prefix.is_empty() || self.node.has_recent_catalog();
+        (cache.knows_database() && is_trusted && name.schemas(path).first() == Some(schema))
+            .then(|| table.clone())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Matches `INSERT`.
 
+use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use sqlparser::ast::{
     self, ConflictTarget, Cte, Expr, OnConflict, OnConflictAction, OnInsert, Query, SelectItem, SetExpr,
     TableAlias, TableFactor,
@@ -28,7 +29,11 @@ pub(super) fn insert(
         return Err(plain::unknown(query));
     };
     let (exprs, guard) = rows(body, ctes, target, parameters)?;
-    let mut rows = Vec::with_capacity(exprs.len());
+    if exprs.len() > COMMIT_OPERATIONS_MAX {
+        let why = format!("an INSERT can have at most {COMMIT_OPERATIONS_MAX} rows");
+        return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
+    }
+    let mut rows: Vec<[Scalar; 3]> = Vec::with_capacity(exprs.len());
     for row in &exprs {
         if row.len() != exprs[0].len() {
             return Err(SqlError::new(sqlstate::SYNTAX, "VALUES lists must all be the same length"));
@@ -38,8 +43,12 @@ pub(super) fn insert(
             return Err(SqlError::new(sqlstate::SYNTAX, "INSERT has more target columns than expressions"));
         }
         let mut scalars = [const { Scalar::Given(None) }; 3];
-        for (column, expr) in columns.iter().zip(row) {
-            scalars[*column] = bind::value(expr, target.table.shape.kinds()[*column], parameters)?;
+        for ((column, expr), in_first) in columns.iter().zip(row).zip(&exprs[0]) {
+            scalars[*column] = match rows.first() {
+                // A literal in the select list is in every row, but must be in memory only once.
+                Some(first) if std::ptr::eq(*expr, *in_first) => first[*column].clone(),
+                _ => bind::value(expr, target.table.shape.kinds()[*column], parameters)?,
+            };
         }
         rows.push(scalars);
     }

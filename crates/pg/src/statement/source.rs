@@ -14,6 +14,8 @@ use crate::value::Kind;
 pub(super) struct Source<'a> {
     pub(super) table: &'a Table,
     pub(super) called: String,
+    /// The schema that may qualify that name.
+    schema: Option<&'a str>,
 }
 
 /// An identifier as PostgreSQL reads it.
@@ -44,7 +46,11 @@ pub(super) fn table_name(name: &ObjectName) -> Result<TableName, SqlError> {
 
 impl<'a> Source<'a> {
     pub(super) fn unaliased(target: Target<'a>) -> Source<'a> {
-        Source { table: target.table, called: target.name.name.clone() }
+        Source {
+            table: target.table,
+            called: target.name.name.clone(),
+            schema: target.name.schema.as_deref(),
+        }
     }
 
     /// A `FROM` item, which must name the statement's target in the same way.
@@ -56,7 +62,7 @@ impl<'a> Source<'a> {
         match alias {
             None => Ok(Source::unaliased(target)),
             Some(alias) if alias.columns.is_empty() => {
-                Ok(Source { table: target.table, called: folded(&alias.name) })
+                Ok(Source { table: target.table, called: folded(&alias.name), schema: None })
             }
             Some(_) => Err(plain::unknown(factor)),
         }
@@ -83,6 +89,13 @@ impl<'a> Source<'a> {
 
     /// The column that an expression names; `None` if it is not a name.
     pub(super) fn column(&self, expr: &Expr) -> Result<Option<usize>, SqlError> {
+        if let Expr::CompoundIdentifier(names) = expr
+            && let [schema, table, name] = &**names
+            && Some(&*folded(schema)) == self.schema
+            && folded(table) == self.called
+        {
+            return self.named(&folded(name)).map(Some);
+        }
         column_name(expr, &self.called)?.map(|name| self.named(&name)).transpose()
     }
 
@@ -165,7 +178,7 @@ pub(super) fn column_name(expr: &Expr, table: &str) -> Result<Option<String>, Sq
         Expr::Nested(expr) => column_name(expr, table),
         Expr::Identifier(name) => Ok(Some(folded(name))),
         Expr::CompoundIdentifier(names) => match &**names {
-            [qualifier, name] | [_, qualifier, name] if folded(qualifier) == table => Ok(Some(folded(name))),
+            [qualifier, name] if folded(qualifier) == table => Ok(Some(folded(name))),
             _ => Err(SqlError::new(sqlstate::NO_TABLE, format!("missing FROM-clause entry for {expr}"))),
         },
         _ => Ok(None),

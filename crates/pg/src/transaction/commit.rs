@@ -1,11 +1,12 @@
 //! Turns a transaction into one atomic commit.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
-use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
+use headwater_protocol::limits::{COMMIT_PREFIXES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::text::Name;
-use headwater_protocol::{Consistency, Seqno};
+use headwater_protocol::{Consistency, Lsn, Seqno};
 
 use super::{Transaction, too_large};
 use crate::catalog::{self, Change, format};
@@ -35,17 +36,19 @@ impl Transaction {
                 Ok(()) => node.commit(commit).await,
                 Err(_) => Err(too_large(bytes_max).cause(Cause::Unwritable)),
             };
+            if has_ddl {
+                node.count_catalog_change();
+            }
             match result {
                 Ok(Outcome::Committed { .. }) => return Ok(warning),
                 Ok(Outcome::Conflict { condition, .. }) if (condition as usize) < strict => {
-                    let conditions = self.read_conditions().conditions;
-                    let read = &conditions[condition as usize];
-                    let what = if matches!(read, Condition::Version { .. }) { "" } else { "a " };
-                    let prefix = if what.is_empty() { "" } else { "with the prefix " };
-                    return Err(SqlError::conflict(format_args!(
-                        "{what}shard {prefix}\"{}\"",
-                        Name(read.name())
-                    )));
+                    let read = self.read_conditions().conditions.swap_remove(condition as usize);
+                    let what = if matches!(read, Condition::Version { .. }) {
+                        "shard"
+                    } else {
+                        "a shard with the prefix"
+                    };
+                    return Err(SqlError::conflict(format_args!("{what} \"{}\"", Name(read.name()))));
                 }
                 Ok(outcome) => self.rebase(node, Consistency::AtLeast(outcome.lsn())).await?,
                 // Release 0.1.0 accepted this statement and stored no marker.
@@ -61,9 +64,26 @@ impl Transaction {
     /// The conditions whose failure ends the transaction.
     fn read_conditions(&self) -> Commit {
         let mut commit = Commit::new();
-        let prefixes = self.listed.iter().chain(self.dropped.iter().map(|(prefix, since)| (prefix, since)));
-        for (prefix, since) in prefixes.filter(|(prefix, _)| prefix.len() <= SHARD_NAME_BYTES_MAX) {
-            commit.conditions.push(Condition::PrefixUnchanged { prefix: prefix.clone(), since: *since });
+        let mut prefixes: BTreeMap<&str, Lsn> = BTreeMap::new();
+        for (prefix, since) in
+            self.listed.iter().chain(self.dropped.iter().map(|(prefix, since)| (prefix, since)))
+        {
+            if prefix.len() <= SHARD_NAME_BYTES_MAX {
+                prefixes
+                    .entry(prefix)
+                    .and_modify(|earliest| *earliest = (*earliest).min(*since))
+                    .or_insert(*since);
+            }
+        }
+        // One stricter condition replaces too many.
+        if prefixes.len() > COMMIT_PREFIXES_MAX {
+            let common = prefixes
+                .into_iter()
+                .reduce(|(a, earliest), (b, since)| (common_prefix(a, b), earliest.min(since)));
+            prefixes = common.into_iter().collect();
+        }
+        for (prefix, since) in prefixes {
+            commit.conditions.push(Condition::PrefixUnchanged { prefix: prefix.into(), since });
         }
         // Under a snapshot all reads have one LSN, so a prefix's condition implies those of its shards.
         let is_implied =
@@ -130,4 +150,8 @@ fn is_first_write_with_marker(commit: &Commit) -> bool {
     [(a, b), (b, a)]
         .iter()
         .any(|(marker, shard)| marker.as_str().strip_prefix(MARKERS) == Some(shard.as_str()))
+}
+
+fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
+    &a[..a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a.len_utf8()).sum()]
 }

@@ -100,13 +100,20 @@ impl Transaction {
     ) -> Result<Vec<Group>, SqlError> {
         let mut prefixes = vec![prefix.to_owned()];
         prefixes.extend((table.shape == Shape::Log).then(|| format!("{MARKERS}{prefix}")));
-        let (listed, lsn) = node.list(&prefixes, self.snapshot.map_or(level, Consistency::AtLeast)).await?;
+        let is_written = |shard: &ShardName| self.pending.contains_key(shard);
+        let (listed, lsn) = node.list(&prefixes, self.snapshot, is_written, level).await?;
         if self.snapshot.is_none() && listed.iter().any(|(_, state)| state.lsn() > lsn) {
             // Two equal sets of names were both the set at a moment between the two listings.
             let names = |(name, state): &(ShardName, State)| (name.clone(), state.span().is_some());
-            let again = Consistency::AtLeast(lsn);
+
             if !keys_only
-                || !node.list(&prefixes, again).await?.0.iter().map(names).eq(listed.iter().map(names))
+                || !node
+                    .list(&prefixes, Some(lsn), is_written, level)
+                    .await?
+                    .0
+                    .iter()
+                    .map(names)
+                    .eq(listed.iter().map(names))
             {
                 return Err(SqlError::moved("the table changed while its shards were listed"));
             }
@@ -135,15 +142,14 @@ impl Transaction {
             let group = groups.entry(shard).or_insert(Group { key, entries, marker: None });
             if owner.is_some() { group.marker = Some(view) } else { group.entries = view }
         }
-        let since = self.snapshot.unwrap_or(lsn);
         for prefix in prefixes {
             if drops {
-                self.dropped.push((prefix.clone(), since));
+                self.dropped.push((prefix.clone(), lsn));
             }
             if keeps && !self.fully_seen.contains(&prefix) {
                 self.fully_seen.push(prefix.clone());
             }
-            self.remember_prefix(prefix, since);
+            self.remember_prefix(prefix, lsn);
         }
         Ok(groups.into_values().filter(|group| group.head().is_some()).collect())
     }
