@@ -11,8 +11,17 @@ use crate::Histogram;
 use crate::service::Kind;
 
 /// Errors that are in the status from the start: whoever watches a counter grow must find it before it does.
-const WATCHED: [&str; 6] =
-    ["overloaded", "disk-full", "too-few-replicas", "replica-behind", "denied", TOO_MANY_CONNECTIONS];
+const WATCHED: [&str; 7] = [
+    "overloaded",
+    MEMORY_QUOTA,
+    "disk-full",
+    "too-few-replicas",
+    "replica-behind",
+    "denied",
+    TOO_MANY_CONNECTIONS,
+];
+/// Counted apart from `overloaded`, its code on the wire, because its remedy differs.
+const MEMORY_QUOTA: &str = "memory-quota";
 pub(crate) const TOO_MANY_CONNECTIONS: &str = "too-many-connections";
 
 /// A node's request counters and latencies, reported in its status.
@@ -63,7 +72,7 @@ impl Counters {
 
     /// Counts a request that is refused before it is asked.
     pub(crate) fn failed(&self, error: &Error) {
-        self.count_error(error.code().1);
+        self.count_error(if error.is_memory_quota() { MEMORY_QUOTA } else { error.code().1 });
     }
 
     fn count_error(&self, name: &'static str) {

@@ -8,6 +8,7 @@ use headwater_security::{Guard, Identity, SecurityError};
 use crate::counters::TOO_MANY_CONNECTIONS;
 use crate::current::EtcdProbe;
 use crate::logging::stderr::last_drop;
+use crate::memory::Resident;
 use crate::{Counters, Host};
 
 /// Observes the process on demand; it runs no background task.
@@ -36,7 +37,7 @@ impl HealthProbe {
         let ms_ago = |at: Instant| at.elapsed().as_millis() as u64;
         let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
         let mut health = HealthStatus::default();
-        health.memory_bytes = resident_bytes();
+        health.memory_bytes = Resident::read().map(|resident| resident.total);
         health.has_archive = Some(self.has_archive);
         health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
         health.reload_errors = texts(self.guard.reload_errors());
@@ -48,9 +49,4 @@ impl HealthProbe {
         health.log_dropped_ms_ago = last_drop().map(ms_ago);
         health
     }
-}
-
-fn resident_bytes() -> Option<u64> {
-    let pages: u64 = std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
 }

@@ -17,14 +17,21 @@ use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
 use crate::config::Common;
+use crate::memory::Memory;
 use crate::server::held_port::HeldPort;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
+use crate::session::Limits;
 use crate::{Current, Doors, Places, Service, Stop, Timer, terminated};
 
 /// Recursion over a statement's syntax tree needs up to 3 MiB in a debug build. Unused stack costs no memory.
-const STACK_BYTES: usize = 8 << 20;
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 /// How long the sessions' threads may take to end.
 const END_MAX: Duration = Duration::from_secs(1);
+
+/// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
+pub(crate) fn session_threads() -> usize {
+    (std::thread::available_parallelism().map_or(1, NonZero::get) - 1).max(1)
+}
 
 /// A node's process. Its roles serve one after another at the same address.
 pub struct Host {
@@ -48,6 +55,7 @@ pub struct Host {
     pub stop: Stop,
     /// The uptime.
     pub timer: Timer,
+    memory: Memory,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -63,10 +71,8 @@ impl Host {
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            // One core is the log's: its threads flush, ship or apply, and whoever they wait for keeps all sessions waiting.
-            .worker_threads((cores - 1).max(1))
+            .worker_threads(session_threads())
             .enable_all()
             .thread_name("sessions")
             .thread_stack_size(STACK_BYTES)
@@ -103,12 +109,23 @@ impl Host {
                 identity,
                 stop,
                 timer,
+                memory: Memory::default(),
                 listen,
                 held_port: Mutex::default(),
             },
             server,
             doors,
         ))
+    }
+
+    /// The memory budget. It has no bounds unless [`Host::set_memory`] was called.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Sets the memory budget, for the listeners and roles that start later.
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.memory = memory;
     }
 
     /// Removes a stale ready file. Call it only after the data directory is locked.
@@ -196,7 +213,9 @@ impl Host {
             info!(address = %self.address, "serving");
             self.current.begin(service.clone());
             let (places, guard) = (self.places.clone(), self.guard.clone());
-            listener.run(service, &self.common, places, guard, entry_bytes_max, ended.clone()).await;
+            let limits =
+                Limits { memory: self.memory.clone(), ..Limits::new(entry_bytes_max, self.common.deadline) };
+            listener.run_within(service, limits, places, guard, ended.clone()).await;
             self.current.end();
             Ok(())
         })

@@ -22,6 +22,7 @@ mod histogram;
 mod lease_clock;
 mod stop;
 mod limits;
+pub mod memory;
 mod fault;
 
 pub use counters::{Counters, Timer};

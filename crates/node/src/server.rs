@@ -132,13 +132,24 @@ impl Listener {
         entry_bytes_max: usize,
         stop: Stop,
     ) {
+        self.run_within(service, Limits::new(entry_bytes_max, common.deadline), places, guard, stop).await;
+    }
+
+    pub(crate) async fn run_within<S: Service>(
+        self,
+        service: Arc<S>,
+        limits: Limits,
+        places: Places,
+        guard: Guard,
+        stop: Stop,
+    ) {
         let reception = Arc::new(Reception {
             service: service.clone(),
             tls: guard.certificate.as_ref().map(|certificate| certificate.acceptor(&[])),
             guard,
             places: places.clone(),
             attendances: Arc::new(Semaphore::new(ATTENDANCES_MAX)),
-            limits: Arc::new(Limits::new(entry_bytes_max, common.deadline)),
+            limits: Arc::new(limits),
             stop: stop.clone(),
         });
         let counted = |open| service.counters().connections.store(open as u64, Ordering::Relaxed);

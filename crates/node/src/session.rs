@@ -1,6 +1,7 @@
 //! A client session: one task that serves many concurrent requests on one connection.
 
 mod in_flight;
+mod input;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -22,6 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tracing::debug;
 
+use crate::memory::{BufferCharge, Memory};
 use crate::service::{Kind, traced, traced_v2};
 use crate::{Answer, AnswerV2, Call, Next, Service, Stop};
 use in_flight::InFlight;
@@ -39,8 +41,8 @@ const QUIET: Duration = Duration::from_millis(50);
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// Room made before each read.
 const READ_BYTES: usize = 16 << 10;
-/// Room that is kept between two requests.
-const KEPT_BYTES: usize = 256 << 10;
+/// Room that is kept between two requests. A larger buffer counts toward the node's memory for requests.
+const KEPT_BYTES: usize = 64 << 10;
 /// The longest request but for an entry's data, which may be longer: the order with a cluster's members.
 const REQUEST_BYTES_MIN: usize = 64 << 10;
 
@@ -48,13 +50,14 @@ const REQUEST_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct Limits {
     pub(crate) frame_bytes_max: usize,
     pub(crate) deadline: Duration,
+    pub(crate) memory: Memory,
 }
 
 impl Limits {
     /// `entry_bytes_max` is for whoever writes entries to hold to: here it bounds what is waited for.
     pub(crate) fn new(entry_bytes_max: usize, deadline: Duration) -> Limits {
         let frame_bytes_max = (entry_bytes_max.max(REQUEST_BYTES_MIN) + 4096).min(FRAME_BYTES_MAX);
-        Limits { frame_bytes_max, deadline }
+        Limits { frame_bytes_max, deadline, memory: Memory::default() }
     }
 
     fn deadline(&self, arrival: Instant, deadline_ms: u32) -> Instant {
@@ -113,6 +116,8 @@ struct Session<S> {
     after_turn: VecDeque<(Asked, Next)>,
     /// Bytes still to come of a frame that was refused for its length.
     pass_over: usize,
+    /// Covers the input buffer once it exceeds [`KEPT_BYTES`].
+    charge: BufferCharge,
     /// The node stops: what comes now is refused.
     stopping: bool,
 }
@@ -148,6 +153,7 @@ async fn serve<S: Service>(
     stop: Stop,
 ) -> io::Result<()> {
     let mut session = Session {
+        charge: limits.memory.buffer_charge(),
         principal,
         service,
         limits,
@@ -173,6 +179,9 @@ async fn serve<S: Service>(
         let taken = session.take(&mut input, arrival);
         if has_grown && input.is_empty() {
             (input, has_grown) = (BytesMut::new(), false);
+            session.charge.release();
+        } else if input.capacity() > KEPT_BYTES {
+            session.charge_input(&mut input);
         }
         // An answer that is ready must not wait for what another one waits for.
         let has_answers = session.out.has_remaining() || held_back;

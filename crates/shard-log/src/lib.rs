@@ -14,12 +14,14 @@ mod step;
 mod shard;
 mod map;
 mod names;
+mod memory;
 mod watch;
 mod prefix_watch;
 mod log;
 
 pub use change::Change;
 pub use log::{Applied, ShardLog, Snapshot};
+pub use memory::{entries_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
 pub use shard::{Bounds, Entries, Scan, Violation};

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
 use crate::map::{Map, hash_of};
+use crate::memory::{entries_memory, shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
 use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
@@ -45,6 +46,8 @@ pub struct ShardLog {
     loads: AtomicU64,
     entries: AtomicU64,
     data_bytes: AtomicU64,
+    /// The memory of the shards without their entries, and of the tombstones.
+    names_memory: AtomicU64,
     watches: Arc<Watches>,
 }
 
@@ -67,6 +70,7 @@ impl ShardLog {
             loads: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             data_bytes: AtomicU64::new(0),
+            names_memory: AtomicU64::new(0),
             watches: Arc::default(),
         }
     }
@@ -128,7 +132,7 @@ impl ShardLog {
         let (mut names, mut map) = (self.names.write(), self.map(hash).write());
         // Dropped at the end, without the locks.
         let mut replaced = None;
-        names.deleted.remove(&name);
+        self.remove_tombstone(&name, &mut names);
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),
@@ -235,6 +239,12 @@ impl ShardLog {
         self.data_bytes.load(Ordering::Relaxed)
     }
 
+    /// The memory of all entries, shards and tombstones, including their overhead. It takes no lock.
+    #[inline]
+    pub fn memory_bytes(&self) -> u64 {
+        entries_memory(self.entries(), self.data_bytes()) + self.names_memory.load(Ordering::Relaxed)
+    }
+
     /// Subscribes to changes of one shard, which need not exist yet. A reader that subscribes before it reads
     /// misses nothing. A change costs one atomic load if there are no watches, and a lookup otherwise.
     pub fn watch(&self, shard: &ShardName) -> Watch {
@@ -310,7 +320,14 @@ impl ShardLog {
     fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
         map.insert(hash, name.clone(), shard);
+        self.names_memory.fetch_add(shard_memory(name), Ordering::Relaxed);
         names.live.insert(name.clone());
+    }
+
+    fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {
+        if names.deleted.remove(name).is_some() {
+            self.names_memory.fetch_sub(tombstone_memory(name), Ordering::Relaxed);
+        }
     }
 
     fn truncate(&self, name: ShardName, cut: Seqno, lsn: Lsn) -> Result<Applied, Violation> {

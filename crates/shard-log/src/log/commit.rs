@@ -8,6 +8,7 @@ use headwater_protocol::{Lsn, Seqno, ShardName};
 
 use super::{ShardLog, free, map_index};
 use crate::map::{Map, hash_of};
+use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::shard::{Shard, Violation};
 use crate::step::{Step, StepKind};
@@ -96,7 +97,7 @@ impl ShardLog {
                     }
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
                 }
-                names.deleted.remove(&name);
+                self.remove_tombstone(&name, names);
                 self.insert(&name, Shard::new(seqno, data, lsn), hash, map, names);
             }
             (StepKind::Truncate | StepKind::Delete, None) => {
@@ -134,8 +135,12 @@ impl ShardLog {
     ) -> VecDeque<Bytes> {
         self.created.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
         self.deleted.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
-        names.live.remove(name);
-        names.deleted.insert(name.clone(), tombstone);
+        if names.deleted.insert(name.clone(), tombstone).is_none() {
+            self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
+        }
+        if names.live.remove(name) {
+            self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
+        }
         let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
         self.uncount(shard.size());
         shard.into_older()

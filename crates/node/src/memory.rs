@@ -1,0 +1,108 @@
+//! The memory quota: how much a node may store, and what happens at that bound.
+//!
+//! Usage is [`ShardLog::memory_bytes`](headwater_shard_log::ShardLog::memory_bytes), which is the same on every node
+//! at the same LSN. [`Plan`] has the bounds that apply to it.
+
+mod admission;
+mod allocator;
+mod buffers;
+mod cgroup;
+mod limits;
+mod plan;
+mod reclaim;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use headwater_protocol::Error;
+use headwater_protocol::status::MemoryStatus;
+use parking_lot::Mutex;
+
+pub use admission::{Demand, Frees};
+pub use allocator::configure_allocator;
+pub use buffers::BufferCharge;
+pub use limits::Limits;
+pub use plan::{Needs, Plan, Quota};
+use reclaim::Reclaimer;
+pub(crate) use reclaim::Resident;
+
+/// How long after a rejected write the quota counts as exhausted, unless usage falls.
+const EXHAUSTED_FOR: Duration = Duration::from_secs(60);
+
+/// A process's memory budget, shared by its roles and listeners. The default has no bounds.
+#[derive(Clone, Default)]
+pub struct Memory(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    plan: Plan,
+    /// The sum of all [`BufferCharge`]s; at most `plan.buffers`.
+    buffered: AtomicU64,
+    reclaimer: Reclaimer,
+    /// When a write was last rejected, and the stored bytes at that time.
+    rejected: Mutex<Option<(Instant, u64)>>,
+}
+
+impl Memory {
+    /// A budget with the bounds of `plan`.
+    pub fn new(plan: Plan) -> Memory {
+        Memory(Arc::new(Shared { plan, ..Shared::default() }))
+    }
+
+    /// The bounds.
+    pub fn plan(&self) -> &Plan {
+        &self.0.plan
+    }
+
+    /// Whether `added` bytes certainly fit beside the `stored` ones and those of `uncommitted` writes.
+    #[inline]
+    pub fn has_room(&self, stored: u64, uncommitted: u64, added: u64) -> bool {
+        let reclaimer = &self.0.reclaimer;
+        stored + uncommitted + added + reclaimer.excess() <= self.0.plan.quota && !reclaimer.is_cramped()
+    }
+
+    /// Decides a write for which there may be no [room](Memory::has_room).
+    #[cold]
+    pub fn admit(&self, stored: u64, uncommitted: u64, demand: Demand) -> Result<(), Error> {
+        let (plan, excess) = (self.plan(), self.0.reclaimer.excess());
+        let is_fragmented = if demand.fits(plan, stored + excess, uncommitted) {
+            if demand.frees == Frees::Enough || !self.lacks_address_space() {
+                return Ok(());
+            }
+            true
+        } else {
+            demand.fits(plan, stored, uncommitted)
+        };
+        *self.0.rejected.lock() = Some((Instant::now(), stored));
+        let mut cause = "";
+        if is_fragmented {
+            // The measurement may be outdated.
+            self.request_reclaim();
+            cause = ", but the heap is too fragmented for it until the RW restarts";
+        }
+        Err(Error::memory_quota(format_args!(
+            "{} of {} are in use, and this write needs {}{cause}; nothing was written. \
+             Truncate or delete shards, or give the nodes more memory or a higher memory_quota",
+            ByteSize(stored + uncommitted),
+            ByteSize(plan.quota),
+            ByteSize(demand.added),
+        )))
+    }
+
+    /// The RW's status; `None` without a quota.
+    pub fn rw_status(&self, stored: u64, uncommitted: u64) -> Option<MemoryStatus> {
+        let used = stored + uncommitted;
+        let rejects = |(at, then): (Instant, u64)| stored >= then && at.elapsed() < EXHAUSTED_FOR;
+        self.status(used, used >= self.plan().quota || self.0.rejected.lock().is_some_and(rejects))
+    }
+
+    /// A status with these values; `None` without a quota.
+    pub fn status(&self, used: u64, exhausted: bool) -> Option<MemoryStatus> {
+        let mut status = MemoryStatus::default();
+        status.quota_source = self.plan().source.clone()?;
+        (status.used_bytes, status.quota_bytes, status.exhausted) = (used, self.plan().quota, exhausted);
+        Some(status)
+    }
+}

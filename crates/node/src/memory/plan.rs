@@ -1,0 +1,210 @@
+//! Divides a process's memory between its fixed needs, requests and data, without I/O.
+//!
+//! ```text
+//! limit = fixed needs + buffers + capacity          default quota = 3/4 of the capacity
+//! ```
+//!
+//! The last quarter of the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
+
+use std::fmt;
+
+use bytesize::ByteSize;
+use headwater_settings::{InvalidValue, de};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Limits;
+use crate::host::{STACK_BYTES, session_threads};
+
+const MIB: u64 = 1 << 20;
+const QUOTA_MIN: u64 = 64 << 10;
+/// The heap of an empty node, with the buffers for its WAL and checkpoints.
+const BASE_HEAP: u64 = 16 * MIB;
+/// The program's resident pages, and its socket buffers.
+const BASE_RESIDENT: u64 = 24 * MIB;
+/// The stacks of the threads outside the runtime.
+const OTHER_STACKS: u64 = 16 * MIB;
+/// The runtime's threads for blocking calls, whose stacks are as large as those of its workers.
+const BLOCKING_THREADS: u64 = 4;
+/// The objects that are being uploaded or downloaded.
+const ARCHIVE_BUFFERS: u64 = 32 * MIB;
+
+/// The setting `memory_quota`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Quota {
+    /// Derived from the process's limits.
+    #[default]
+    Auto,
+    /// No bounds at all.
+    Off,
+    /// This number of bytes.
+    Bytes(u64),
+}
+
+/// What a node needs besides its data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Needs {
+    /// The setting `ring_bytes`.
+    pub ring: u64,
+    /// The setting `entry_bytes_max`.
+    pub entry: u64,
+    /// Whether the node has an archive.
+    pub has_archive: bool,
+    /// The runtime's worker threads.
+    pub workers: u64,
+}
+
+/// The bounds on a node's memory, in bytes. The default has none.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The usage beyond which the RW rejects appends.
+    pub quota: u64,
+    /// What commits that also free memory may use beyond the quota.
+    pub reserve: u64,
+    /// The usage beyond which an RO stops replicating. An RW with the same quota stays below it.
+    pub replica_max: u64,
+    /// The usage beyond which recovery fails. It ignores a configured quota, so that lowering one keeps the node
+    /// able to start and to truncate.
+    pub recovery_max: u64,
+    /// The memory for large requests that are being received.
+    pub buffers: u64,
+    /// How far the heap may exceed the usage before the excess counts toward the quota.
+    pub tolerance: u64,
+    /// The limits that the bounds derive from.
+    pub limits: Limits,
+    /// Where the quota comes from; `None` if there is none.
+    pub source: Option<String>,
+    /// Why the node may run out of memory despite the quota.
+    pub warning: Option<String>,
+}
+
+/// One limit, and how much of it the node needs besides data and requests.
+struct Bound {
+    name: &'static str,
+    limit: u64,
+    fixed: u64,
+}
+
+impl Needs {
+    /// The needs on this host.
+    pub fn new(ring: u64, entry: u64, has_archive: bool) -> Needs {
+        Needs { ring, entry, has_archive, workers: session_threads() as u64 }
+    }
+
+    /// The limit that leaves the least room.
+    fn tightest(&self, limits: &Limits) -> Option<Bound> {
+        let heap = BASE_HEAP + if self.has_archive { ARCHIVE_BUFFERS } else { 0 };
+        // A new link or role allocates its ring buffer while the previous one may still exist.
+        let resident = heap + BASE_RESIDENT + 2 * self.ring;
+        // Rlimits count whole stacks. `RLIMIT_DATA` omits the ring buffers, which are shared mappings.
+        let private = heap + OTHER_STACKS + (self.workers + BLOCKING_THREADS) * STACK_BYTES as u64;
+        // The RW also maps the ring buffers of ROs on its host.
+        let mapped = private + limits.program + 3 * self.ring;
+        [
+            ("RAM", limits.ram, resident + limits.ram.unwrap_or(0) / 8),
+            ("cgroup limit", limits.cgroup, resident),
+            ("RLIMIT_DATA", limits.data, private),
+            ("RLIMIT_AS", limits.address_space, mapped),
+        ]
+        .into_iter()
+        .filter_map(|(name, limit, fixed)| Some(Bound { name, limit: limit?, fixed }))
+        .min_by_key(Bound::room)
+    }
+}
+
+impl Bound {
+    /// The fixed needs are a worst case, so a node under a tight limit still gets some room, and a warning.
+    fn room(&self) -> u64 {
+        self.limit.saturating_sub(self.fixed).max(self.limit / 8)
+    }
+}
+
+impl fmt::Display for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.name, ByteSize(self.limit))
+    }
+}
+
+impl Plan {
+    /// The bounds for a node with this setting, these limits and these needs.
+    pub fn new(setting: Quota, limits: &Limits, needs: &Needs) -> Plan {
+        let mut plan = Plan::default();
+        if let Some(bound) = needs.tightest(limits).filter(|_| setting != Quota::Off) {
+            let room = bound.room();
+            plan.limits = *limits;
+            // The largest request takes up to four times its size while it is received and decoded.
+            plan.buffers = (room / 16).max(4 * (needs.entry + MIB)).min(room / 5 * 2);
+            let capacity = room - plan.buffers;
+            plan.quota = capacity / 4 * 3;
+            plan.recovery_max = capacity + plan.buffers / 4;
+            plan.source = Some(format!("from the {bound}"));
+            if bound.fixed + room > bound.limit {
+                let fixed = ByteSize(bound.fixed);
+                plan.warning = Some(format!(
+                    "the {bound} is tight: the node may need {fixed} without any data; raise it, or lower ring_bytes"
+                ));
+            }
+            let quota = if let Quota::Bytes(quota) = setting { quota } else { plan.quota };
+            if quota > capacity {
+                let capacity = ByteSize(capacity);
+                plan.warning =
+                    Some(format!("memory_quota exceeds the {capacity} that the {bound} leaves for data"));
+            }
+            plan.tolerance = BASE_HEAP + capacity.saturating_sub(quota).max(quota / 8);
+        }
+        if let Quota::Bytes(quota) = setting {
+            (plan.quota, plan.source) = (quota, Some("set by memory_quota".into()));
+        }
+        plan.reserve = (plan.quota / 32).clamp(QUOTA_MIN, 64 * MIB);
+        // The margin also covers hosts of the same size whose defaults differ slightly.
+        plan.replica_max = plan.quota.saturating_add((plan.quota / 8).max(2 * plan.reserve));
+        plan
+    }
+}
+
+impl Default for Plan {
+    fn default() -> Plan {
+        Plan {
+            quota: u64::MAX,
+            reserve: 0,
+            replica_max: u64::MAX,
+            recovery_max: u64::MAX,
+            buffers: u64::MAX,
+            tolerance: u64::MAX,
+            limits: Limits::default(),
+            source: None,
+            warning: None,
+        }
+    }
+}
+
+impl Serialize for Quota {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Quota::Auto => serializer.serialize_str("auto"),
+            Quota::Off => serializer.serialize_str("off"),
+            Quota::Bytes(bytes) => serializer.serialize_u64(*bytes),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Quota {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Quota, D::Error> {
+        match de::auto_off_or(input, |text| Ok::<_, InvalidValue>(text.into()))?.as_str() {
+            "auto" => Ok(Quota::Auto),
+            "off" => Ok(Quota::Off),
+            text => match headwater_settings::bytes(text).map_err(Error::custom)? {
+                bytes @ QUOTA_MIN.. => Ok(Quota::Bytes(bytes)),
+                bytes => {
+                    Err(Error::custom(format!("must be auto, off or at least 64KiB, not {bytes} bytes")))
+                }
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! The memory that entries and shards take, as the memory quota counts it.
+//!
+//! The figures are upper bounds for a 64-bit glibc heap. They depend only on the contents, so all nodes agree.
+
+use headwater_protocol::ShardName;
+
+/// A slot in a queue that has just grown (48), the allocation's header and padding (32), and the reference count
+/// that the first read allocates (32).
+const ENTRY_BYTES: u64 = 112;
+/// A slot in a map that has just grown, the name's index entry and allocation, and the queue's header.
+const SHARD_BYTES: u64 = 320;
+/// An index entry, and the name's allocation.
+const TOMBSTONE_BYTES: u64 = 112;
+
+/// The memory of `entries` entries with `data_bytes` of data in total.
+#[inline]
+pub const fn entries_memory(entries: u64, data_bytes: u64) -> u64 {
+    entries.saturating_mul(ENTRY_BYTES).saturating_add(data_bytes)
+}
+
+/// The memory of a shard, without its entries.
+#[inline]
+pub fn shard_memory(name: &ShardName) -> u64 {
+    shards_memory(1, name.as_str().len() as u64)
+}
+
+/// The memory of `shards` shards with `name_bytes` of names in total, without their entries.
+#[inline]
+pub const fn shards_memory(shards: u64, name_bytes: u64) -> u64 {
+    shards.saturating_mul(SHARD_BYTES).saturating_add(name_bytes)
+}
+
+pub(crate) fn tombstone_memory(name: &ShardName) -> u64 {
+    TOMBSTONE_BYTES + name.as_str().len() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use bytes::Bytes;
+    use headwater_protocol::{Lsn, Seqno};
+
+    use super::*;
+    use crate::{ShardLog, Step, StepKind};
+
+    #[test]
+    fn usage_follows_the_contents_however_they_came_about() {
+        let (log, name) = (ShardLog::new(), ShardName::new("name").unwrap());
+        let (seqno, data) = (|n| Seqno::new(n).unwrap(), Bytes::from_static(b"abc"));
+        let adding = |kind, n| Step::adding(kind, name.clone(), seqno(n), data.clone());
+        let removing = |kind, n| Step::removing(kind, name.clone(), seqno(n), seqno(n));
+        let (one_entry, tombstone) = (SHARD_BYTES + 4 + ENTRY_BYTES + 3, TOMBSTONE_BYTES + 4);
+        for (lsn, (step, expected)) in (1..).zip([
+            (adding(StepKind::Append, 0), one_entry),
+            (adding(StepKind::Append, 1), one_entry + ENTRY_BYTES + 3),
+            (removing(StepKind::Truncate, 0), one_entry),
+            (removing(StepKind::Delete, 1), tombstone),
+            (adding(StepKind::Recreate, 5), one_entry),
+        ]) {
+            log.apply_commit(vec![step], Lsn::new(lsn)).unwrap();
+            assert_eq!(log.memory_bytes(), expected, "{lsn}");
+        }
+        for log in [log, ShardLog::new()] {
+            for lsn in [10, 11] {
+                log.install_tombstone(name.clone(), seqno(lsn), Lsn::new(lsn));
+                assert_eq!(log.memory_bytes(), tombstone);
+            }
+            for lsn in [12, 13] {
+                log.install(name.clone(), seqno(lsn), Lsn::new(lsn), VecDeque::from([data.clone()]));
+                assert_eq!(log.memory_bytes(), one_entry);
+            }
+        }
+    }
+}
