@@ -54,7 +54,8 @@ const PERSIST_MAX: Duration = Duration::from_secs(5);
 
 /// How the role ended.
 pub enum Ended {
-    /// The process is shutting down.
+    /// The process is shutting down. Or else the host has a memory budget, and the role must start again from the
+    /// data directory, because a checkpoint does not fit beside its state.
     Stopped,
     /// The node was promoted under this promise, and the previous epoch's leases have expired (E3). The previous RW
     /// assigned no LSN past the given one.
@@ -126,7 +127,7 @@ pub fn follow_v2(
     if seeds.is_empty() && identity.is_none() {
         return Err(RoError::NobodyToFollow);
     }
-    let state = State::new(
+    let mut state = State::new(
         known.unwrap_or_else(|| rw.clone()),
         host.timer,
         &beginning,
@@ -135,6 +136,7 @@ pub fn follow_v2(
         pledge,
         stop.clone(),
     );
+    state.memory = host.memory().clone();
     let state = Arc::new(state);
     state.about.lock().commit = kept.as_ref().map(|kept| kept.dir.commit()).transpose()?.flatten();
     let hello = Hello {
@@ -189,6 +191,7 @@ pub fn follow_v2(
         Err(FollowError::Attach(error)) if error.is_divergence() => {
             return Ok(Ended::Diverged(error.to_string()));
         }
+        Err(FollowError::Reload) => return Ok(Ended::Stopped),
         Err(FollowError::Rebuild(error)) => return Ok(Ended::Diverged(error.to_string())),
         Err(FollowError::Attach(error)) => return Err(error.into()),
         Err(error) => return Err(RoError::Log(error.to_string())),

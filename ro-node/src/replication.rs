@@ -10,6 +10,7 @@ pub(crate) mod apply;
 pub(crate) mod pipeline;
 pub(crate) mod upstream;
 mod storage;
+pub(crate) mod quota;
 pub(crate) mod rebuild;
 mod stream;
 pub(crate) mod follower;

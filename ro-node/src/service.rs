@@ -256,6 +256,8 @@ impl Ro {
         let mut report = NodeReport::from(status);
         report.read_lease = Some(lease);
         report.health = Some(health);
+        report.memory =
+            state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
         report.failover = Some(state.failover_status());
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),

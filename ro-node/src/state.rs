@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
+use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer, lease_clock_us};
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
@@ -58,6 +59,9 @@ pub(crate) struct State {
     /// How long reads take, and with what.
     pub(crate) stages: Stages,
     pub(crate) timer: Timer,
+    pub(crate) memory: Memory,
+    /// Replication has stopped because the data does not fit in memory.
+    pub(crate) too_small: AtomicBool,
 }
 
 /// What `status` tells of the RW.
@@ -112,6 +116,8 @@ impl State {
             lease_reads: AtomicU64::new(0),
             stages: Stages::default(),
             timer,
+            memory: Memory::default(),
+            too_small: AtomicBool::new(false),
         }
     }
 

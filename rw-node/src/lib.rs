@@ -115,7 +115,8 @@ pub fn reign(
     let (wal, appender) = open_wal(config, standing, options)?;
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
-    let writer = Arc::new(Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max));
+    let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max);
+    let writer = Arc::new(writer.with_memory(host.memory().clone()));
     let commit = new_commit(config, &wal, &log, &writer, &table_region);
     let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;

@@ -215,6 +215,7 @@ impl Rw {
     fn status(&self) -> Response {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
+        report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();
         self.wal.dir().health().report(health);

@@ -80,6 +80,7 @@ mod write;
 pub use keeper::{Checkpointer, Sources};
 pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
+pub(crate) use load::load_within;
 pub use load::{load, verify};
 pub use write::{write, write_alone};
 

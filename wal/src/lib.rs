@@ -22,6 +22,7 @@ mod durable;
 mod cow;
 mod health;
 mod recovered;
+mod bounded;
 mod wal;
 mod append;
 mod flush;
@@ -32,6 +33,7 @@ mod copy;
 pub mod checkpoint;
 
 pub use append::Appender;
+pub use bounded::RecoveredState;
 pub use copy::LogCopy;
 pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;

@@ -10,6 +10,7 @@ use headwater_shard_log::{Change, ShardLog};
 use rustix::io::Errno;
 use uuid::Uuid;
 
+use crate::bounded::Budget;
 use crate::checkpoint::{self, About};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
@@ -105,10 +106,17 @@ impl DataDir {
     /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
     /// older one or the complete log can replace it. Otherwise its error is returned.
     pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(About, Lsn)>), OpenError> {
+        self.load_checkpoint_within(&Budget::unlimited())
+    }
+
+    pub(crate) fn load_checkpoint_within(
+        &self,
+        budget: &Budget<'_>,
+    ) -> Result<(ShardLog, Option<(About, Lsn)>), OpenError> {
         let (mut loaded, mut damaged) = (None, Vec::new());
         for (_, path) in checkpoint::list(self.path())? {
             let log = ShardLog::new();
-            match checkpoint::load(&path, &log) {
+            match checkpoint::load_within(&path, &log, budget) {
                 Ok((about, info)) => {
                     loaded = Some((log, Some((about, info.whole))));
                     break;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
+use headwater_node::memory::Quota;
 use headwater_settings::{Given, de, switch};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -23,6 +24,7 @@ pub(crate) struct Config {
     pub(crate) rw: headwater_rw_node::Config,
     #[serde(flatten)]
     pub(crate) ro: headwater_ro_node::Config,
+    pub(crate) memory_quota: Quota,
     #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -55,7 +57,12 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 7] = [
+    const SETTINGS: [Setting; 8] = [
+        Setting(
+            "memory_quota",
+            "SIZE|auto|off",
+            "Memory for shards and entries; beyond it the RW rejects appends and an RO stops replicating. auto derives it from the cgroup, rlimits and RAM",
+        ),
         Setting(
             "etcd",
             "HOST[:PORT],...",
@@ -99,6 +106,7 @@ impl Config {
             common: Common::new(name, listen),
             rw: Default::default(),
             ro: Default::default(),
+            memory_quota: Quota::Auto,
             etcd: String::new(),
             etcd_ttl: DEFAULT_TTL,
             etcd_user: None,

@@ -7,6 +7,7 @@ mod coordinate;
 mod data_dir_watch;
 mod doors;
 mod error;
+mod memory;
 mod peers;
 mod rollback;
 mod startup;
@@ -18,13 +19,15 @@ use std::time::Instant;
 
 use headwater_archive::Archive;
 use headwater_node::config::{ConfigError, Fsync};
+use headwater_node::memory::{Limits, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
-use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, LastRecord};
 use headwater_ro_node::{Beginning, Ended, Kept, RoError};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::{
-    DataDir, LogIdentity, OpenError, RecordV2, Recovered, ReignOptions, Standing, turn_flushing_off,
+    DataDir, LogIdentity, OpenError, RecordV2, Recovered, RecoveredState, ReignOptions, Standing,
+    turn_flushing_off,
 };
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -47,8 +50,10 @@ pub enum Program {
 /// Runs a node with the process's arguments, until it shuts down.
 pub fn main(program: Program) -> ExitCode {
     let ran = configure(program, std::env::args_os()).and_then(|(config, given)| {
+        let limits = Limits::read();
+        configure_allocator(&limits);
         let _traces = init_logging(&config.common.log)?;
-        run(program, config).map_err(|error| error.explain(&given))
+        run(program, config, &limits).map_err(|error| error.explain(&given))
     });
     match ran {
         Ok(()) => ExitCode::SUCCESS,
@@ -60,9 +65,12 @@ pub fn main(program: Program) -> ExitCode {
 }
 
 /// Like [`main`], for a caller that sets up logging itself. `args` starts with the program name.
+///
+/// The process belongs to the caller, so the node neither reads its memory limits nor configures its allocator. It has
+/// a memory quota only if `memory_quota` is a size.
 pub fn run_with(program: Program, args: impl IntoIterator<Item = OsString>) -> Result<(), String> {
     let (config, given) = configure(program, args)?;
-    run(program, config).map_err(|error| error.explain(&given))
+    run(program, config, &Limits::default()).map_err(|error| error.explain(&given))
 }
 
 impl Program {
@@ -84,7 +92,7 @@ enum Role {
     Ro(Beginning<RecordV2>),
 }
 
-fn run(program: Program, config: Config) -> Result<(), RunError> {
+fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError> {
     for (setting, why) in config.warnings() {
         warn!(setting, why, "suspicious setting");
     }
@@ -94,7 +102,8 @@ fn run(program: Program, config: Config) -> Result<(), RunError> {
         turn_flushing_off();
         error!("UNSAFE: fsync is off; a host crash or power failure loses acknowledged writes");
     }
-    let (host, server, doors) = Host::start(config.common.clone())?;
+    let (mut host, server, doors) = Host::start(config.common.clone())?;
+    host.set_memory(memory::budget(&config, limits));
     let doors = Open::start(doors, &host, config.rw.entry_bytes_max());
     let dir = match config.common.data_dir() {
         Some(path) => {
@@ -221,7 +230,9 @@ impl Node {
         );
         role.stop();
         match ended {
-            Ok(Ended::Stopped) => Ok(None),
+            Ok(Ended::Stopped) if host.stop.is_stopped() => Ok(None),
+            // The RO has dropped its state to make room for a checkpoint.
+            Ok(Ended::Stopped) => self.first_role().map(Some),
             Ok(Ended::Reign(standing, pledge, handed_out)) => {
                 // The candidate has already waited for the previous epoch's leases (E3).
                 let waited =
@@ -308,15 +319,14 @@ impl Node {
         self.host.runtime.block_on(coordination.may_reign(next.max(epoch), &self.host.stop))
     }
 
-    /// The state as far as the log is known to be durable on the RW, what lies past that, and where the state begins to be that of one place.
-    fn recover(&self, dir: &DataDir) -> Result<Option<(ShardLog, Recovered<RecordV2>, Lsn)>, OpenError> {
-        let (log, checkpoint) = dir.load_checkpoint()?;
-        let (origin, whole) = checkpoint.unzip();
-        let recovered =
-            dir.recover_v2(&self.config.common.cluster, origin.as_ref(), &mut |record, lsn| {
-                record.replay(&log, lsn).map_err(|violation| violation.to_string())
-            })?;
-        Ok(recovered.map(|recovered| (log, recovered, whole.unwrap_or_default())))
+    /// Recovers the state from the data directory, unless it does not fit in memory.
+    fn recover(&self, dir: &DataDir) -> Result<Option<RecoveredState>, OpenError> {
+        let memory = self.host.memory();
+        // The previous role's state is gone.
+        memory.observe(0);
+        dir.recover_within(&self.config.common.cluster, memory.plan().recovery_max, &|used| {
+            memory.observe(used)
+        })
     }
 
     /// An RO that has nothing.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_node::memory::Memory;
 use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
@@ -12,6 +13,7 @@ use headwater_wal::{LogCopy, Received, Receiver, Record, RecordV2, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
+use crate::replication::quota::{Quota, TooSmall};
 
 /// Records taken from the ring in one go before what is flushed of them is applied.
 const BATCH: usize = 1024;
@@ -27,6 +29,8 @@ pub(crate) enum ApplyError {
     /// A verified record does not fit the state: one of the two is wrong for good.
     #[error("cannot apply the record that ends at LSN {lsn}: {violation}")]
     Violation { lsn: Lsn, violation: Violation },
+    #[error(transparent)]
+    TooSmall(#[from] TooSmall),
 }
 
 /// One link's records on their way into the state.
@@ -45,6 +49,7 @@ pub(crate) struct Applier {
     unverified_since: Option<Instant>,
     /// Covers every received record before [`Applier::received`] is reported (L8).
     table: Option<Arc<ReceivedTable>>,
+    quota: Quota,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -70,7 +75,14 @@ impl Held {
 impl Applier {
     /// Goes on after what is held; `copy`, if the RO keeps one, ends there, too. The state is of one place from `whole` on.
     pub(crate) fn new(receiver: Receiver, held: Held, whole: Lsn, copy: Option<LogCopy>) -> Applier {
-        Applier { receiver, copy, held, whole, unverified_since: None, table: None }
+        let pending = held.pending.iter().map(|received| received.record.entries_memory()).sum();
+        let quota = Quota::new(Memory::default(), pending);
+        Applier { receiver, copy, held, whole, unverified_since: None, table: None, quota }
+    }
+
+    /// Enforces the bounds of `memory`.
+    pub(crate) fn with_memory(self, memory: Memory) -> Applier {
+        Applier { quota: Quota::new(memory, self.quota.pending), ..self }
     }
 
     /// Starts a table for a read lease. Records inherited from an earlier link are not received again, and a
@@ -115,8 +127,9 @@ impl Applier {
         log: &ShardLog,
     ) -> Result<bool, ApplyError> {
         let mut moved = false;
+        self.quota.begin(log, self.held.applied.lsn >= self.whole)?;
         for _ in 0..BATCH {
-            if !self.has_room() {
+            if !self.has_room() || !self.quota.has_room() {
                 break;
             }
             match self.receiver.next_v2(tail) {
@@ -134,6 +147,7 @@ impl Applier {
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
                     }
+                    self.quota.pending += record.record.entries_memory();
                     self.held.pending.push_back(record);
                     moved = true;
                 }
@@ -155,10 +169,12 @@ impl Applier {
         {
             let (last, lsn) = (received.last_record(), received.end);
             debug_assert!(self.held.applied.lsn <= received.start && lsn <= flushed);
+            self.quota.pending -= received.record.entries_memory();
             apply(received, log, self.whole)?;
             self.held.applied = last;
             moved = true;
         }
+        self.quota.end(log, moved);
         Ok(moved)
     }
 }

@@ -51,6 +51,8 @@ pub(crate) enum FollowError {
     File(#[from] FileError),
     #[error("cannot rebuild the state: {0}")]
     Rebuild(OpenError),
+    #[error("the state must be dropped before the checkpoint is loaded")]
+    Reload,
     #[error("the follower panicked")]
     Panicked,
 }
@@ -132,6 +134,10 @@ impl FollowerTask {
             if let Some(told) = self.state.control.take_rw() {
                 (rw, ask_another) = (told, false);
             }
+            if self.state.too_small.load(Ordering::Relaxed) {
+                std::thread::park();
+                continue;
+            }
             let peer = self.peer(&held, &rw, ask_another);
             if ask_archive
                 && held.stand().received == LastRecord::default()
@@ -187,6 +193,11 @@ impl FollowerTask {
                             (ever, retry) = (true, RETRY.0);
                         }
                         Err(RebuildError::State(error)) => return Err(FollowError::Rebuild(error)),
+                        Err(RebuildError::Reload) => return Err(FollowError::Reload),
+                        Err(RebuildError::TooSmall(_)) => {
+                            self.state.control.rests(held.stand());
+                            self.state.stop_as_too_small();
+                        }
                         Err(RebuildError::Diverged(error)) => {
                             self.resynchronize(&peer, FollowError::Rebuild(error))?;
                         }
@@ -373,7 +384,7 @@ impl FollowerTask {
         );
         let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
         let lease_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
-        let mut applier = Applier::new(receiver, held, whole, copy);
+        let mut applier = Applier::new(receiver, held, whole, copy).with_memory(self.state.memory.clone());
         let read_lease = (self.read_lease && link.transport() != Transport::Shm)
             .then(|| ReadLease::new(log_region.clone(), applier.track_received(layout)));
         let pipeline = ApplyPipeline::new(log_region.clone(), epoch, applier);
@@ -400,6 +411,10 @@ impl FollowerTask {
             Ok(end) => (end.to_owned(), Ok(end)),
             Err(Lost::Link(error)) => (error.to_string(), Ok("")),
             Err(Lost::Apply(error @ ApplyError::Unverified(_))) => (error.to_string(), Ok("")),
+            Err(Lost::Apply(error @ ApplyError::TooSmall(_))) => {
+                self.state.stop_as_too_small();
+                (error.to_string(), Ok(""))
+            }
             Err(Lost::Apply(error)) => (error.to_string(), Err(error.into())),
         };
         info!(

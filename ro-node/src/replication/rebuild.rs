@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::initial_state::Kept;
 use crate::replication::apply::Held;
+use crate::replication::quota::{TooSmall, checkpoint_memory};
 use crate::replication::storage::{identity_of, wait_for_room};
 use crate::state::State;
 
@@ -43,6 +44,11 @@ pub(crate) enum RebuildError {
     NoPlace(#[from] std::io::Error),
     #[error("this node has since promised a later epoch")]
     Pledged,
+    #[error(transparent)]
+    TooSmall(TooSmall),
+    /// The data directory, if there is one, has adopted the checkpoint. The role must end and recover from it.
+    #[error("the checkpoint does not fit beside the state")]
+    Reload,
     /// What was fetched is none: it is fetched again.
     #[error(transparent)]
     Checkpoint(OpenError),
@@ -181,11 +187,14 @@ impl Rebuilder<'_> {
     fn take(&self, folder: &Path, file: &Path, rw: &Welcome) -> Result<Held, RebuildError> {
         // All of it before any of it is in the state: it may have been damaged where it comes from.
         let verified = checkpoint::verify(file).map_err(RebuildError::Checkpoint);
-        let is_of_rw = verified.and_then(|(about, info)| {
-            if about.cluster_id == rw.cluster_id { Ok(info.whole) } else { Err(RebuildError::OtherCluster) }
+        let bytes_max = self.state.memory.plan().recovery_max;
+        let usable = verified.and_then(|(about, info)| match checkpoint_memory(&info) {
+            _ if about.cluster_id != rw.cluster_id => Err(RebuildError::OtherCluster),
+            needed if needed > bytes_max => Err(RebuildError::TooSmall(TooSmall)),
+            needed => Ok((about, info.whole, needed)),
         });
-        let whole = match is_of_rw {
-            Ok(whole) => whole,
+        let (about, whole, needed) = match usable {
+            Ok(usable) => usable,
             Err(error) => {
                 discard(folder)?;
                 return Err(error);
@@ -194,27 +203,38 @@ impl Rebuilder<'_> {
         if !self.state.control.follows(rw.history.epoch()) {
             return Err(RebuildError::Pledged);
         }
+        // Loading replaces the shards one by one, so for a time the node may hold both states.
+        if self.state.log.memory_bytes() > bytes_max - needed {
+            self.adopt(file, &about)?;
+            info!(target: LOG_TARGET, from = %about.from.lsn, "dropping the state to load a checkpoint");
+            return Err(RebuildError::Reload);
+        }
         // Before the first shard is replaced: from then on, reads must know that the state is of no single LSN.
         // It never falls, because shards that are newer than this checkpoint stay.
         self.state.positions.whole.fetch_max(whole.get(), Ordering::AcqRel);
         // Should a node die after this, it starts from its old files, or from this one: never from both.
         let (about, info) = checkpoint::load(file, &self.state.log).map_err(RebuildError::State)?;
-        if let Some(kept) = self.kept {
-            // There is no way back: the state is that of the checkpoint.
-            while let Err(error) = kept.dir.adopt(file, &about) {
-                match error {
-                    OpenError::Io(error) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
-                        wait_for_room(self.state, &error);
-                    }
-                    error => return Err(RebuildError::State(error)),
-                }
-            }
-        }
+        // There is no way back: the state is that of the checkpoint.
+        self.adopt(file, &about)?;
         *self.state.identity.lock() = Some(identity_of(rw));
         info!(
             target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
             "rebuilt from a checkpoint"
         );
         Ok(Held { applied: about.from, pending: Default::default() })
+    }
+
+    /// Replaces the data directory's log with the checkpoint, and waits for disk space if necessary.
+    fn adopt(&self, file: &Path, about: &checkpoint::About) -> Result<(), RebuildError> {
+        let Some(kept) = self.kept else { return Ok(()) };
+        while let Err(error) = kept.dir.adopt(file, about) {
+            match error {
+                OpenError::Io(error) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
+                    wait_for_room(self.state, &error);
+                }
+                error => return Err(RebuildError::State(error)),
+            }
+        }
+        Ok(())
     }
 }

@@ -4,11 +4,13 @@
 
 mod atomic;
 mod plan;
+mod quota;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_node::memory::Memory;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog, Step, Violation};
@@ -84,6 +86,8 @@ pub(crate) struct InFlight {
     pub(crate) last: LastRecord,
     /// What it waits for.
     pub(crate) condition: CommitCondition,
+    /// The running total of added memory, including this record.
+    added: u64,
 }
 
 /// A response, and the LSN that must be visible before it may be given (W4); zero if it rests on nothing that is not.
@@ -132,6 +136,7 @@ pub(crate) struct Writer {
     log: Arc<ShardLog>,
     in_flight_max: usize,
     entry_bytes_max: usize,
+    memory: Memory,
     state: Mutex<State>,
 }
 
@@ -139,6 +144,7 @@ struct State {
     appender: Appender,
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
+    added: quota::Added,
     /// The node stands down.
     refuses: bool,
 }
@@ -151,13 +157,20 @@ impl Writer {
         entry_bytes_max: usize,
     ) -> Writer {
         let gate = FormatGate::new(appender.wal().dir().clone(), log.format());
-        let state = State { appender, tentative: HashMap::new(), in_flight: VecDeque::new(), refuses: false };
+        let state = State {
+            appender,
+            tentative: HashMap::new(),
+            in_flight: VecDeque::new(),
+            added: Default::default(),
+            refuses: false,
+        };
         Writer {
             awaited: Arc::default(),
             gate,
             log,
             in_flight_max,
             entry_bytes_max,
+            memory: Memory::default(),
             state: Mutex::new(state),
         }
     }
@@ -281,13 +294,16 @@ impl Writer {
         let count = stays.unwrap_or(state.in_flight.len());
         let is_held_up = state.in_flight.get(count).is_some_and(|record| record.lsn <= flushed);
         let taken: Vec<InFlight> = state.in_flight.drain(..count).collect();
+        state.added.taken = taken.last().map_or(state.added.taken, |record| record.added);
         let to = if is_held_up { taken.last().map(|record| record.lsn) } else { Some(flushed) };
         (taken, to)
     }
 
     /// Says that these records are visible: what was decided by them is now in the shard log.
     pub(crate) fn made_visible(&self, records: &[(ShardName, Lsn)]) {
+        self.memory.observe(self.log.memory_bytes());
         let mut state = self.state.lock();
+        state.added.visible = state.added.taken;
         for (shard, lsn) in records {
             if state.tentative.get(shard).is_some_and(|tentative| tentative.lsn == *lsn) {
                 state.tentative.remove(shard);
@@ -336,6 +352,7 @@ impl State {
         if self.in_flight.len() >= writer.in_flight_max {
             return Err(Error::Overloaded(format!("{} writes are in flight", writer.in_flight_max)));
         }
+        let added = self.added.appended + self.admit(&write, writer)?;
         let wal = self.appender.wal();
         let end = wal.appended().advance(record.log_bytes());
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
@@ -353,7 +370,8 @@ impl State {
         debug_assert!(self.in_flight.back().is_none_or(|last| last.lsn < lsn));
         let (wal, chain) = (self.appender.wal(), self.appender.chain());
         let last = LastRecord { lsn, start, chain, epoch: wal.epoch(), time_ms: wal.time_ms() };
-        self.in_flight.push_back(InFlight { write, lsn, last, condition });
+        self.added.appended = added;
+        self.in_flight.push_back(InFlight { write, lsn, last, condition, added });
         Ok(lsn)
     }
 }

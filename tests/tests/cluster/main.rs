@@ -28,6 +28,7 @@ mod http;
 mod launcher;
 mod linearizable;
 mod manual;
+mod memory;
 mod overload;
 mod page;
 mod prefix_watch;

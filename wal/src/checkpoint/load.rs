@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::ShardLog;
+use headwater_shard_log::{ShardLog, entries_memory};
 use rustix::fs::Advice;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -16,6 +16,7 @@ use super::layout::{
     BLOCK_BYTES, CHECKSUM_BYTES, Opened, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed, half, word,
 };
 use super::{About, Info};
+use crate::bounded::Budget;
 use crate::error::{CheckpointFlaw, FileError, OpenError};
 
 /// Bytes that the system is asked to read ahead: enough to keep a disk busy meanwhile.
@@ -31,12 +32,21 @@ const _: () = assert!(RUN_HEADER_BYTES <= PART_BYTES_MAX);
 /// Each block is verified as it is read, so an error can occur after some shards were loaded; the caller must
 /// then discard the state. The state is inconsistent until the log is replayed to [`Info::whole`].
 pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
+    load_within(path, log, &Budget::unlimited())
+}
+
+/// Like [`load`], within a memory budget.
+pub(crate) fn load_within(
+    path: &Path,
+    log: &ShardLog,
+    budget: &Budget<'_>,
+) -> Result<(About, Info), OpenError> {
     let opened = Opened::open(path)?;
     let mut blocks = Blocks::new(path, &opened);
     let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
     log.begin_load(opened.version);
     while !blocks.at_end() {
-        let shard = Shard::read(&mut blocks, &opened)?;
+        let shard = Shard::read(&mut blocks, &opened, budget, log.memory_bytes())?;
         if shard.entries.is_empty() {
             log.install_tombstone(shard.name, shard.lo, shard.lsn);
             continue;
@@ -85,7 +95,13 @@ struct Shard {
 }
 
 impl Shard {
-    fn read(blocks: &mut Blocks<'_>, opened: &Opened) -> Result<Shard, OpenError> {
+    fn read(
+        blocks: &mut Blocks<'_>,
+        opened: &Opened,
+        budget: &Budget<'_>,
+        used: u64,
+    ) -> Result<Shard, OpenError> {
+        budget.check(used, blocks.path)?;
         let header = Shard::read_header(blocks)?;
         let name = ShardName::from_bytes(blocks.take(usize::from(header.name_bytes))?);
         let name = name.map_err(|_| blocks.malformed("invalid shard name"))?;
@@ -105,7 +121,7 @@ impl Shard {
         }
         let mut run = header;
         // Where a run begins at the earliest: where the one before it ended.
-        let mut earliest = 0;
+        let (mut earliest, mut loaded) = (0, 0);
         loop {
             if run.entries == 0 {
                 return Err(blocks.malformed("invalid run header"));
@@ -117,11 +133,14 @@ impl Shard {
             }
             if run.first > earliest || shard.entries.is_empty() {
                 shard.entries.clear();
-                (shard.lo, shard.data_bytes) = (first, 0);
+                (shard.lo, shard.data_bytes, loaded) = (first, 0, 0);
             }
-            for _ in 0..run.entries {
+            for seqno in run.first..run.first + u64::from(run.entries) {
                 let data = blocks.entry()?;
                 shard.data_bytes += data.len() as u64;
+                let data = if budget.needs(&shard.name, seqno) { data } else { Bytes::new() };
+                loaded += entries_memory(1, data.len() as u64);
+                budget.check(used + loaded, blocks.path)?;
                 shard.entries.push_back(data);
             }
             earliest = run.first + u64::from(run.entries);

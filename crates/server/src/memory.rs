@@ -1,0 +1,20 @@
+//! Sets up the process's memory budget.
+
+use headwater_node::memory::{Limits, Memory, Needs, Plan};
+use tracing::{info, warn};
+
+use crate::config::Config;
+
+/// The budget for these settings and limits. Logs it.
+pub(crate) fn budget(config: &Config, limits: &Limits) -> Memory {
+    let has_archive = config.common.archive().is_some();
+    let needs = Needs::new(config.rw.ring_bytes(), config.rw.entry_bytes_max() as u64, has_archive);
+    let plan = Plan::new(config.memory_quota, limits, &needs);
+    if let Some(source) = &plan.source {
+        info!(bytes = plan.quota, source, "memory quota");
+    }
+    if let Some(why) = &plan.warning {
+        warn!(why, "the memory quota may not prevent an abort");
+    }
+    Memory::new(plan)
+}

@@ -1,0 +1,99 @@
+//! Checks a write against the memory quota.
+
+use std::collections::HashSet;
+
+use headwater_node::memory::{Demand, Memory};
+use headwater_protocol::Error;
+use headwater_protocol::status::MemoryStatus;
+use headwater_shard_log::{Change, ShardLog, Step, entries_memory, shard_memory};
+
+use super::{State, Write, Writer};
+
+/// Running totals of the memory that this epoch's records add.
+///
+/// `visible <= taken <= appended`. A record leaves `appended - visible` only after the shard log counts it, so the
+/// usage is never too low.
+#[derive(Default)]
+pub(super) struct Added {
+    pub(super) appended: u64,
+    pub(super) taken: u64,
+    pub(super) visible: u64,
+}
+
+impl Added {
+    fn uncommitted(&self) -> u64 {
+        self.appended - self.visible
+    }
+}
+
+impl Writer {
+    /// Enforces the quota of `memory`.
+    pub(crate) fn with_memory(self, memory: Memory) -> Writer {
+        Writer { memory, ..self }
+    }
+
+    pub(crate) fn memory_status(&self) -> Option<MemoryStatus> {
+        let uncommitted = self.state.lock().added.uncommitted();
+        self.memory.rw_status(self.log.memory_bytes(), uncommitted)
+    }
+}
+
+impl State {
+    /// Returns an upper bound on the memory that `write` adds, if it is admitted.
+    #[inline]
+    pub(super) fn admit(&self, write: &Write, writer: &Writer) -> Result<u64, Error> {
+        let added = match write {
+            Write::One(Change::Truncate { .. }, _) => return Ok(0),
+            Write::One(Change::Append { shard, seqno, data }, lo) => {
+                entries_memory(1, data.len() as u64) + if lo == seqno { shard_memory(shard) } else { 0 }
+            }
+            // Counting every shard as new saves the lookups.
+            Write::Commit(steps) => {
+                let runs = steps.chunk_by(|a, b| a.shard == b.shard);
+                added_entries(steps) + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
+            }
+        };
+        if writer.memory.has_room(writer.log.memory_bytes(), self.added.uncommitted(), added) {
+            return Ok(added);
+        }
+        self.admit_near_quota(write, added, writer)
+    }
+
+    #[cold]
+    fn admit_near_quota(&self, write: &Write, added: u64, writer: &Writer) -> Result<u64, Error> {
+        let log = &writer.log;
+        let demand = match write {
+            Write::One(..) => Demand::new(added, 0),
+            Write::Commit(steps) => {
+                let adding = steps.iter().filter(|step| step.kind.adds());
+                let shards: HashSet<_> = adding.map(|step| &step.shard).collect();
+                let new =
+                    shards.into_iter().filter(|shard| self.interval(log, shard).is_none_or(|s| s.deleted));
+                let added = added_entries(steps) + new.map(shard_memory).sum::<u64>();
+                Demand::new(added, freed(steps, log, added))
+            }
+        };
+        writer.memory.admit(log.memory_bytes(), self.added.uncommitted(), demand).map(|()| demand.added)
+    }
+}
+
+fn added_entries(steps: &[Step]) -> u64 {
+    steps.iter().filter(|step| step.kind.adds()).map(|step| entries_memory(1, step.data.len() as u64)).sum()
+}
+
+/// A lower bound on the memory that the steps free. Counting stops at `enough`, which bounds the time under the lock.
+fn freed(steps: &[Step], log: &ShardLog, enough: u64) -> u64 {
+    let mut freed = 0u64;
+    for step in steps.iter().filter(|step| !step.kind.adds()) {
+        let count = step.last.get() - step.first.get() + 1;
+        freed = freed.saturating_add(entries_memory(count, 0));
+        if freed >= enough {
+            break;
+        }
+        let data = log.visit(step.shard.as_str(), step.first, |_, entries| {
+            entries.take(count as usize).map(|data| data.len() as u64).sum()
+        });
+        freed += data.unwrap_or(0);
+    }
+    freed
+}

@@ -1,0 +1,127 @@
+//! ROs with little memory, and role changes at the quota.
+
+use std::time::Duration;
+
+use headwater_protocol::Consistency;
+use headwater_protocol::status::ProblemKind::ReplicaTooSmall;
+use headwater_protocol::status::Role;
+use headwater_tests::cluster::assert_behind;
+
+use super::*;
+use crate::degraded::{cleared, headwater, shown};
+use crate::http::{get, http_address};
+
+async fn caught_up(ro: &Node, rw: &Node) {
+    let visible = rw.status().await.positions.visible;
+    ro.until("it has caught up", |status| status.positions.applied >= visible).await;
+}
+
+async fn assert_too_small(ro: &Node) {
+    shown(ro, ReplicaTooSmall).await;
+    ro.logged("the data does not fit in memory; replication stopped").await;
+    let (connection, shard) = (connect(ro).await, name("s"));
+    assert_behind(|| connection.head(&shard, Consistency::Strong, Duration::from_millis(100))).await;
+    let (code, why) = get(&http_address(ro).await, "/readyz", "").await;
+    assert!(code == 503 && why.contains("memory"), "{code} {why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_ro_says_so_until_it_has_more_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    rw.start().await;
+    let mut ro = ro(dir.path(), &rw);
+    limit(&mut ro, "ro-node", 'd', with_stacks(80));
+    ro.start().await;
+    ro.attached().await;
+    assert_eq!(fill(&rw, "s", LARGE, 360).await, 360);
+    assert_too_small(&ro).await;
+    ro.kill();
+    ro.start().await;
+    assert_too_small(&ro).await;
+    ro.kill();
+    limit(&mut ro, "ro-node", 'd', with_stacks(240));
+    ro.start().await;
+    caught_up(&ro, &rw).await;
+    cleared(&ro, ReplicaTooSmall).await;
+}
+
+/// Its log may hold the only copy of acknowledged writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_ro_can_be_promoted_and_then_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    rw.start().await;
+    let mut ro = ro(dir.path(), &rw);
+    ro.set("memory-quota", "1MiB").start().await;
+    ro.attached().await;
+    assert_eq!(fill(&rw, "s", LARGE, 5).await, 5);
+    assert_too_small(&ro).await;
+    rw.kill();
+    assert_eq!(headwater(&ro, &["promote", "--force"]).await.0, 0);
+    assert_eq!(ro.until("it is the RW", |status| status.role == Role::Rw).await.entries, 5);
+    assert_eq!(fill(&ro, "more", 1, 1).await, 0);
+    truncate(&ro, "s", 5).await;
+    assert_eq!(fill(&ro, "more", 1, 1).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn equal_nodes_survive_a_rebuild_and_a_switchover_at_the_quota() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    limit(&mut rw, "rw-node", 'd', with_stacks(160));
+    rw.set("checkpoint-bytes", "1MiB").set("log-keep-bytes", "0").start().await;
+    let mut ro = ro(dir.path(), &rw);
+    limit(&mut ro, "ro-node", 'd', with_stacks(160));
+    ro.start().await;
+    let mut count = fill(&rw, "z", LARGE, 1000).await;
+    caught_up(&ro, &rw).await;
+    ro.kill();
+
+    // The RO still has `z` when it loads a checkpoint that is full of another shard.
+    let (behind, mut shard) = (rw.status().await.positions.visible.unwrap().get(), "z".to_owned());
+    let has_log = |file: std::io::Result<std::fs::DirEntry>| {
+        let name = file.unwrap().file_name().into_string().unwrap();
+        name.split_once('.').is_some_and(|(lsn, kind)| {
+            kind != "checkpoint" && lsn.parse().is_ok_and(|lsn: u64| lsn <= behind)
+        })
+    };
+    while std::fs::read_dir(rw.data_dir()).unwrap().any(has_log) {
+        let checkpoints = rw.log().matches("checkpoint written").count();
+        truncate(&rw, &shard, count).await;
+        shard = format!("a{checkpoints}");
+        count = fill(&rw, &shard, LARGE, 1000).await;
+        let more = async || (rw.log().matches("checkpoint written").count() > checkpoints).then_some(());
+        eventually("the RW writes a checkpoint", more).await;
+    }
+    ro.start().await;
+    caught_up(&ro, &rw).await;
+    assert!(ro.log().contains("dropping the state to load a checkpoint"));
+
+    let entries = rw.status().await.entries;
+    assert_eq!(headwater(&rw, &["switchover", "--to", ro.address()]).await.0, 0);
+    rw.attached().await;
+    assert_eq!((rw.status().await.entries, ro.status().await.entries), (entries, entries));
+    assert_eq!(fill(&ro, "more", LARGE, 1).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn freed_memory_returns_to_the_system() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    rw.start().await;
+    let mut ro = ro(dir.path(), &rw);
+    ro.start().await;
+    ro.attached().await;
+    for (shard, data, count) in [("large", &[7; 100_000][..], 10), ("small", &[7; 500][..], 1500)] {
+        let empty = [&rw, &ro].map(Node::memory_bytes);
+        for _ in 0..50 {
+            commit(&rw, appends(count, data, |_| name(shard))).await.unwrap();
+        }
+        caught_up(&ro, &rw).await;
+        let full = [&rw, &ro].map(Node::memory_bytes);
+        truncate(&rw, shard, 50 * count).await;
+        shrinks(&rw, empty[0], full[0]).await;
+        shrinks(&ro, empty[1], full[1]).await;
+    }
+}

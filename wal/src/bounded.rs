@@ -1,0 +1,151 @@
+//! Recovers a node's state within a memory bound.
+//!
+//! Recovery passes through earlier states, and a fuzzy checkpoint has each shard at another time. Both can be larger
+//! than the final state. A second attempt therefore loads no data for the entries that the log removes later.
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use bytes::Bytes;
+use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_shard_log::{Change, ShardLog, entries_memory};
+
+use crate::checkpoint;
+use crate::data_dir::DataDir;
+use crate::error::{FileError, OpenError};
+use crate::record::{Record, RecordV2};
+use crate::recovered::Recovered;
+
+/// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
+pub type RecoveredState = (ShardLog, Recovered<RecordV2>, Lsn);
+
+/// What recovery may load.
+pub(crate) struct Budget<'a> {
+    bytes_max: u64,
+    observe: &'a dyn Fn(u64),
+    /// Each shard's seqno below which committed records remove all entries.
+    ///
+    /// Replay reaches those records, and a name's seqnos never repeat. So no entry without its data remains.
+    cuts: HashMap<ShardName, u64>,
+}
+
+impl Budget<'_> {
+    pub(crate) fn unlimited() -> Budget<'static> {
+        Budget { bytes_max: u64::MAX, observe: &|_| {}, cuts: HashMap::new() }
+    }
+
+    /// Whether the entry outlives recovery.
+    pub(crate) fn needs(&self, shard: &ShardName, seqno: u64) -> bool {
+        self.cuts.get(shard).is_none_or(|cut| seqno >= *cut)
+    }
+
+    /// Fails if `used` exceeds the bound while `path` is loaded.
+    pub(crate) fn check(&self, used: u64, path: &Path) -> Result<(), FileError> {
+        (self.observe)(used);
+        if used <= self.bytes_max {
+            return Ok(());
+        }
+        let why = format!(
+            "the data does not fit in memory: it needs more than the {} MiB that this process's limits leave for it. \
+             Start the node with more memory; `--memory-quota off` skips this check",
+            self.bytes_max >> 20
+        );
+        Err(FileError::of("load", path)(io::Error::new(ErrorKind::OutOfMemory, why)))
+    }
+
+    fn drop_needless_data(&self, record: &mut RecordV2) {
+        let drop_data = |shard: &ShardName, seqno: Seqno, data: &mut Bytes| {
+            if !self.needs(shard, seqno.get()) {
+                *data = Bytes::new();
+            }
+        };
+        match record {
+            RecordV2::V1(Record::Change(Change::Append { shard, seqno, data })) => {
+                drop_data(shard, *seqno, data)
+            }
+            RecordV2::V1(_) => {}
+            RecordV2::Commit(steps) => {
+                steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
+            }
+        }
+    }
+}
+
+impl RecordV2 {
+    /// The memory of the entries that it adds.
+    #[inline]
+    pub fn entries_memory(&self) -> u64 {
+        match self {
+            RecordV2::V1(Record::Change(Change::Append { data, .. })) => entries_memory(1, data.len() as u64),
+            RecordV2::V1(_) => 0,
+            RecordV2::Commit(steps) => {
+                let adding = steps.iter().filter(|step| step.kind.adds());
+                adding.map(|step| entries_memory(1, step.data.len() as u64)).sum()
+            }
+        }
+    }
+}
+
+impl DataDir {
+    /// Loads the checkpoint and replays the log, like [`DataDir::load_checkpoint`] and [`DataDir::recover_v2`].
+    /// Calls `observe` with the [usage](ShardLog::memory_bytes) as it changes.
+    ///
+    /// Fails with an I/O error of the kind `OutOfMemory` if the usage would exceed `bytes_max`.
+    pub fn recover_within(
+        &self,
+        cluster: &str,
+        bytes_max: u64,
+        observe: &dyn Fn(u64),
+    ) -> Result<Option<RecoveredState>, OpenError> {
+        let mut budget = Budget { bytes_max, observe, cuts: HashMap::new() };
+        match self.recover_state(cluster, &budget) {
+            Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
+                tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
+                observe(0);
+                budget.cuts = self.cuts(cluster)?;
+                self.recover_state(cluster, &budget)
+            }
+            recovered => recovered,
+        }
+    }
+
+    fn recover_state(&self, cluster: &str, budget: &Budget<'_>) -> Result<Option<RecoveredState>, OpenError> {
+        let (log, checkpoint) = self.load_checkpoint_within(budget)?;
+        let (origin, whole) = checkpoint.unzip();
+        // Kept apart from the callback's errors, which mean that the log is corrupt.
+        let mut fits = Ok(());
+        let recovered = self.recover_v2(cluster, origin.as_ref(), &mut |mut record, lsn| {
+            budget.drop_needless_data(&mut record);
+            record.replay(&log, lsn).map_err(|violation| violation.to_string())?;
+            fits = budget.check(log.memory_bytes(), self.path());
+            fits.as_ref().copied().map_err(ToString::to_string)
+        });
+        fits?;
+        let Some(recovered) = recovered? else { return Ok(None) };
+        let tail: u64 = recovered.tail.iter().map(|received| received.record.entries_memory()).sum();
+        budget.check(log.memory_bytes() + tail, self.path())?;
+        Ok(Some((log, recovered, whole.unwrap_or_default())))
+    }
+
+    /// Collects the removals among the committed records after the newest readable checkpoint.
+    fn cuts(&self, cluster: &str) -> Result<HashMap<ShardName, u64>, OpenError> {
+        let checkpoints = checkpoint::list(self.path())?;
+        let origin = checkpoints.iter().find_map(|(_, path)| Some(checkpoint::inspect(path).ok()?.0));
+        let mut cuts = HashMap::new();
+        self.recover_v2(cluster, origin.as_ref(), &mut |record, _| {
+            match record {
+                RecordV2::V1(Record::Change(Change::Truncate { shard, cut })) => {
+                    cuts.extend([(shard, cut.get())])
+                }
+                RecordV2::V1(_) => {}
+                RecordV2::Commit(steps) => {
+                    let removing = steps.into_iter().filter(|step| !step.kind.adds());
+                    cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(cuts)
+    }
+}
