@@ -109,6 +109,22 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{instance="blocked"}', value: 1 }]
 
+  - name: exhausted memory pages at once; low memory must last
+    interval: 1m
+    input_series:
+      - { series: 'headwater_problem{instance="rw", problem="memory-full"}', values: 0x9 1 }
+      - { series: 'headwater_problem{instance="ro", problem="replica-too-small"}', values: 0x9 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="memory-low"}', values: 1x10 }
+      - { series: 'headwater_problem{instance="brief", problem="memory-low"}', values: 0x8 1 1 }
+    promql_expr_test:
+      - expr: count by (instance, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [
+          { labels: '{instance="rw", severity="page"}', value: 1 },
+          { labels: '{instance="ro", severity="page"}', value: 1 },
+          { labels: '{instance="lasting", severity="ticket"}', value: 1 },
+        ]
+
   - name: a rollback pages at once
     interval: 15s
     input_series:

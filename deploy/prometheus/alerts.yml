@@ -52,6 +52,24 @@ groups:
           description: Check the device. To move the RW off it, stop the node and run `headwater promote`.
           runbook: docs/runbooks.md#repair-a-disk
 
+      - alert: HeadwaterMemoryFull
+        expr: headwater_problem{problem="memory-full"} == 1
+        labels: { severity: page }
+        annotations:
+          problem: memory-full
+          summary: "{{ $labels.instance }}: The memory quota is exhausted"
+          description: Truncate or delete shards, or restart the nodes with more memory or a higher `memory_quota`.
+          runbook: docs/runbooks.md#free-memory
+
+      - alert: HeadwaterReplicaTooSmall
+        expr: headwater_problem{problem="replica-too-small"} == 1
+        labels: { severity: page }
+        annotations:
+          problem: replica-too-small
+          summary: "{{ $labels.instance }}: The data does not fit in an RO's memory"
+          description: Restart the RO with more memory or a higher `memory_quota`.
+          runbook: docs/runbooks.md#free-memory
+
       - alert: HeadwaterTooFewReplicas
         expr: >-
           headwater_commit_replicas > 0 unless on (instance) headwater_commit_replicas <= on (instance) sum by (instance) (headwater_replica_counts)
@@ -124,6 +142,16 @@ groups:
           summary: "{{ $labels.instance }}: A node lacks the cluster's archive"
           description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
           runbook: docs/runbooks.md#repair-the-archive
+
+      - alert: HeadwaterMemoryLow
+        expr: headwater_problem{problem="memory-low"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: memory-low
+          summary: "{{ $labels.instance }}: The memory quota is nearly exhausted"
+          description: Truncate or delete shards, or give the nodes more memory.
+          runbook: docs/runbooks.md#free-memory
 
       - alert: HeadwaterCheckpointFailing
         expr: headwater_problem{problem="checkpoint-failing"} == 1

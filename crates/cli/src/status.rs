@@ -5,7 +5,7 @@ use clap::Args;
 use comfy_table::Cell;
 use headwater_client::{ClientError, ReadFrom};
 use headwater_protocol::status::{
-    NodeReport, Problem, Role, SERVED_BY_LEASE, UpstreamStatus, cluster_problems,
+    MemoryStatus, NodeReport, Problem, Role, SERVED_BY_LEASE, UpstreamStatus, cluster_problems,
 };
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Lsn, Served};
@@ -95,10 +95,10 @@ impl Report {
     }
 
     fn nodes(&self, out: Output) -> String {
-        let numbers = ["epoch", "shards", "entries", "data", "memory", "clients"];
+        let numbers = ["epoch", "shards", "entries", "data", "memory", "quota", "clients"];
         let header = [
-            "node", "address", "role", "epoch", "uptime", "shards", "entries", "data", "memory", "clients",
-            "state",
+            "node", "address", "role", "epoch", "uptime", "shards", "entries", "data", "memory", "quota",
+            "clients", "state",
         ];
         let mut table = out.table(header, &numbers);
         for node in &self.nodes {
@@ -117,6 +117,7 @@ impl Report {
                         Cell::new(units::count(status.entries)),
                         Cell::new(units::bytes(status.data_bytes)),
                         Cell::new(memory.map_or_else(|| "-".into(), units::bytes)),
+                        Cell::new(status.memory.as_ref().map_or_else(|| "-".into(), quota)),
                         Cell::new(units::count(status.connections)),
                         out.verdict(verdict, state),
                     ]);
@@ -194,6 +195,12 @@ impl Report {
         }
         table.to_string()
     }
+}
+
+/// The share of the memory quota that is in use.
+fn quota(memory: &MemoryStatus) -> String {
+    let percent = memory.used_bytes.saturating_mul(100) / memory.quota_bytes.max(1);
+    format!("{percent}% of {}", units::bytes(memory.quota_bytes))
 }
 
 /// What a node without problems is doing.
@@ -313,6 +320,14 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
+    }
+
+    #[test]
+    fn the_share_of_the_memory_quota_is_shown() {
+        let mut rw = node("rw", Value::Null);
+        rw.memory = serde_json::from_value(json!({ "used_bytes": 1 << 20, "quota_bytes": 4 << 20 })).unwrap();
+        let text = text_of([rw]);
+        assert!(text.contains("25% of 4"), "{text}");
     }
 
     #[test]

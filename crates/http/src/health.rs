@@ -40,7 +40,7 @@ async fn lacks(node: &Node) -> Option<String> {
     refuses_writes(&status)
 }
 
-/// Why an RW rejects writes or cannot commit them.
+/// Why an RW rejects writes or cannot commit them. At its memory quota it stays ready, so that truncates reach it.
 fn refuses_writes(report: &NodeReport) -> Option<String> {
     let blocks_writes = |kind| matches!(kind, ProblemKind::DiskFull | ProblemKind::TooFewReplicas);
     let problem = report.problems().into_iter().find(|problem| blocks_writes(problem.kind))?;

@@ -17,6 +17,11 @@ impl Text {
         if let Some(bytes) = health.and_then(|health| health.memory_bytes) {
             self.gauge("headwater_memory_bytes", "Resident memory of the process.", bytes as f64);
         }
+        if let Some(memory) = &report.memory {
+            let help = "Memory that counts toward the quota.";
+            self.gauge("headwater_memory_used_bytes", help, memory.used_bytes as f64);
+            self.gauge("headwater_memory_quota_bytes", "The memory quota.", memory.quota_bytes as f64);
+        }
         if let Some(ms) = health.and_then(|health| health.staleness_ms) {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
             self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);
