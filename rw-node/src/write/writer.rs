@@ -358,6 +358,10 @@ impl State {
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
             return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));
         }
+        if matches!(write, Write::Commit(_)) {
+            // After the other checks, because it cannot be undone.
+            writer.gate.open()?;
+        }
         writer.awaited.note(&condition, end);
         let start = wal.appended();
         let lsn = self.appender.append_quietly(record).map_err(|error| match error {

@@ -147,10 +147,7 @@ impl Writer {
             None if steps.is_empty() => {
                 return Ok((v2::Response::Commit(Outcome::Committed { lsn: after, effects }), after, false));
             }
-            None => {
-                self.gate.open()?;
-                (Prepared::commit(&steps), Write::Commit(steps))
-            }
+            None => (Prepared::commit(&steps), Write::Commit(steps)),
         };
         let lsn = state.append(write, &record, condition, self)?;
         state.tentative.extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));

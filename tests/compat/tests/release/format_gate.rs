@@ -185,3 +185,13 @@ async fn an_uncommitted_record_bars_old_ros_after_a_restart_and_a_promotion() {
     promote(&cluster.ros[0].client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
     assert_refused(Peer::connect(&cluster.ros[0]), &old);
 }
+
+#[tokio::test]
+async fn a_rejected_write_does_not_raise_the_format() {
+    let cluster = Cluster::start(&[("commit", "flushed 1"), ("in-flight-max", "1")], &["tcp"]).await;
+    cluster.ros[0].pause();
+    let pending = Request::Commit { commit: Commit::new().append(&shard("a"), "0"), mode: None };
+    assert!(matches!(call(&cluster.rw, 200, pending).error(), Some(Error::Unknown(_))));
+    assert!(matches!(commit(&cluster.rw, two_appends()), Err(Error::Overloaded(_))));
+    assert!(opens_with_the_release(&cluster.rw));
+}
