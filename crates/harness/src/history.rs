@@ -3,6 +3,7 @@
 //! All clients of a test run in one process, so one clock orders their calls. A call that returned before another was
 //! sent precedes it, whichever clients and nodes were involved.
 
+pub mod atomic;
 mod case;
 mod check;
 mod clients;
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_client::{Cas, ClientError, Head, Scan, Truncated};
+use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Entry, Error, ErrorKind, Lsn, Seqno, ShardName};
 use std::sync::{Mutex, MutexGuard};
 
@@ -50,6 +52,7 @@ struct Recorded {
     waived: Option<&'static str>,
     /// The bytes of each entry as they were written, or seen first: however often it is read, memory holds them once.
     seen: HashMap<ShardName, HashMap<Seqno, Bytes>>,
+    atomic: atomic::Calls,
 }
 
 /// One call from its beginning to its end.
@@ -178,7 +181,8 @@ impl History {
 
     /// Writes one line per call: start and end time, client, shard, request and response.
     pub fn write_to(&self, to: &mut impl Write) -> io::Result<()> {
-        self.events().iter().try_for_each(|event| writeln!(to, "{event}"))
+        self.events().iter().try_for_each(|event| writeln!(to, "{event}"))?;
+        self.write_atomic_to(to)
     }
 
     /// Skips the check when the cluster is dropped, and prints `why` instead. This is for tests that expect to lose an
@@ -196,13 +200,17 @@ impl History {
         }
     }
 
-    /// Checks the history, and panics with the violations if there are any.
+    /// Checks the history, including [the atomic workload's](History::check_atomic), and panics with the violations if there are any.
     pub fn assert_linearizable(&self) -> Counts {
         let (counts, violations) = self.check();
         if let Some(first) = violations.first() {
             let text: Vec<String> = violations.iter().take(20).map(Violation::to_string).collect();
             let (count, case) = (violations.len(), self.case(first));
             panic!("{count} violations in {counts:?}:\n{}\n\n{case}", text.join("\n"));
+        }
+        let (atomic, violations) = self.check_atomic();
+        if let Some(first) = violations.first() {
+            panic!("{} violations in {atomic:?}, the first:\n{first}", violations.len());
         }
         counts
     }
@@ -285,7 +293,7 @@ impl Recorder {
         let began = self.history.start.elapsed();
         let result = call.await;
         if let Ok(Head { entry, reflects }) = &result {
-            self.read(began, shard, consistency, Sees::Head(entry.clone()), reflects.lsn);
+            self.read(began, shard, consistency, Sees::Head(entry.clone()), *reflects);
         }
         result
     }
@@ -302,7 +310,7 @@ impl Recorder {
         let result = call.await;
         if let Ok(Scan { entries, more, reflects }) = &result {
             let sees = Sees::Scan { from, entries: entries.clone(), more: *more };
-            self.read(began, shard, consistency, sees, reflects.lsn);
+            self.read(began, shard, consistency, sees, *reflects);
         }
         result
     }
@@ -329,14 +337,24 @@ impl Recorder {
         recorded.events.push(Arc::new(Event { ended, what, ..Event::clone(&event) }));
     }
 
-    fn read(&self, began: Duration, shard: &ShardName, asked: Consistency, mut sees: Sees, lsn: Lsn) {
+    fn read(
+        &self,
+        began: Duration,
+        shard: &ShardName,
+        asked: Consistency,
+        mut sees: Sees,
+        reflects: Reflects,
+    ) {
+        if shard.as_str().starts_with(atomic::PREFIX) {
+            return self.saw_shard(began, shard.clone(), asked, sees, reflects);
+        }
         let ended = self.history.start.elapsed();
         let mut recorded = self.history.lock();
         match &mut sees {
             Sees::Head(entry) => recorded.share(shard, entry.as_mut_slice()),
             Sees::Scan { entries, .. } => recorded.share(shard, entries),
         }
-        let what = What::Read { asked, sees, lsn };
+        let what = What::Read { asked, sees, lsn: reflects.lsn };
         let event = Event { who: self.who.clone(), began, ended, shard: shard.clone(), what };
         recorded.events.push(Arc::new(event));
     }

@@ -9,7 +9,7 @@
 //! | `promotion` | promotes an RO and waits for the new epoch |
 //! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
 //! | `health` | decides whether a cluster has recovered |
-//! | `load` | clients whose operations are recorded in a history |
+//! | `load` | clients whose operations are recorded in a history; `load::atomic` has those that use atomic commits |
 //! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
 //! | `bench` | the load generator that measures throughput and latency |
 

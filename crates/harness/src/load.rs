@@ -1,5 +1,6 @@
 //! Clients that keep writing and reading through faults, and record their calls in a history.
 
+pub mod atomic;
 mod read_pace;
 
 use std::sync::Arc;

@@ -5,6 +5,7 @@
 mod ablations;
 mod append_once;
 mod archive;
+mod atomic_histories;
 mod automatic_failover;
 mod bad_input;
 mod chaos;

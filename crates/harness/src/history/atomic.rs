@@ -1,0 +1,204 @@
+//! Records and checks the calls of the [atomic workload](crate::load::atomic): commits over several shards,
+//! deletions, multi-shard reads, prefix watches and idempotent appends.
+//!
+//! The workload settles every unknown outcome, so each commit that took effect has a known LSN. That fixes the order
+//! of all writes, and the checker needs no search. It replays the commits on a model, and compares every response
+//! with the model's state.
+
+mod appends;
+mod check;
+mod model;
+mod record;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_protocol::commit::{Commit, Effect};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
+use serde::Serialize;
+
+pub(crate) use self::model::Failure;
+pub(super) use self::record::Calls;
+
+/// The workload owns all shards with this prefix. The single-shard checker skips them.
+pub(crate) const PREFIX: &str = "atomic-load/";
+/// The shards that recorded commits write.
+pub(crate) const MODELLED: &str = "atomic-load/commits/";
+/// The shard that idempotent appends write.
+pub(crate) const APPENDED: &str = "atomic-load/appends";
+
+/// A rule that a correct history satisfies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Rule {
+    /// A commit takes effect only if its conditions hold and its operations fit, and reports their effects.
+    Commit,
+    /// A commit fails only for the reason that it reports. The quota refuses only commits that add entries.
+    Refusal,
+    /// A read returns the state after exactly the commits up to its LSN: all of each, and nothing else.
+    Snapshot,
+    /// A strong read sees every commit that any client had seen before. A weaker read sees those that it must follow.
+    Stale,
+    /// A commit has its own LSN, above every LSN that any client had seen before.
+    Order,
+    /// A prefix watch delivers each entry once and in order, skips only removed ones, and reports a position as
+    /// complete only with all of each commit up to it.
+    Watch,
+    /// An idempotent append adds exactly one entry, however often it is sent.
+    Once,
+}
+
+/// A violation of a rule.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Violation {
+    /// The violated rule.
+    pub rule: Rule,
+    /// What is wrong, and the call that shows it.
+    pub what: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "atomic workload, rule {:?}: {}", self.rule, self.what)
+    }
+}
+
+/// The number of calls of each kind.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Commits that took effect.
+    pub committed: u64,
+    /// Deletions in those commits.
+    pub deletions: u64,
+    /// Recreations in those commits.
+    pub recreations: u64,
+    /// Commits whose condition failed.
+    pub conflicts: u64,
+    /// Commits with an operation that did not fit, including stale writes to deleted shards.
+    pub rejected: u64,
+    /// Commits that the memory quota refused.
+    pub over_quota: u64,
+    /// Commits and idempotent appends whose outcome was unknown at first.
+    pub settled: u64,
+    /// Writes whose outcome is still unknown. Calls that ended after the first of them began are not checked.
+    pub unsettled: u64,
+    /// Responses of `heads` and `list`.
+    pub multi_shard_reads: u64,
+    /// Responses of `head`, `scan` and `tail`.
+    pub single_shard_reads: u64,
+    /// Reads that a lagging RO served by a shard's timestamp.
+    pub shard_level_reads: u64,
+    /// Reads that a lagging RO served by page timestamps.
+    pub page_level_reads: u64,
+    /// Entries that prefix watches delivered.
+    pub watched_entries: u64,
+    /// Prefix watches that were started from an earlier watch's cursor.
+    pub watch_resumptions: u64,
+    /// Acknowledged idempotent appends.
+    pub idempotent_appends: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Call {
+    who: Arc<str>,
+    began: Duration,
+    ended: Duration,
+    what: What,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum What {
+    /// All attempts to send one commit. At most one of them can take effect.
+    Commit { commit: Commit, end: End, was_unknown: bool },
+    /// `follows` is the LSN that a weaker read must have reached. It is none for a strong read.
+    Read { follows: Option<Lsn>, seen: Seen, reflects: Reflects },
+    /// All attempts of one idempotent append.
+    Append { data: Bytes, seqno: Seqno, was_unknown: bool },
+    /// One step of the client's watch of [`MODELLED`].
+    Watch(Watched),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum End {
+    /// `effects` is none if the response was lost.
+    Committed {
+        lsn: Lsn,
+        effects: Option<Vec<Effect>>,
+    },
+    /// A condition failed.
+    Conflict {
+        failure: Failure,
+        lsn: Lsn,
+    },
+    /// An error said that the commit does not fit the shards' state.
+    Rejected,
+    OverQuota,
+    /// It must not have taken effect, for a reason other than the shards' state.
+    NotWritten,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Seen {
+    Heads(Vec<(ShardName, Option<ShardInfo>)>),
+    /// A page of the listing of [`MODELLED`].
+    List {
+        after: String,
+        with_deleted: bool,
+        shards: Vec<ShardInfo>,
+        more: bool,
+    },
+    Head {
+        shard: ShardName,
+        entry: Option<Entry>,
+    },
+    Scan {
+        shard: ShardName,
+        from: Seqno,
+        entries: Vec<Entry>,
+        more: bool,
+    },
+    Tail {
+        shard: ShardName,
+        limit: u32,
+        entries: Vec<Entry>,
+        more: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Watched {
+    Entry(ShardName, Entry),
+    /// These seqnos were removed before the watch could deliver them, or never written.
+    Gap(ShardName, RangeInclusive<Seqno>),
+    /// The shard was deleted with this head.
+    Deleted(ShardName, Seqno),
+    /// The client replaced its watch with one that starts from the cursor.
+    Resumed,
+    /// The steps so far are exactly the changes up to this LSN.
+    Complete(Lsn),
+    Failed(String),
+}
+
+impl Call {
+    fn violates(&self, rule: Rule, why: impl fmt::Display) -> Violation {
+        // Entries can be long.
+        let call: String = self.to_string().chars().take(2000).collect();
+        Violation { rule, what: format!("{why}\n    in {call}") }
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (began, ended) = (self.began.as_secs_f64(), self.ended.as_secs_f64());
+        write!(f, "{began:.6} to {ended:.6} s, client {}: {:?}", self.who, self.what)
+    }
+}
