@@ -14,6 +14,7 @@ use headwater_harness::files::copy_all;
 use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
+use headwater_harness::load::atomic::audit;
 use headwater_harness::snapshot::Snapshot;
 use headwater_protocol::{CommitMode, Consistency};
 use headwater_settings::number;
@@ -39,6 +40,8 @@ use report::Report;
 const SHARDS: usize = 3;
 /// Bytes of the writers' entries, one writer each: two meet in every shard.
 const WRITERS: [usize; 2 * SHARDS] = [60, 120, 300, 700, 1500, 4000];
+/// The atomic workload's clients pause this many times as long as the others.
+const ATOMIC_SLOWDOWN: u32 = 4;
 /// Writes that must be accepted between two faults.
 const WRITES_BETWEEN: u64 = 30;
 /// How long a cluster with nothing wrong may take until it accepts them, or a node until it gives all that it holds.
@@ -200,7 +203,10 @@ impl Chaos {
         // Whatever came of it; and only now, as what the nodes hold at the end was told to a client, too.
         self.judge().await?;
         self.find_lost_writes(&held?);
-        Ok(())
+        match self.report.atomic.unsettled {
+            0 => Ok(()),
+            writes => Err(format!("the outcome of {writes} writes was still unknown after {PATIENCE:?}")),
+        }
     }
 
     /// Disturbs a cluster until its time is over. Gives the node that reigns then.
@@ -250,6 +256,8 @@ impl Chaos {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
+        load.pace(ATOMIC_SLOWDOWN * pace);
+        load.atomic_clients(&nodes, self.report.seed).await;
     }
 
     async fn stop_load(&mut self) {
@@ -324,11 +332,12 @@ impl Chaos {
         let judged = tokio::task::spawn_blocking(move || {
             let (counts, violations) = history.check();
             let case = violations.first().map(|first| history.case(first));
-            (counts, violations, case)
+            (counts, violations, case, history.check_atomic())
         });
         let judged = judged.await.map_err(|error| format!("cannot check the history: {error}"));
-        let (counts, violations, case) = judged?;
+        let (counts, violations, case, (atomic, atomic_violations)) = judged?;
         self.report.judged(counts, &violations, case);
+        self.report.add_atomic(atomic, &atomic_violations);
         if !self.report.is_right() {
             let first = self.report.first_violation().to_owned();
             self.say(format!("consistency violation: {first}"));
@@ -341,6 +350,9 @@ impl Chaos {
         let expected = contents(&self.cluster.nodes[rw]).await?;
         let mut differing = Vec::new();
         for node in &self.cluster.nodes {
+            audit(node)
+                .await
+                .map_err(|error| format!("cannot list the shards of {}: {error}", node.name()))?;
             if contents(node).await? != expected {
                 differing.push(node.name());
             }

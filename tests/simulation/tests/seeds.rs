@@ -26,6 +26,9 @@ fn clusters_keep_their_promises() {
     for (_, accident) in Accident::ALL {
         assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
     }
+    for (name, count) in report["atomic"].as_object().unwrap() {
+        assert_eq!(count.as_u64() > Some(0), name != "unsettled", "atomic workload, {name}: {said}");
+    }
     for fault in ["frozen", "killed"] {
         assert!(report["write_pause_ms_max"][fault].is_u64(), "no seed timed a {fault} holder: {said}");
     }
@@ -34,7 +37,7 @@ fn clusters_keep_their_promises() {
 /// What a seed does once it does again, to the last call.
 #[test]
 fn a_seed_replays_exactly() {
-    // Odd seeds use read leases.
+    // Odd seeds use read leases, and multiples of 7 a memory quota.
     for seed in ["1000", "1001"] {
         let run = || simulate(&["--seed", seed, "--turns", "2", "--accidents", "1"]).1;
         let first = run();

@@ -22,6 +22,9 @@ fn run_chaos(args: &[&str]) -> Value {
     for kind in ["committed", "mismatched", "strong_reads"] {
         assert!(operations[kind].as_u64() > Some(0), "{kind}: {report:#}");
     }
+    for kind in ["committed", "deletions", "multi_shard_reads", "watched_entries", "idempotent_appends"] {
+        assert!(report["atomic"][kind].as_u64() > Some(0), "{kind}: {report:#}");
+    }
     assert!(!report["faults"].as_object().unwrap().is_empty(), "{report:#}");
     assert!(report["without_writes_ms_max"].as_u64() > Some(0), "somebody reigned throughout: {report:#}");
     report

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use headwater_harness::history::{Case, Counts, Rule, Violation};
+use headwater_harness::history::{Case, Counts, Rule, Violation, atomic};
 use headwater_protocol::CommitMode;
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ const VIOLATIONS_SHOWN: usize = 20;
 #[derive(Serialize)]
 pub(super) struct Report {
     /// What the faults were drawn from.
-    seed: u64,
+    pub(super) seed: u64,
     /// How long it took.
     pub(super) seconds: f64,
     /// What writes waited for.
@@ -31,6 +31,8 @@ pub(super) struct Report {
     pub(super) skipped: BTreeMap<Fault, String>,
     /// What the clients did.
     operations: Operations,
+    /// What the clients of the atomic workload did.
+    pub(super) atomic: atomic::Counts,
     /// Nodes promoted because the RW was lost, or seemed to be.
     pub(super) promotions: u64,
     /// Orderly changes of the RW.
@@ -87,6 +89,7 @@ impl Report {
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
             operations: Operations::default(),
+            atomic: atomic::Counts::default(),
             promotions: 0,
             switchovers: 0,
             promotions_refused: 0,
@@ -114,6 +117,15 @@ impl Report {
         self.case = case;
         self.violations.clear();
         self.violations(violations.iter().map(Violation::to_string));
+    }
+
+    /// Adds the result of the atomic workload's check. Call it after [`Report::judged`].
+    pub(super) fn add_atomic(&mut self, counts: atomic::Counts, violations: &[atomic::Violation]) {
+        self.atomic = counts;
+        let stale = violations.iter().filter(|violation| violation.rule == atomic::Rule::Stale).count();
+        self.stale_strong_reads += stale as u64;
+        self.other_violations += (violations.len() - stale) as u64;
+        self.violations(violations.iter().map(ToString::to_string));
     }
 
     /// Puts some into words.
@@ -178,7 +190,8 @@ impl Report {
             "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
              faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
-             reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n{table}",
+             reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\
+             atomic commits: {} committed with {} deletions, {} in conflict, {} rejected; {} entries watched\n{table}",
             units::of(faults, "fault", "faults"),
             self.seconds,
             self.seed,
@@ -187,6 +200,11 @@ impl Report {
             self.switchovers,
             self.promotions_refused,
             self.without_writes_ms_max,
+            self.atomic.committed,
+            self.atomic.deletions,
+            self.atomic.conflicts,
+            self.atomic.rejected,
+            self.atomic.watched_entries,
         );
         if let Some(case) = &self.case {
             text.push_str(&format!("\n\n{case}"));

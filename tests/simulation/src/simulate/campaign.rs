@@ -22,6 +22,8 @@ struct Report {
     promotions: u32,
     committed: usize,
     strong_reads: usize,
+    /// The counts of the atomic workload, by name.
+    atomic: BTreeMap<String, u64>,
     lease_reads: u64,
     seeds_with_lease_reads: u64,
     /// The longest write pause that a failed lease holder caused, by fault.
@@ -86,6 +88,9 @@ impl Report {
                 self.promotions += outcome.promotions;
                 self.committed += outcome.committed;
                 self.strong_reads += outcome.strong_reads;
+                for (name, count) in outcome.atomic {
+                    *self.atomic.entry(name).or_default() += count;
+                }
                 self.lease_reads += outcome.lease_reads;
                 self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);
                 for (fault, pause) in outcome.write_pause_ms {

@@ -15,6 +15,7 @@ use headwater_harness::cluster::{LeaseReadTally, Node};
 use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
+use headwater_harness::load::atomic::audit;
 use headwater_harness::snapshot::{Snapshot, snapshot};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{CommitMode, Consistency};
@@ -42,6 +43,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How long an RO's right to read strongly lasts.
 const LEASE: Duration = Duration::from_millis(100);
 
+/// One seed in this many has a memory quota, and a client that keeps filling it.
+const SEEDS_PER_QUOTA: u64 = 7;
+/// Above what the other clients keep.
+const MEMORY_QUOTA: &str = "768KiB";
+
 /// What a seed came to.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -50,6 +56,8 @@ pub(crate) struct Outcome {
     pub(crate) faults: BTreeMap<String, u32>,
     pub(crate) committed: usize,
     pub(crate) strong_reads: usize,
+    /// The counts of the atomic workload, by name.
+    pub(crate) atomic: BTreeMap<String, u64>,
     /// A lower bound on the strong reads served under a read lease.
     pub(crate) lease_reads: u64,
     /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
@@ -95,9 +103,16 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     let (counts, violations) = history.check();
     let wrong = &mut cluster.outcome.wrong;
     wrong.extend(violations.first().map(|first| history.case(first).to_string()));
+    let (atomic, violations) = history.check_atomic();
+    wrong.extend(violations.iter().take(3).map(ToString::to_string));
+    if lived.is_ok() && atomic.unsettled > 0 {
+        wrong.push(format!("the outcome of a write stayed unknown: {atomic:?}"));
+    }
     wrong.extend(lived.err());
     wrong.extend((0..NODES_MAX).flat_map(damaged));
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
+    let atomic = serde_json::to_value(atomic).and_then(serde_json::from_value);
+    cluster.outcome.atomic = atomic.expect("all counts are numbers");
     cluster.outcome
 }
 
@@ -118,6 +133,7 @@ impl Cluster {
             faults: BTreeMap::new(),
             committed: 0,
             strong_reads: 0,
+            atomic: BTreeMap::new(),
             lease_reads: 0,
             write_pause_ms: BTreeMap::new(),
             promotions: 0,
@@ -168,11 +184,14 @@ impl Cluster {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
+        load.pace(Duration::from_millis(40));
+        load.atomic_clients(&nodes, self.outcome.seed).await;
+        if self.has_quota() {
+            load.quota_filler(&nodes, self.outcome.seed).await;
+        }
         let lived = self.inject_faults(&load, plan).await;
         let history = load.stop().await;
         lived?;
-        self.sample_lease_reads().await;
-        self.end_promotions().await;
         self.heal().await?;
         self.verify(&history).await
     }
@@ -191,7 +210,14 @@ impl Cluster {
                 load.writes(10).await;
             }
         }
-        Ok(())
+        // The clients need an RW to settle their last writes.
+        self.sample_lease_reads().await;
+        self.end_promotions().await;
+        self.heal().await.map(drop)
+    }
+
+    fn has_quota(&self) -> bool {
+        self.outcome.seed.is_multiple_of(SEEDS_PER_QUOTA)
     }
 
     async fn rest(&mut self, ms: std::ops::Range<u64>) {
@@ -221,11 +247,15 @@ impl Cluster {
         set("transport", self.transports[like].into());
         set("ring-bytes", "64KiB".into());
         set("entry-bytes-max", "8KiB".into());
+        set("page-entries", "4".into());
         set("segment-bytes", "64KiB".into());
         set("checkpoint-bytes", "128KiB".into());
         set("log-keep-bytes", "256KiB".into());
         set("lease", format!("{}ms", LEASE.as_millis()));
         set("commit", self.commit.to_string());
+        if self.has_quota() {
+            set("memory-quota", MEMORY_QUOTA.into());
+        }
         if self.read_leases.requested[like] {
             set("read-lease", "on".into());
         }
@@ -460,6 +490,7 @@ impl Cluster {
         let mut all: Vec<Snapshot> = Vec::new();
         for node in &self.nodes {
             let gives = |error| format!("cannot read the contents of {}: {error}", node.address());
+            audit(node).await.map_err(gives)?;
             let connection = Connection::open(node.address(), PATIENCE).await.map_err(gives)?;
             let connection = history.connection(connection, node.address());
             all.push(snapshot(&connection, Consistency::Strong, PATIENCE).await.map_err(gives)?);
