@@ -1,9 +1,10 @@
-//! Measures local clusters: behaviour under overload, log shipping throughput, scaling, and network traffic.
+//! Measures local clusters: behaviour under overload, log shipping throughput, batches, scaling, and network traffic.
 //!
 //! scripts/growth --quick
 //!
 //! Each measurement starts a new cluster, with default settings unless it needs others.
 
+mod batches;
 mod cluster;
 mod links;
 mod overload;
@@ -24,14 +25,14 @@ use serde_json::{Value, json};
 /// Why something could not be measured.
 type Failure = String;
 
-/// Measures overload, log shipping, scaling and network traffic on local clusters, and prints Markdown tables.
+/// Measures overload, log shipping, batches, scaling and network traffic on local clusters, and prints Markdown tables.
 #[derive(Parser, Debug)]
 struct Args {
     /// Use fewer points and shorter runs; takes at most six minutes
     #[arg(long)]
     quick: bool,
-    /// Run only the parts whose name contains WORD: overload, shipping, growth of shards, entries, ros, clients or
-    /// data, links
+    /// Run only the parts whose name contains WORD: overload, shipping, batches, growth of shards, entries, ros,
+    /// clients or data, links
     #[arg(long, value_name = "WORD", default_value = "")]
     only: String,
     /// File for the raw results, one JSON object per line; it is overwritten
@@ -69,6 +70,7 @@ impl Run {
 async fn measure(run: &mut Run) -> Result<(), Failure> {
     overload::measure(run).await?;
     shipping::measure(run).await?;
+    batches::measure(run).await?;
     series::measure(run).await?;
     links::measure(run).await
 }
