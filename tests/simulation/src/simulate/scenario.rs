@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use headwater_client::{Connection, Promotion};
 use headwater_harness::accidents::{Recovery, Testbed};
-use headwater_harness::cluster::{LeaseReadTally, Node};
+use headwater_harness::cluster::{LeaseReadTally, Node, eventually};
 use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
@@ -188,6 +188,9 @@ impl Cluster {
         load.atomic_clients(&nodes, self.outcome.seed).await;
         if self.has_quota() {
             load.quota_filler(&nodes, self.outcome.seed).await;
+            // Faults could otherwise keep a short run from ever reaching the quota.
+            let refused = async || (load.history().atomic_counts().over_quota > 0).then_some(());
+            eventually("the memory quota refuses a commit", refused).await;
         }
         let lived = self.inject_faults(&load, plan).await;
         let history = load.stop().await;
