@@ -8,12 +8,12 @@ use std::io;
 
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
-use sqlparser::ast;
 
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
+use crate::introspection::Introspection;
 use crate::node::stopping;
-use crate::parse::parse;
+use crate::parse::{Parsed, parse};
 use crate::rows::RESULT_BYTES;
 use crate::session::{Run, Session};
 use crate::statement::{Access, Statement};
@@ -260,6 +260,10 @@ impl Connection {
 }
 
 /// Parses; a long text does not block other sessions meanwhile.
-fn parsed(sql: &str) -> Result<Vec<ast::Statement>, SqlError> {
-    if sql.len() > LONG_BYTES { tokio::task::block_in_place(|| parse(sql)) } else { parse(sql) }
+fn parsed(sql: &str) -> Result<Vec<Parsed>, SqlError> {
+    if let Some(query) = Introspection::recognize(sql)? {
+        return Ok(vec![Parsed::Introspection(query)]);
+    }
+    let trees = if sql.len() > LONG_BYTES { tokio::task::block_in_place(|| parse(sql)) } else { parse(sql) };
+    Ok(trees?.into_iter().map(Parsed::Tree).collect())
 }

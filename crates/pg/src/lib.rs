@@ -19,6 +19,7 @@ mod rows;
 mod execute;
 mod copy;
 mod views;
+mod introspection;
 mod session;
 mod store;
 mod wire;

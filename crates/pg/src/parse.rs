@@ -7,6 +7,14 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use crate::error::{SqlError, sqlstate};
+use crate::introspection::Introspection;
+
+/// One statement, before it is prepared.
+#[expect(clippy::large_enum_variant, reason = "nearly every statement is a tree")]
+pub(crate) enum Parsed {
+    Tree(Statement),
+    Introspection(Introspection),
+}
 
 /// The limit on a statement's [`depth_bound`]. Its tree is displayed and dropped by recursion.
 const TOKENS_MAX: usize = 200;

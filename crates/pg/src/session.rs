@@ -2,6 +2,7 @@
 
 mod block;
 mod control;
+mod introspection;
 mod prepare;
 mod tables;
 mod values;
@@ -96,7 +97,9 @@ impl Session {
             Statement::Table(_) | Statement::Ddl(_) => self.on_tables(run, is_alone).await,
             Statement::Control(control) => Box::pin(self.control(control)).await,
             Statement::Show(name) => Box::pin(self.show(name)).await,
-            Statement::Constants(_) | Statement::View { .. } => Box::pin(self.values(run, is_alone)).await,
+            Statement::Constants(_) | Statement::View { .. } | Statement::Introspection(_) => {
+                Box::pin(self.values(run, is_alone)).await
+            }
         }
     }
 

@@ -11,12 +11,12 @@ use headwater_tests::cluster::{Node, free_port};
 use crate::{cluster, door};
 
 /// Where their scripts are.
-fn script(name: &str) -> PathBuf {
+pub(crate) fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/postgres/clients").join(name)
 }
 
 /// Where `scripts/install-deps --postgres` puts the drivers: in the folder that everything is built in.
-fn drivers() -> PathBuf {
+pub(crate) fn drivers() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let drivers = test.ancestors().nth(3).unwrap().join("postgres-clients");
     assert!(drivers.exists(), "the drivers are missing: run `scripts/install-deps --postgres`");

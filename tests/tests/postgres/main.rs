@@ -5,6 +5,7 @@
 mod raw;
 mod persist;
 mod compared;
+mod introspection;
 mod races;
 mod session;
 mod clients;

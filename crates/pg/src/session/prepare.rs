@@ -8,6 +8,7 @@ use sqlparser::ast;
 
 use super::Session;
 use crate::error::SqlError;
+use crate::parse::Parsed;
 use crate::scalar::Scalar;
 use crate::statement::{self, Access, Statement, Target};
 use crate::table::{Table, TableName};
@@ -48,11 +49,11 @@ impl Prepared {
 
 impl Session {
     /// `declared` has the types that the client gives the parameters.
-    pub(crate) async fn prepare(
-        &mut self,
-        tree: &ast::Statement,
-        declared: &[u32],
-    ) -> Result<Prepared, SqlError> {
+    pub(crate) async fn prepare(&mut self, parsed: &Parsed, declared: &[u32]) -> Result<Prepared, SqlError> {
+        let tree = match parsed {
+            Parsed::Tree(tree) => tree,
+            Parsed::Introspection(query) => return self.prepare_introspection(query, declared),
+        };
         if !matches!(tree, ast::Statement::Commit { .. } | ast::Statement::Rollback { .. }) {
             self.check_not_failed()?;
         }

@@ -45,6 +45,7 @@ impl Session {
                 };
                 rows.iter().map(|row| columns.iter().map(|index| row[*index].clone()).collect()).collect()
             }
+            Statement::Introspection(query) => query.rows(&self.inventory().await?, run.arguments)?,
             Statement::Constants(constants) => {
                 let mut row = Vec::with_capacity(constants.len());
                 for (.., constant) in constants {
@@ -52,7 +53,7 @@ impl Session {
                 }
                 vec![row]
             }
-            _ => unreachable!("the statement is a view or a row of constants"),
+            _ => unreachable!("the statement is a view, a catalog query or a row of constants"),
         };
         Ok(Outcome::Rows(Rows::listed(rows), "SELECT"))
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pgwire::api::Type;
 
 use crate::filter::Filter;
+use crate::introspection::Introspection;
 use crate::scalar::Scalar;
 use crate::table::{Shape, TableName};
 use crate::value::Kind;
@@ -22,6 +23,8 @@ pub(crate) enum Statement {
         view: String,
         columns: Vec<usize>,
     },
+    /// A query on PostgreSQL's system catalogs.
+    Introspection(Box<Introspection>),
     Show(String),
     Control(Control),
 }
@@ -225,6 +228,7 @@ impl Statement {
             Statement::Constants(row) => {
                 return Some(row.iter().map(|(name, of_type, _)| (name.clone(), of_type.clone())).collect());
             }
+            Statement::Introspection(query) => return Some(query.columns.clone()),
             Statement::Show(name) => return Some(vec![(name.clone(), Type::TEXT)]),
             _ => return None,
         };

@@ -1,0 +1,81 @@
+//! Answers the system catalog queries that psql and SQLAlchemy send.
+//!
+//! There are no system catalogs and no planner. A query is recognized only if every one of its tokens belongs to a
+//! known source, field, filter or sort key. Any other query on a system catalog fails with 0A000.
+
+mod lexeme;
+mod object;
+mod identifier;
+mod sources;
+mod empty;
+mod filter;
+mod listing;
+
+use pgwire::api::Type;
+
+use crate::error::SqlError;
+use crate::value::Value;
+use lexeme::{Bindings, Lexeme};
+use listing::Listing;
+pub(crate) use object::Inventory;
+
+/// The clients' longest query has about 1 KiB. Longer statements are not tokenized a second time.
+const QUERY_BYTES_MAX: usize = 8 << 10;
+
+/// A recognized query. All its parameters are `text`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Introspection {
+    pub(crate) columns: Vec<(String, Type)>,
+    pub(crate) parameters: usize,
+    bindings: Bindings,
+    /// `None` if the query lists a kind of object that Headwater does not have.
+    listing: Option<Listing>,
+}
+
+impl Introspection {
+    /// Returns `None` for other SQL. An unknown query on `pg_catalog` is an error here, because the parser would
+    /// report many of psql's as syntax errors.
+    pub(crate) fn recognize(sql: &str) -> Result<Option<Introspection>, SqlError> {
+        let may_match = sql.len() <= QUERY_BYTES_MAX && sql.contains("pg_");
+        let Some(query) = may_match.then(|| lexeme::lex(sql)).flatten() else { return Ok(None) };
+        let tables: Vec<_> = query.windows(2).filter_map(system_table).collect();
+        if tables.is_empty() {
+            return Ok(None);
+        }
+        let is_qualified = tables.contains(&"pg_catalog");
+        let query = lexeme::normalize(query);
+        let recognized = match empty::recognize(&query) {
+            Some((columns, bindings)) => Some((columns, bindings, None)),
+            None => Listing::recognize(&query)
+                .map(|(columns, bindings, listing)| (columns, bindings, Some(listing))),
+        };
+        let Some((columns, bindings, listing)) = recognized else {
+            return if is_qualified { Err(unsupported()) } else { Ok(None) };
+        };
+        Ok(Some(Introspection { columns, parameters: lexeme::parameters(&query), bindings, listing }))
+    }
+
+    pub(crate) fn rows(
+        &self,
+        inventory: &Inventory,
+        parameters: &[Option<Value>],
+    ) -> Result<Vec<Vec<Option<Value>>>, SqlError> {
+        if !self.bindings.hold(parameters) {
+            return Err(unsupported());
+        }
+        self.listing.as_ref().map_or(Ok(Vec::new()), |listing| listing.rows(inventory, parameters))
+    }
+}
+
+/// The name after `FROM`, if it is that of a system catalog or of their schema.
+fn system_table(pair: &[Lexeme]) -> Option<&str> {
+    match pair {
+        [keyword, Lexeme::Word(name)] if keyword.is("from") && name.starts_with("pg_") => Some(name),
+        _ => None,
+    }
+}
+
+fn unsupported() -> SqlError {
+    SqlError::unsupported("this query on the system catalogs is not supported")
+        .hint("List the tables with psql's \\dt or with SELECT * FROM headwater_tables.")
+}
