@@ -5,6 +5,7 @@
 mod raw;
 mod persist;
 mod compared;
+mod differential;
 mod introspection;
 mod races;
 mod session;
