@@ -226,7 +226,7 @@ impl<'a> Run<'a> {
         let moves = is_stale && session.status == Status::Open && request.statements[0].kind == Kind::Commit;
         if moves {
             session.reference.catch_up(&self.log).await;
-            if open.isolation == Isolation::Serializable && !open.writes().is_empty() {
+            if open.must_repeat_reads(&self.log) {
                 let replayed = session.reference.replay(&open.history).await;
                 replayed.unwrap_or_else(|change| panic!("the commit is not serializable: {change}"));
             } else {

@@ -107,6 +107,15 @@ impl Transaction {
         &log[self.snapshot.unwrap_or(log.len())..]
     }
 
+    /// Whether its reads must give the same results at its commit. As in PostgreSQL, `ROLLBACK TO` frees the tables
+    /// that were read since the savepoint for a concurrent `DROP`, and then those reads cannot be repeated.
+    pub(super) fn must_repeat_reads(&self, log: &[Commit]) -> bool {
+        let has_freed = self.history.iter().any(|own| matches!(own.statement.kind, Kind::RollbackTo(_)));
+        let mut others = self.concurrent(log).iter().flatten();
+        let may_lack_table = has_freed && others.any(|write| write.statement.sql.starts_with("DROP"));
+        self.isolation == Isolation::Serializable && !self.writes().is_empty() && !may_lack_table
+    }
+
     /// Whether 40001 is an allowed result. It never is for a `READ COMMITTED` transaction that only reads.
     pub(super) fn may_conflict(&self, log: &[Commit], is_shared_database: bool) -> bool {
         // The shared `public.consensus` has the empty prefix, so validating a listing of it covers all tables.
