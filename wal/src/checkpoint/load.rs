@@ -106,6 +106,9 @@ impl Shard {
         let name = ShardName::from_bytes(blocks.take(usize::from(header.name_bytes))?);
         let name = name.map_err(|_| blocks.malformed("invalid shard name"))?;
         let head = Seqno::new(header.head).map_err(|_| blocks.malformed("invalid shard head"))?;
+        if !header.lsn.is_possible() {
+            return Err(blocks.malformed("invalid shard LSN"));
+        }
         if header.lsn > opened.info.whole {
             return Err(blocks.malformed("a shard's LSN is past the consistency point"));
         }

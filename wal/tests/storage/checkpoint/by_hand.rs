@@ -168,6 +168,7 @@ fn nonsense_is_refused() {
     refused("invalid shard name", &[run(8, 1, 0, "", &[b"x", b"y"])], one);
     refused("invalid shard name", &cut(good(), 32, &[0xff]), one);
     refused("invalid shard head", &[run(8, u64::MAX, 0, "a", &[b"x"])], one);
+    refused("invalid shard LSN", &[run(7, 1, 0, "a", &[b"x", b"y"])], one);
     refused("a shard's LSN is past the consistency point", &[run(16, 1, 0, "a", &[b"x", b"y"])], one);
     refused("invalid first seqno in a run", &[run(8, 1, 2, "a", &[b"x"])], one);
     refused("invalid first seqno in a run", &[run(8, 1, u64::MAX, "a", &[b"x"])], one);
