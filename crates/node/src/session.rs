@@ -204,7 +204,7 @@ async fn serve<S: Service>(
         }
         let unsent = session.out.has_remaining() || held_back;
         let served = session.in_flight() == 0 && !unsent;
-        let room = session.has_room();
+        let (room, input_is_empty) = (session.has_room(), input.is_empty());
         if session.stopping && session.in_flight() > 0 {
             leave_at = Instant::now() + FAREWELL_MAX;
         } else if session.stopping && Instant::now() >= leave_at {
@@ -240,6 +240,10 @@ async fn serve<S: Service>(
                 }
                 arrival = Instant::now();
                 quiet_at = arrival + QUIET;
+            }
+            // Its buffer keeps other large requests out.
+            () = async { until(arrival + STALL_MAX).await }, if has_grown && !input_is_empty && room && session.in_flight() < IN_FLIGHT_MAX => {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the client stalled within a large request"));
             }
             () = until(quiet_at), if session.stopping && served => {
                 return writer.shutdown().await;

@@ -6,6 +6,7 @@ mod output;
 
 use std::io;
 
+use headwater_node::memory::BufferCharge;
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
@@ -25,10 +26,15 @@ use output::{described, tag_of};
 /// Parsing a longer statement would delay other sessions.
 const LONG_BYTES: usize = 64 << 10;
 
+/// The buffered writes that a session may have without a share of the memory for requests.
+const UNCHARGED_BYTES: usize = 64 << 10;
+
 struct Connection {
     wire: Wire,
     session: Session,
     portals: Store<Portal>,
+    /// Covers the writes of a large transaction until it ends.
+    writes: BufferCharge,
     /// A message of the extended protocol failed, so those up to the next `Sync` are skipped.
     skips: bool,
     /// Whether nothing has arrived since the last `ReadyForQuery`.
@@ -63,15 +69,23 @@ impl From<io::Error> for Failure {
 pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     let stop = session.node.shared.stop.clone();
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
-    let mut connection =
-        Connection { wire, session, portals, skips: false, is_idle: true, owes_ready: false, ends: None };
+    let mut connection = Connection {
+        writes: wire.memory.buffer_charge(),
+        wire,
+        session,
+        portals,
+        skips: false,
+        is_idle: true,
+        owes_ready: false,
+        ends: None,
+    };
     loop {
         while let Some(incoming) = connection.wire.take() {
             connection.is_idle = false;
             match incoming {
                 Incoming::Message(PgWireFrontendMessage::Terminate(_), _) => return Ok(()),
                 Incoming::Message(message, bytes) => connection.answer(message, bytes).await?,
-                Incoming::TooLong(kind) => connection.too_long(kind).await?,
+                Incoming::Refused(kind, why) => connection.refuse(kind, why).await?,
                 Incoming::Garbled(why) => {
                     connection.ends = Some(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))
                 }
@@ -174,22 +188,25 @@ impl Connection {
         Ok(())
     }
 
-    async fn too_long(&mut self, kind: u8) -> io::Result<()> {
+    async fn refuse(&mut self, kind: u8, why: SqlError) -> io::Result<()> {
         match kind {
             _ if self.skips => Ok(()),
             // The rest of a COPY that failed.
             b'd' => Ok(()),
-            b'Q' => self.ready(Err(self.exceeds_limit())).await,
+            b'Q' => self.ready(Err(why.into())).await,
             _ => {
                 self.skips = true;
-                self.report(Err(self.exceeds_limit()))
+                self.report(Err(why.into()))
             }
         }
     }
 
-    fn exceeds_limit(&self) -> Failure {
-        let why = format!("message exceeds the limit of {} bytes", self.wire.message_bytes_max);
-        SqlError::new(sqlstate::LIMIT_EXCEEDED, why).into()
+    /// Charges `bytes` of buffered writes to the node's memory for requests. Their commit copies them once more.
+    fn charge_writes(&mut self, bytes: usize) -> Result<(), SqlError> {
+        if bytes > UNCHARGED_BYTES {
+            self.writes.raise_to(2 * bytes as u64)?;
+        }
+        Ok(())
     }
 
     /// Ends a simple query or a pipeline, with its result.
@@ -200,6 +217,7 @@ impl Connection {
         }
         if self.session.status == TransactionStatus::Idle {
             self.portals.clear();
+            self.writes.release();
         }
         self.session.report_settings();
         self.put_asides();
@@ -250,7 +268,10 @@ impl Connection {
 
     /// Runs a statement, and sends the data of `COPY TO`.
     async fn run(&mut self, run: Run<'_>) -> Result<Outcome, Failure> {
-        match (self.session.run(run).await?, &run.prepared.statement) {
+        let outcome = self.session.run(run).await?;
+        // A statement that has committed leaves nothing buffered, so this cannot fail after a commit.
+        self.charge_writes(self.session.buffered_bytes())?;
+        match (outcome, &run.prepared.statement) {
             (Outcome::Rows(rows, _), Statement::Table(Access::CopyOut(select))) => {
                 Box::pin(self.copy_out(rows, select.outputs.columns.len())).await
             }

@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_node::memory::Memory;
 use headwater_node::{Host, accept};
 use headwater_security::is_of_this_host;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ const STATEMENT_BYTES: usize = 1 << 20;
 struct Endpoint {
     startup: StartupContext,
     acceptor: Option<TlsAcceptor>,
+    memory: Memory,
 }
 
 /// Serves PostgreSQL clients, across role changes, until the process shuts down. Each session then ends after
@@ -60,6 +62,7 @@ pub fn serve(
     };
     let endpoint = Arc::new(Endpoint {
         startup,
+        memory: host.memory().clone(),
         acceptor: host.guard.certificate.as_ref().map(|certificate| certificate.acceptor(&["postgresql"])),
     });
     let session = move |stream, peer, place| {
@@ -82,8 +85,13 @@ async fn converse(stream: TcpStream, peer: SocketAddr, endpoint: &Endpoint) -> i
             return Ok(None);
         };
         let parts = framed.into_parts();
-        let mut wire =
-            Wire::new(parts.io, parts.read_buf, GREETING_BYTES_MAX, endpoint.startup.shared.stop.clone());
+        let mut wire = Wire::new(
+            parts.io,
+            parts.read_buf,
+            GREETING_BYTES_MAX,
+            endpoint.startup.shared.stop.clone(),
+            endpoint.memory.clone(),
+        );
         let welcomed = welcome(&mut wire, is_of_this_host, &endpoint.startup).await?;
         Ok::<_, io::Error>(Some((wire, welcomed)))
     };

@@ -103,6 +103,11 @@ impl Session {
         }
     }
 
+    /// The size of the open transaction's writes.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.block.transaction.bytes()
+    }
+
     /// Checks that the transaction's state allows a statement, and starts its timeout.
     pub(crate) fn start(&mut self, statement: &Statement) -> Result<(), SqlError> {
         self.check_not_failed_for(statement)?;

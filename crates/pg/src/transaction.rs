@@ -79,6 +79,11 @@ impl Transaction {
         self.isolation == Isolation::Serializable || self.has_locks
     }
 
+    /// The size of the buffered writes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Buffers a write to a shard that `view` shows. `bytes_max` is the size limit of a commit.
     pub(crate) fn edit(&mut self, view: &mut View, edit: Edit, bytes_max: usize) -> Result<(), SqlError> {
         if self.edits.len() >= COMMIT_OPERATIONS_MAX

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use headwater_node::Stop;
+use headwater_node::memory::{BufferCharge, Memory};
 use pgwire::messages::{DecodeContext, PgWireBackendMessage, PgWireFrontendMessage, ProtocolVersion};
 use pgwire::tokio::server::MaybeTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -43,6 +44,9 @@ pub(crate) struct Wire {
     pub(crate) message_bytes_max: usize,
     /// Bytes still to come of a message that was too long.
     pass_over: usize,
+    /// Covers a large message from its arrival until it has been processed.
+    charge: BufferCharge,
+    pub(crate) memory: Memory,
     /// The node's.
     stop: Stop,
 }
@@ -51,19 +55,36 @@ pub(crate) struct Wire {
 pub(crate) enum Incoming {
     /// A message, and how long it was.
     Message(PgWireFrontendMessage, usize),
-    /// A message of that type that is longer than it may be. It is passed over.
-    TooLong(u8),
+    /// A message of that type that is too long, or for which the node has no memory. It is skipped.
+    Refused(u8, SqlError),
     /// Bytes that are no message: nothing that follows can be read.
     Garbled(String),
 }
 
 impl Wire {
-    pub(crate) fn new(socket: MaybeTls, input: BytesMut, message_bytes_max: usize, stop: Stop) -> Wire {
+    pub(crate) fn new(
+        socket: MaybeTls,
+        input: BytesMut,
+        message_bytes_max: usize,
+        stop: Stop,
+        memory: Memory,
+    ) -> Wire {
         // The first message has no type; encryption is agreed on before this.
         let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         context.awaiting_frontend_ssl = false;
         let (has_grown, out) = (false, BytesMut::new());
-        Wire { socket, input, has_grown, out, context, message_bytes_max, pass_over: 0, stop }
+        Wire {
+            socket,
+            input,
+            has_grown,
+            out,
+            context,
+            message_bytes_max,
+            pass_over: 0,
+            charge: memory.buffer_charge(),
+            memory,
+            stop,
+        }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -86,9 +107,9 @@ impl Wire {
                 return None;
             }
             let (kind, length) = (self.input[0], (&self.input[1..]).get_u32() as usize);
-            if length > self.message_bytes_max {
+            if let Err(why) = self.admit(length) {
                 self.pass_over = length + 1;
-                return Some(Incoming::TooLong(kind));
+                return Some(Incoming::Refused(kind, why));
             }
             bytes = length;
         }
@@ -98,15 +119,33 @@ impl Wire {
         }
     }
 
+    /// Checks the next message's length, and charges the part of it that has arrived.
+    fn admit(&mut self, length: usize) -> Result<(), SqlError> {
+        if length > self.message_bytes_max {
+            let why = format!("message exceeds the limit of {} bytes", self.message_bytes_max);
+            return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
+        }
+        let arrived = length.min(self.input.len());
+        if arrived > KEPT_BYTES {
+            // The input buffer has up to twice its size, and decoding copies it twice.
+            self.charge.raise_to(4 * arrived as u64)?;
+        }
+        Ok(())
+    }
+
     /// Reads what there is; false at the end.
     pub(crate) async fn read(&mut self) -> io::Result<bool> {
         if self.has_grown && self.input.is_empty() {
             (self.input, self.has_grown) = (BytesMut::new(), false);
+            self.charge.release();
         }
         self.input.reserve(READ_BYTES);
         // Once something is taken off it, it does not say any more how much it holds.
         self.has_grown |= self.input.capacity() > KEPT_BYTES;
-        Ok(self.socket.read_buf(&mut self.input).await? > 0)
+        let is_large = self.input.len() > KEPT_BYTES;
+        let read = self.socket.read_buf(&mut self.input);
+        // A large message that stalls would keep others out.
+        Ok(if is_large { timeout(STALL_MAX, read).await?? } else { read.await? } > 0)
     }
 
     /// Whether the next message that can fail or execute anything is `Sync`. It consumes nothing.
@@ -252,8 +291,13 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, _) = listener.accept().await.unwrap();
-        let mut wire =
-            Wire::new(MaybeTls::Plain(socket), BytesMut::new(), 2 * STATEMENT_BYTES, Stop::default());
+        let mut wire = Wire::new(
+            MaybeTls::Plain(socket),
+            BytesMut::new(),
+            2 * STATEMENT_BYTES,
+            Stop::default(),
+            Memory::default(),
+        );
         wire.has_started();
         let sends = async {
             client.write_u8(b'Q').await.unwrap();
@@ -275,7 +319,7 @@ mod tests {
         let (socket, _client) = encrypted().await;
         let stop = Stop::default();
         stop.stop();
-        let mut wire = Wire::new(socket, BytesMut::new(), 0, stop);
+        let mut wire = Wire::new(socket, BytesMut::new(), 0, stop, Memory::default());
         let left = loop {
             wire.out.put_bytes(0, READ_BYTES);
             if let Err(error) = wire.flush().await {

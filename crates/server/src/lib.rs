@@ -324,7 +324,7 @@ impl Node {
         let memory = self.host.memory();
         // The previous role's state is gone.
         memory.observe(0);
-        dir.recover_within(&self.config.common.cluster, memory.plan().recovery_max, &|used| {
+        dir.recover_within(&self.config.common.cluster, memory.plan().startup_max, &|used| {
             memory.observe(used)
         })
     }

@@ -66,9 +66,11 @@ pub struct Plan {
     pub reserve: u64,
     /// The usage beyond which an RO stops replicating. An RW with the same quota stays below it.
     pub replica_max: u64,
-    /// The usage beyond which recovery fails. It ignores a configured quota, so that lowering one keeps the node
-    /// able to start and to truncate.
+    /// The usage that a serving RO may reach while it loads a checkpoint. It ignores a configured quota.
     pub recovery_max: u64,
+    /// The usage beyond which a start fails. It is all that the limits can hold, whatever the quota, so that data
+    /// written under a higher quota or under none still opens and can be truncated.
+    pub startup_max: u64,
     /// The memory for large requests that are being received.
     pub buffers: u64,
     /// How far the heap may exceed the usage before the excess counts toward the quota.
@@ -86,6 +88,8 @@ struct Bound {
     name: &'static str,
     limit: u64,
     fixed: u64,
+    /// Whether it counts resident memory, as opposed to address space.
+    is_resident: bool,
 }
 
 impl Needs {
@@ -94,8 +98,7 @@ impl Needs {
         Needs { ring, entry, has_archive, workers: session_threads() as u64 }
     }
 
-    /// The limit that leaves the least room.
-    fn tightest(&self, limits: &Limits) -> Option<Bound> {
+    fn bounds(&self, limits: &Limits) -> impl Iterator<Item = Bound> {
         let heap = BASE_HEAP + if self.has_archive { ARCHIVE_BUFFERS } else { 0 };
         // A new link or role allocates its ring buffer while the previous one may still exist.
         let resident = heap + BASE_RESIDENT + 2 * self.ring;
@@ -104,14 +107,15 @@ impl Needs {
         // The RW also maps the ring buffers of ROs on its host.
         let mapped = private + limits.program + 3 * self.ring;
         [
-            ("RAM", limits.ram, resident + limits.ram.unwrap_or(0) / 8),
-            ("cgroup limit", limits.cgroup, resident),
-            ("RLIMIT_DATA", limits.data, private),
-            ("RLIMIT_AS", limits.address_space, mapped),
+            ("RAM", limits.ram, resident + limits.ram.unwrap_or(0) / 8, true),
+            ("cgroup limit", limits.cgroup, resident, true),
+            ("RLIMIT_DATA", limits.data, private, false),
+            ("RLIMIT_AS", limits.address_space, mapped, false),
         ]
         .into_iter()
-        .filter_map(|(name, limit, fixed)| Some(Bound { name, limit: limit?, fixed }))
-        .min_by_key(Bound::room)
+        .filter_map(|(name, limit, fixed, is_resident)| {
+            Some(Bound { name, limit: limit?, fixed, is_resident })
+        })
     }
 }
 
@@ -119,6 +123,13 @@ impl Bound {
     /// The fixed needs are a worst case, so a node under a tight limit still gets some room, and a warning.
     fn room(&self) -> u64 {
         self.limit.saturating_sub(self.fixed).max(self.limit / 8)
+    }
+
+    /// The most data that a node with this ring buffer can have had. Address space is reserved up front, but most
+    /// of the fixed needs never become resident.
+    fn ceiling(&self, ring: u64) -> u64 {
+        let beside_ring = self.limit.saturating_sub(ring.max(BASE_HEAP));
+        if self.is_resident { beside_ring.max(self.room()) } else { self.room() }
     }
 }
 
@@ -132,7 +143,7 @@ impl Plan {
     /// The bounds for a node with this setting, these limits and these needs.
     pub fn new(setting: Quota, limits: &Limits, needs: &Needs) -> Plan {
         let mut plan = Plan::default();
-        if let Some(bound) = needs.tightest(limits).filter(|_| setting != Quota::Off) {
+        if let Some(bound) = needs.bounds(limits).min_by_key(Bound::room).filter(|_| setting != Quota::Off) {
             let room = bound.room();
             plan.limits = *limits;
             // The largest request takes up to four times its size while it is received and decoded.
@@ -140,6 +151,8 @@ impl Plan {
             let capacity = room - plan.buffers;
             plan.quota = capacity / 4 * 3;
             plan.recovery_max = capacity + plan.buffers / 4;
+            plan.startup_max =
+                needs.bounds(limits).map(|bound| bound.ceiling(needs.ring)).min().unwrap_or(room);
             plan.source = Some(format!("from the {bound}"));
             if bound.fixed + room > bound.limit {
                 let fixed = ByteSize(bound.fixed);
@@ -159,8 +172,11 @@ impl Plan {
             (plan.quota, plan.source) = (quota, Some("set by memory_quota".into()));
         }
         plan.reserve = (plan.quota / 32).clamp(QUOTA_MIN, 64 * MIB);
-        // The margin also covers hosts of the same size whose defaults differ slightly.
         plan.replica_max = plan.quota.saturating_add((plan.quota / 8).max(2 * plan.reserve));
+        if setting == Quota::Auto {
+            // The RW may have more memory, or run a release without a quota. The RO follows as far as it can.
+            plan.replica_max = plan.replica_max.max(plan.recovery_max);
+        }
         plan
     }
 }
@@ -172,6 +188,7 @@ impl Default for Plan {
             reserve: 0,
             replica_max: u64::MAX,
             recovery_max: u64::MAX,
+            startup_max: u64::MAX,
             buffers: u64::MAX,
             tolerance: u64::MAX,
             limits: Limits::default(),

@@ -31,6 +31,7 @@ impl Connection {
 
     async fn receive(&mut self, mut decoder: Decoder) -> Result<Vec<Record>, Failure> {
         let columns = decoder.columns();
+        let mut bytes = self.session.buffered_bytes();
         self.wire.put(PgWireBackendMessage::CopyInResponse(CopyInResponse::new(
             0,
             columns as i16,
@@ -40,12 +41,16 @@ impl Connection {
         loop {
             let message = match self.session.node.wait(self.wire.next(), false).await?? {
                 Some(Incoming::Message(message, _)) => message,
-                Some(Incoming::TooLong(_)) => return Err(self.exceeds_limit()),
+                Some(Incoming::Refused(_, why)) => return Err(why.into()),
                 Some(Incoming::Garbled(why)) => return Err(io::Error::other(why).into()),
                 None => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             };
             match message {
-                PgWireFrontendMessage::CopyData(part) => decoder.push(&part.data)?,
+                PgWireFrontendMessage::CopyData(part) => {
+                    bytes += part.data.len();
+                    self.charge_writes(bytes)?;
+                    decoder.push(&part.data)?;
+                }
                 PgWireFrontendMessage::CopyDone(_) => return Ok(decoder.finish()?),
                 PgWireFrontendMessage::CopyFail(fail) => {
                     let why = format!("COPY from stdin failed: {:.200}", fail.message);

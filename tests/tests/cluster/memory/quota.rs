@@ -163,3 +163,28 @@ async fn a_fragmented_heap_rejects_appends_instead_of_aborting() {
     }
     panic!("the heap did not fragment");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_sql_transactions_are_rejected_instead_of_aborting() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    limit(&mut rw, "rw-node", 'd', with_stacks(128));
+    rw.start().await;
+    let url = format!("postgres://me@{}/any", rw.status().await.doors.pg.unwrap());
+    let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
+    for n in 0..160 {
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+        tokio::spawn(connection);
+        client.batch_execute("BEGIN").await.unwrap();
+        match client.execute("INSERT INTO consensus VALUES ($1, 0, $2)", &[&n.to_string(), &data]).await {
+            Ok(_) => open.push(client),
+            Err(error) => assert_eq!(error.code().map(|code| code.code()), Some("40001"), "{error:?}"),
+        }
+    }
+    assert!((1..160).contains(&open.len()), "{}", open.len());
+    for client in &open {
+        client.batch_execute("COMMIT").await.unwrap();
+    }
+    assert_eq!(rw.status().await.shards, open.len() as u64);
+    assert_eq!(fill(&rw, "alone", 2 << 20, 1).await, 1);
+}

@@ -93,3 +93,12 @@ fn the_setting_is_auto_off_or_a_size() {
     assert!(parse(json!(512)).unwrap_err().contains("at least 64KiB"));
     assert!(parse(json!("80%")).unwrap_err().contains("a size"));
 }
+
+#[test]
+fn data_that_fitted_without_a_quota_still_opens_and_replicates() {
+    let small = auto(Limits { cgroup: Some(256 * MIB), ..host() });
+    assert_eq!((small.quota / MIB, small.startup_max / MIB), (39, 192));
+    let both = auto(Limits { cgroup: Some(256 * MIB), data: Some(200 * MIB), ..host() });
+    assert_eq!(both.startup_max / MIB, 128);
+    assert_eq!(auto(Limits { cgroup: Some(512 * MIB), ..host() }).replica_max / MIB, 293);
+}
