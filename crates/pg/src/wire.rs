@@ -11,7 +11,7 @@ use pgwire::tokio::server::MaybeTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-use crate::error::SqlError;
+use crate::error::{SqlError, sqlstate};
 
 /// Grace period for sending the final messages of a closing connection.
 pub(crate) const FAREWELL_MAX: Duration = Duration::from_secs(1);
