@@ -88,7 +88,11 @@ impl Reference {
         for Executed { statement, protocol, result } in statements {
             let request = Request::one(statement.clone(), *protocol);
             let mut response = self.send(&request).await;
-            let now = response.error.map_or_else(|| Ok(response.outcomes.remove(0)), Err);
+            let mut now = response.error.map_or_else(|| Ok(response.outcomes.remove(0)), Err);
+            // Both of two concurrent `CREATE ... IF NOT EXISTS` can commit. The second then skips, without a notice.
+            if let (Ok(now), true) = (&mut now, statement.sql.contains("IF NOT EXISTS")) {
+                now.notices.clear();
+            }
             if now != *result {
                 return Err(format!("{request}\n  gave {result:?}\n  but now gives {now:?}"));
             }
