@@ -218,7 +218,7 @@ fn an_opening_says_protocol_and_versions() {
         assert_eq!(read_opening(&opening(protocol)), (protocol, VERSIONS));
     }
     let mut newer = opening(CLIENT);
-    (newer[9], newer[10]) = (1, 7);
+    (newer[8], newer[9], newer[10]) = (1, 1, 7);
     assert_eq!(read_opening(&newer), (CLIENT, Versions { oldest: 7, newest: 257 }));
     // Of one that knows of no oldest.
     (newer[9], newer[10]) = (0, 0);

@@ -59,6 +59,11 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &["big", "toml:-1"],
     ),
     ("segment_bytes ring_bytes", &[], &["100MB"]),
+    (
+        "memory_quota",
+        &["AUTO => auto", "Off => off", "toml:false => off", " 1 mib => 1048576"],
+        &["80%", "512"],
+    ),
     ("entry_bytes_max", &["1kib => 1.0 KiB"], &["0", "32MiB"]),
     (
         "connections_max in_flight_max shard_slots page_slots page_entries",
