@@ -101,6 +101,7 @@ impl Receiver {
         self.read(tail, true)
     }
 
+    #[inline(always)]
     fn read(&mut self, tail: Lsn, takes_commits: bool) -> Result<Option<Received<RecordV2>>, Unverified> {
         let start = self.cursor.next_start();
         if tail.since(start) < HEADER_BYTES as u64 {

@@ -326,6 +326,7 @@ impl Header {
     }
 
     /// Verifies the body and reads what it says. The data is a copy of exactly its own size.
+    #[inline]
     pub(crate) fn record_v2(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
         match self.kind {
             Some(_) => self.record(body).map(RecordV2::V1),

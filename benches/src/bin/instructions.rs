@@ -116,7 +116,7 @@ fn record_received() -> Operation {
     }
     let mut records = receiver(memory, &wal);
     Box::new(move || {
-        black_box(records.next(wal.appended()).expect("they are whole").expect("there are enough"));
+        black_box(records.next_v2(wal.appended()).expect("they are whole").expect("there are enough"));
     })
 }
 

@@ -83,6 +83,7 @@ impl ShardLog {
     /// Errors: the change is an append that is not one past the head, or a truncate beyond the head or of a
     /// missing shard. Nothing is then changed, and the caller treats the log as corrupt. A new shard accepts
     /// any seqno, so that an imported log keeps its numbering.
+    #[inline]
     pub fn apply(&self, change: Change, lsn: Lsn) -> Result<Applied, Violation> {
         match change {
             Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn),
@@ -386,6 +387,7 @@ fn map_index(hash: u64) -> usize {
 }
 
 /// Drops `removed`, which holds `entries` entries. Call it without a lock.
+#[inline]
 fn free(entries: usize, removed: impl Send + 'static) {
     if entries > FREED_HERE {
         // Others wait for the applying thread. If no thread can be started, it is dropped here after all.

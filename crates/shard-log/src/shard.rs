@@ -103,6 +103,7 @@ impl Shard {
     }
 
     /// Adds the entry at `seqno`, or says what the head is.
+    #[inline(always)]
     pub(crate) fn append(&mut self, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<(), Seqno> {
         let head = self.head();
         if head.next() != Some(seqno) {
@@ -114,6 +115,7 @@ impl Shard {
     }
 
     /// Takes out the entries below `cut`, or says what the head is. The caller drops them when it holds no lock.
+    #[inline(always)]
     pub(crate) fn truncate(&mut self, cut: Seqno, lsn: Lsn) -> Result<VecDeque<Bytes>, Seqno> {
         let head = self.head();
         if cut > head {

@@ -19,6 +19,12 @@ fn total(entries: &VecDeque<Bytes>) -> u64 {
     entries.iter().map(|data| data.len() as u64).sum()
 }
 
+/// The default growth (four, then doubling) wastes too much with a few entries in each of many shards.
+#[cold]
+fn grow(entries: &mut VecDeque<Bytes>) {
+    entries.reserve_exact(1 + entries.len() / 2);
+}
+
 impl Older {
     pub(super) fn of(mut entries: VecDeque<Bytes>) -> Older {
         entries.shrink_to_fit();
@@ -43,17 +49,18 @@ impl Older {
         self.0.as_ref().map(|queue| queue.entries.range(first.min(queue.entries.len())..)).unwrap_or_default()
     }
 
+    #[inline(always)]
     pub(super) fn push(&mut self, data: Bytes) {
         let Queue { entries, bytes } = &mut **self.0.get_or_insert_default();
         if entries.len() == entries.capacity() {
-            // The default growth (four, then doubling) wastes too much with a few entries in each of many shards.
-            entries.reserve_exact(1 + entries.len() / 2);
+            grow(entries);
         }
         *bytes += data.len() as u64;
         entries.push_back(data);
     }
 
     /// Takes out the first `count` entries.
+    #[inline(always)]
     pub(super) fn remove(&mut self, count: usize) -> VecDeque<Bytes> {
         if count == self.len() {
             return self.0.take().map(|queue| queue.entries).unwrap_or_default();
