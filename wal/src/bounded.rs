@@ -91,23 +91,28 @@ impl DataDir {
     /// Loads the checkpoint and replays the log, like [`DataDir::load_checkpoint`] and [`DataDir::recover_v2`].
     /// Calls `observe` with the [usage](ShardLog::memory_bytes) as it changes.
     ///
+    /// Above `lean_above` it starts again without the entries that the log removes later; 0 does so from the start.
+    /// That reads the log twice, but leaves no holes in the heap.
+    ///
     /// Fails with an I/O error of the kind `OutOfMemory` if the usage would exceed `bytes_max`.
     pub fn recover_within(
         &self,
         cluster: &str,
+        lean_above: u64,
         bytes_max: u64,
         observe: &dyn Fn(u64),
     ) -> Result<Option<RecoveredState>, OpenError> {
-        let mut budget = Budget { bytes_max, observe, cuts: HashMap::new() };
-        match self.recover_state(cluster, &budget) {
-            Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
-                tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
-                observe(0);
-                budget.cuts = self.cuts(cluster)?;
-                self.recover_state(cluster, &budget)
+        if lean_above > 0 {
+            let budget = Budget { bytes_max: lean_above.min(bytes_max), observe, cuts: HashMap::new() };
+            match self.recover_state(cluster, &budget) {
+                Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
+                    tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
+                    observe(0);
+                }
+                recovered => return recovered,
             }
-            recovered => recovered,
         }
+        self.recover_state(cluster, &Budget { bytes_max, observe, cuts: self.cuts(cluster)? })
     }
 
     fn recover_state(&self, cluster: &str, budget: &Budget<'_>) -> Result<Option<RecoveredState>, OpenError> {

@@ -324,9 +324,12 @@ impl Node {
         let memory = self.host.memory();
         // The previous role's state is gone.
         memory.observe(0);
-        dir.recover_within(&self.config.common.cluster, memory.plan().startup_max, &|used| {
-            memory.observe(used)
-        })
+        dir.recover_within(
+            &self.config.common.cluster,
+            memory.plan().lean_recovery_above(),
+            memory.plan().startup_max,
+            &|used| memory.observe(used),
+        )
     }
 
     /// An RO that has nothing.

@@ -179,6 +179,12 @@ impl Plan {
         }
         plan
     }
+
+    /// The usage above which recovery skips removed entries. Holes in the heap count toward an rlimit, so under one
+    /// it always does: replaying those entries would recreate the fragmentation that a restart is meant to end.
+    pub fn lean_recovery_above(&self) -> u64 {
+        if self.limits.data.or(self.limits.address_space).is_some() { 0 } else { self.recovery_max }
+    }
 }
 
 impl Default for Plan {
