@@ -337,13 +337,13 @@ impl ShardLog {
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
-        let before = shard.size();
+        let before = shard.older_bytes();
         let removed: VecDeque<Bytes> = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
         let count = removed.len();
-        self.uncount((count as u64, before.1 - shard.size().1));
+        self.uncount((count as u64, before - shard.older_bytes()));
         map.changed_at(lsn);
         let watched = self.watches.note(&name);
         drop(map);
@@ -387,12 +387,17 @@ fn map_index(hash: u64) -> usize {
 }
 
 /// Drops `removed`, which holds `entries` entries. Call it without a lock.
-#[inline]
+#[inline(always)]
 fn free(entries: usize, removed: impl Send + 'static) {
     if entries > FREED_HERE {
-        // Others wait for the applying thread. If no thread can be started, it is dropped here after all.
-        let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(removed));
+        free_in_background(removed);
     }
+}
+
+/// Others wait for the applying thread. If no thread can be started, `removed` is dropped here after all.
+#[cold]
+fn free_in_background(removed: impl Send + 'static) {
+    let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(removed));
 }
 
 impl Default for ShardLog {

@@ -136,6 +136,11 @@ impl Shard {
         self.older.remove(self.older.len())
     }
 
+    /// The size of the data below the head.
+    pub(crate) fn older_bytes(&self) -> u64 {
+        self.older.bytes()
+    }
+
     pub(crate) fn head_data(&self) -> &Bytes {
         &self.newest
     }

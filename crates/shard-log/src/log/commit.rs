@@ -111,9 +111,9 @@ impl ShardLog {
                         Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
                     }
                     Some(cut) if kind == StepKind::Truncate => {
-                        let before = shard.size();
+                        let before = shard.older_bytes();
                         let removed = shard.truncate(cut, lsn).map_err(|_| misfit())?;
-                        self.uncount((removed.len() as u64, before.1 - shard.size().1));
+                        self.uncount((removed.len() as u64, before - shard.older_bytes()));
                         Ok(Some(removed))
                     }
                     _ => Err(misfit()),

@@ -15,6 +15,7 @@ struct Queue {
     bytes: u64,
 }
 
+#[inline(always)]
 fn total(entries: &VecDeque<Bytes>) -> u64 {
     entries.iter().map(|data| data.len() as u64).sum()
 }
@@ -62,10 +63,11 @@ impl Older {
     /// Takes out the first `count` entries.
     #[inline(always)]
     pub(super) fn remove(&mut self, count: usize) -> VecDeque<Bytes> {
-        if count == self.len() {
+        let Some(Queue { entries, bytes }) =
+            self.0.as_deref_mut().filter(|queue| count < queue.entries.len())
+        else {
             return self.0.take().map(|queue| queue.entries).unwrap_or_default();
-        }
-        let Queue { entries, bytes } = &mut **self.0.get_or_insert_default();
+        };
         // A queue that would stay mostly empty goes with the removed entries, which frees its memory.
         let removed = if (entries.len() - count) * 4 < entries.capacity() {
             let kept = entries.split_off(count);
