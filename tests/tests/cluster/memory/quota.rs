@@ -169,7 +169,7 @@ async fn open_sql_transactions_are_rejected_instead_of_aborting() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
     limit(&mut rw, "rw-node", 'd', with_stacks(128));
-    rw.start().await;
+    rw.set("pg-listen", "127.0.0.1:0").start().await;
     let url = format!("postgres://me@{}/any", rw.status().await.doors.pg.unwrap());
     let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
     for n in 0..160 {

@@ -74,26 +74,30 @@ async fn equal_nodes_survive_a_rebuild_and_a_switchover_at_the_quota() {
     let mut ro = ro(dir.path(), &rw);
     limit(&mut ro, "ro-node", 'd', with_stacks(160));
     ro.start().await;
-    let mut count = fill(&rw, "z", LARGE, 1000).await;
+    let count = fill(&rw, "z", LARGE, 1000).await;
     caught_up(&ro, &rw).await;
     ro.kill();
 
     // The RO still has `z` when it loads a checkpoint that is full of another shard.
-    let (behind, mut shard) = (rw.status().await.positions.visible.unwrap().get(), "z".to_owned());
+    let behind = rw.status().await.positions.visible.unwrap().get();
     let has_log = |file: std::io::Result<std::fs::DirEntry>| {
         let name = file.unwrap().file_name().into_string().unwrap();
         name.split_once('.').is_some_and(|(lsn, kind)| {
             kind != "checkpoint" && lsn.parse().is_ok_and(|lsn: u64| lsn <= behind)
         })
     };
-    while std::fs::read_dir(rw.data_dir()).unwrap().any(has_log) {
-        let checkpoints = rw.log().matches("checkpoint written").count();
-        truncate(&rw, &shard, count).await;
-        shard = format!("a{checkpoints}");
-        count = fill(&rw, &shard, LARGE, 1000).await;
-        let more = async || (rw.log().matches("checkpoint written").count() > checkpoints).then_some(());
-        eventually("the RW writes a checkpoint", more).await;
+    truncate(&rw, "z", count).await;
+    assert_eq!(fill(&rw, "a", LARGE, count - 8).await, count - 8);
+    // The next checkpoint may have begun before `a` was full. The one after it has not.
+    let checkpoints = || rw.log().matches("checkpoint written").count();
+    let (wanted, churned, mut head) = (checkpoints() + 2, name("churned"), 0);
+    while checkpoints() < wanted || std::fs::read_dir(rw.data_dir()).unwrap().any(has_log) {
+        assert!(head < 10_000, "the RW does not write checkpoints or delete its log");
+        let replace = Commit::new().append(&churned, vec![7; LARGE]).truncate(&churned, seqno(head));
+        commit(&rw, replace).await.unwrap();
+        head += 1;
     }
+    fill(&rw, "rest", LARGE, 1000).await;
     ro.start().await;
     caught_up(&ro, &rw).await;
     assert!(ro.log().contains("dropping the state to load a checkpoint"));
