@@ -5,9 +5,9 @@
 //!
 //! # Memory
 //!
-//! A shard with a 25-byte name and one 16-byte entry takes 240 bytes of resident memory, measured with
-//! 1,000,000 shards (`cargo run -p headwater-shard-log --release --example cost`). About 110 bytes are in its
-//! map, and the rest in three allocations: the name, the entry and the name index.
+//! A shard with a 25-byte name and one 16-byte entry takes 215 bytes of resident memory, measured with
+//! 1,000,000 shards (`cargo run -p headwater-shard-log --release --example cost`). It has a slot in its
+//! map, and three allocations: the name, the entry and the name index.
 
 mod change;
 mod step;
