@@ -1,9 +1,8 @@
 //! Query cancellation: maps the key in a `CancelRequest` to its session.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use dashmap::{DashMap, Entry};
 use pgwire::messages::startup::SecretKey;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -39,14 +38,16 @@ pub(crate) fn cancelled() -> SqlError {
     SqlError::new(sqlstate::CANCELLED, "canceling statement due to user request")
 }
 
+/// The number of locks over the sessions. It is fixed, so that simulations do not depend on the CPU count.
+const LOCKS: usize = 16;
+
 /// The open sessions of one listener.
-#[derive(Default)]
 pub(crate) struct CancelRegistry {
     sessions: Arc<Sessions>,
 }
 
 /// Each session's secret key and cancellation signal, by session id.
-type Sessions = Mutex<HashMap<i32, (i32, Cancel)>>;
+type Sessions = DashMap<i32, (i32, Cancel)>;
 
 /// Keeps a session registered until dropped.
 pub(crate) struct Cancellable {
@@ -55,27 +56,36 @@ pub(crate) struct Cancellable {
     sessions: Arc<Sessions>,
 }
 
+impl Default for CancelRegistry {
+    fn default() -> CancelRegistry {
+        CancelRegistry { sessions: Arc::new(DashMap::with_shard_amount(LOCKS)) }
+    }
+}
+
 impl CancelRegistry {
-    /// A new session's number and secret, under which it can be cancelled.
+    /// Registers a new session, and returns the id and secret key that cancel its statements.
     pub(crate) fn cancellable(&self) -> (i32, i32, Cancellable) {
-        let cancel = Cancel::default();
-        let mut sessions = self.sessions.lock();
-        let (id, secret) = loop {
+        loop {
             let (number, secret) = Uuid::new_v4().as_u64_pair();
-            // Both have random low halves; a process's number is positive.
+            // Both ranges of bits are random. Clients expect a positive process id.
             let (id, secret) = ((number >> 33) as i32, secret as i32);
-            if id != 0 && !sessions.contains_key(&id) {
-                break (id, secret);
+            // The entry stays locked from the check to the insert, so no two sessions share an id.
+            if id != 0
+                && let Entry::Vacant(entry) = self.sessions.entry(id)
+            {
+                let cancel = Cancel::default();
+                entry.insert((secret, cancel.clone()));
+                return (id, secret, Cancellable { cancel, id, sessions: self.sessions.clone() });
             }
-        };
-        sessions.insert(id, (secret, cancel.clone()));
-        (id, secret, Cancellable { cancel, id, sessions: self.sessions.clone() })
+        }
     }
 
-    /// Ends what a session is at, if the secret is its own.
+    /// Cancels the session's current statement, if the secret key matches.
     pub(crate) fn cancel(&self, id: i32, secret: &SecretKey) {
-        if let Some((expected, cancel)) = self.sessions.lock().get(&id)
-            && secret.as_i32() == Some(*expected)
+        // Cloned, so that the session's waker runs without the map's lock.
+        let session = self.sessions.get(&id).map(|session| session.value().clone());
+        if let Some((expected, cancel)) = session
+            && secret.as_i32() == Some(expected)
         {
             cancel.request();
         }
@@ -84,6 +94,6 @@ impl CancelRegistry {
 
 impl Drop for Cancellable {
     fn drop(&mut self) {
-        self.sessions.lock().remove(&self.id);
+        self.sessions.remove(&self.id);
     }
 }

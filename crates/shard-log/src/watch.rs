@@ -1,30 +1,45 @@
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use dashmap::DashMap;
 use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::prefix_watch::Subscription;
 
-/// The shards that somebody watches.
+/// The number of locks over the watched shards. It is fixed, so that simulations do not depend on the CPU count.
+const LOCKS: usize = 32;
+
+/// The watched shards and prefixes.
 ///
-/// - `count` is the length of `shards` plus that of `prefixes`, readable without their locks.
-/// - A shard is there if and only if it has a [`Watch`].
-#[derive(Default)]
+/// - `count` is the length of `shards` plus that of `prefixes`, readable without their locks. A shard is counted while
+///   its entry is locked, so a second subscriber never returns before the first one's increment.
+/// - A shard is in `shards` if and only if it has a [`Watch`].
+/// - No guard of `shards` outlives the statement that took it.
 pub(crate) struct Watches {
     count: AtomicUsize,
-    shards: Mutex<HashMap<ShardName, watch::Sender<()>>>,
+    shards: DashMap<ShardName, watch::Sender<()>>,
     prefixes: Mutex<Vec<Arc<Subscription>>>,
+}
+
+impl Default for Watches {
+    fn default() -> Watches {
+        Watches {
+            count: AtomicUsize::new(0),
+            shards: DashMap::with_shard_amount(LOCKS),
+            prefixes: Mutex::default(),
+        }
+    }
 }
 
 impl Watches {
     pub(crate) fn add(self: &Arc<Watches>, shard: &ShardName) -> Watch {
-        let mut shards = self.shards.lock();
-        let before = shards.len();
-        let changes = shards.entry(shard.clone()).or_default().subscribe();
-        self.count.fetch_add(shards.len() - before, Ordering::Relaxed);
+        let register = || {
+            self.count.fetch_add(1, Ordering::Relaxed);
+            watch::Sender::default()
+        };
+        let changes = self.shards.entry(shard.clone()).or_insert_with(register).subscribe();
         Watch { shard: shard.clone(), changes: Some(changes), watches: Arc::clone(self) }
     }
 
@@ -66,9 +81,9 @@ impl Watches {
         self.count.load(Ordering::Relaxed) != 0
     }
 
-    /// Wakes those who watch `shard`. To be called without any lock: wakers run code of the runtime.
+    /// Wakes the watches of `shard`. Call it without any lock, because wakers run the runtime's code.
     pub(crate) fn wake(&self, shard: &ShardName) {
-        let changes = self.shards.lock().get(shard).cloned();
+        let changes = self.shards.get(shard).map(|changes| changes.value().clone());
         if let Some(changes) = changes {
             changes.send_replace(());
         }
@@ -97,11 +112,10 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let mut shards = self.watches.shards.lock();
-        // Under the lock: of several that end together the last one finds that it is the last.
+        // The receiver goes first, so the last of several concurrent drops finds none left. The check holds the entry's
+        // lock, as `add` does, so a sender with a new subscriber is never removed.
         self.changes = None;
-        if shards.get(&self.shard).is_some_and(|changes| changes.receiver_count() == 0) {
-            shards.remove(&self.shard);
+        if self.watches.shards.remove_if(&self.shard, |_, changes| changes.receiver_count() == 0).is_some() {
             self.watches.count.fetch_sub(1, Ordering::Relaxed);
         }
     }

@@ -3,7 +3,6 @@
 
 mod checks;
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::net::UnixStream;
@@ -12,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use dashmap::DashMap;
 use headwater_node::{ACCEPT_PAUSE, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::WithFormats;
@@ -45,8 +45,8 @@ const CONVERSING_MAX: usize = 256;
 const RING_MAX: Duration = Duration::from_secs(60);
 
 /// Links that wait for their second connection, by their tokens.
-#[derive(Clone, Default)]
-pub(crate) struct Joining(Arc<Mutex<HashMap<Uuid, SyncSender<Second>>>>);
+#[derive(Clone)]
+pub(crate) struct Joining(Arc<DashMap<Uuid, SyncSender<Second>>>);
 
 /// The second connection of a link: of a tcp link, or of an RDMA one.
 pub(crate) enum Second {
@@ -54,21 +54,28 @@ pub(crate) enum Second {
     Verbs(verbs::Request),
 }
 
+impl Default for Joining {
+    fn default() -> Joining {
+        // A fixed number of locks, so that simulations do not depend on the CPU count.
+        Joining(Arc::new(DashMap::with_shard_amount(4)))
+    }
+}
+
 impl Joining {
     fn expect(&self, token: Uuid) -> Receiver<Second> {
         let (sender, receiver) = sync_channel(1);
-        self.0.lock().insert(token, sender);
+        self.0.insert(token, sender);
         receiver
     }
 
     fn forget(&self, token: &Uuid) {
-        self.0.lock().remove(token);
+        self.0.remove(token);
     }
 
-    /// A second connection has come; it is closed if nobody waits for it.
+    /// Passes a second connection to its handshake, or closes it if there is none. A token is valid once.
     pub(crate) fn came(&self, token: Uuid, second: Second) -> Result<(), AttachError> {
-        let Some(waiting) = self.0.lock().remove(&token) else { return Err(AttachError::JoinsNothing) };
-        // Whoever waited has given up if this fails, and says so itself.
+        let Some((_, waiting)) = self.0.remove(&token) else { return Err(AttachError::JoinsNothing) };
+        // This fails only if the handshake has timed out, which it reports itself.
         let _ = waiting.send(second);
         Ok(())
     }
