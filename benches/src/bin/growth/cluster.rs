@@ -49,8 +49,18 @@ pub(crate) async fn connections(node: &Node, many: usize) -> Result<Vec<Connecti
     Ok(connections)
 }
 
-/// Gives the first processor that there is to these processes, and the others to this one.
-pub(crate) fn apart(nodes: &[&Node]) -> Result<(), Failure> {
+/// Restores this process's CPU affinity when dropped. Nodes that start later inherit it.
+#[must_use = "dropping it ends the isolation"]
+pub(crate) struct Isolation(CpuSet);
+
+impl Drop for Isolation {
+    fn drop(&mut self) {
+        pin(std::process::id(), &self.0).expect("this process's threads were listed before");
+    }
+}
+
+/// Pins the nodes to the first available CPU, and this process to the others.
+pub(crate) fn apart(nodes: &[&Node]) -> Result<Isolation, Failure> {
     let all = sched_getaffinity(None).map_err(|e| e.to_string())?;
     let mut cpus = (0..CpuSet::MAX_CPU).filter(|cpu| all.is_set(*cpu));
     let (mut first, mut others) = (CpuSet::new(), CpuSet::new());
@@ -63,15 +73,16 @@ pub(crate) fn apart(nodes: &[&Node]) -> Result<(), Failure> {
         );
     }
     nodes.iter().try_for_each(|node| pin(node.pid(), &first))?;
-    pin(std::process::id(), &others)
+    pin(std::process::id(), &others)?;
+    Ok(Isolation(all))
 }
 
-/// Threads that come later are where those are that start them.
+/// Pins every thread of the process. New threads inherit the affinity.
 fn pin(process: u32, cpus: &CpuSet) -> Result<(), Failure> {
     let threads = fs::read_dir(format!("/proc/{process}/task")).map_err(|e| e.to_string())?;
     for thread in threads.flatten() {
         let id = thread.file_name().to_str().and_then(|id| id.parse().ok()).and_then(Pid::from_raw);
-        // One that has ended meanwhile needs none.
+        // The thread may have exited.
         let _ = sched_setaffinity(id, cpus);
     }
     Ok(())

@@ -195,7 +195,7 @@ pub(crate) async fn measure(run: &mut Run) -> Result<(), Failure> {
     }
     let lasts = Duration::from_secs(if run.args.quick { 3 } else { 8 });
     let cluster = Cluster::start(1, "shm").await?;
-    apart(&[&cluster.rw, &cluster.ros[0]])?;
+    let _isolation = apart(&[&cluster.rw, &cluster.ros[0]])?;
     let connections = connections(&cluster.rw, CONNECTIONS).await?;
     let schedule = Schedule { warmup: lasts / 4, measured: lasts, rate: None };
     let waiting = load::run(Client::all(&connections, CLOSED)?, schedule).await.writes();
