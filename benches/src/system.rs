@@ -7,10 +7,13 @@ mod redis;
 mod route;
 mod stream;
 
+use std::path::Path;
+
 use bytes::Bytes;
+use headwater_harness::cluster::Member;
 
 pub use etcd::Etcd;
-pub use headwater::{Headwater, Transport};
+pub use headwater::{Headwater, Topology, Transport};
 pub use postgresql::{Isolation, Postgresql, Standby};
 pub use redis::Redis;
 pub use route::Route;
@@ -18,6 +21,22 @@ pub use stream::Stream;
 
 /// An error message.
 pub type Failure = String;
+
+/// The parent directories of a replicated system's data. They may be the same.
+#[derive(Clone, Copy, Debug)]
+pub struct Dirs<'a> {
+    /// For the node that accepts writes.
+    pub primary: &'a Path,
+    /// For the other nodes.
+    pub replicas: &'a Path,
+}
+
+impl<'a> Dirs<'a> {
+    /// Puts every node in `dir`.
+    pub fn shared(dir: &'a Path) -> Dirs<'a> {
+        Dirs { primary: dir, replicas: dir }
+    }
+}
 
 /// A running system. Dropping it stops its processes.
 pub enum System {
@@ -56,6 +75,15 @@ pub enum Connection {
 }
 
 impl System {
+    /// Headwater's nodes, the RW first. Empty for the other systems.
+    pub fn nodes(&self) -> &[Member] {
+        match self {
+            System::Headwater(system) => system.nodes(),
+            System::Postgresql(system) => system.headwater().map_or(&[], Headwater::nodes),
+            System::Etcd(_) | System::Redis(_) => &[],
+        }
+    }
+
     /// Opens a connection.
     pub async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
         Ok(match self {

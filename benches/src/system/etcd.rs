@@ -9,7 +9,7 @@ use etcd_client::{
 use headwater_harness::cluster::{eventually, free_port};
 use headwater_harness::delay::DelayProxy;
 
-use super::{Failure, Reads};
+use super::{Dirs, Failure, Reads};
 
 /// An etcd cluster of one or more members.
 ///
@@ -22,14 +22,21 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts `nodes` members with default settings.
-    pub async fn start(dir: &Path, nodes: usize) -> Result<Etcd, Failure> {
-        Etcd::launch(dir, nodes, None).await
+    /// Starts one member with default settings.
+    pub async fn start(dir: &Path) -> Result<Etcd, Failure> {
+        Etcd::launch(Dirs::shared(dir), 1, None).await
+    }
+
+    /// Three members. The first leads, so that writes are not forwarded.
+    pub async fn with_followers(dirs: Dirs<'_>) -> Result<Etcd, Failure> {
+        let etcd = Etcd::launch(dirs, 3, Some(Duration::ZERO)).await?;
+        etcd.check_roles().await?;
+        Ok(etcd)
     }
 
     /// Three members. The first leads, the second is next to it, and the last is `round_trip` away from both.
     pub async fn with_remote_follower(dir: &Path, round_trip: Duration) -> Result<Etcd, Failure> {
-        Etcd::launch(dir, 3, Some(round_trip)).await
+        Etcd::launch(Dirs::shared(dir), 3, Some(round_trip)).await
     }
 
     /// Fails unless the member that serves replica reads follows the member that receives writes.
@@ -44,7 +51,7 @@ impl Etcd {
         Ok(())
     }
 
-    async fn launch(dir: &Path, nodes: usize, remote: Option<Duration>) -> Result<Etcd, Failure> {
+    async fn launch(dirs: Dirs<'_>, nodes: usize, remote: Option<Duration>) -> Result<Etcd, Failure> {
         let addresses =
             || (0..nodes).map(|_| format!("http://127.0.0.1:{}", free_port())).collect::<Vec<_>>();
         let (endpoints, peers) = (addresses(), addresses());
@@ -54,6 +61,7 @@ impl Etcd {
         let named: Vec<_> = advertised.iter().enumerate().map(|(i, peer)| format!("n{i}={peer}")).collect();
         let mut etcd = Etcd { processes: Vec::new(), endpoints, _proxies: proxies };
         for (i, (client, peer)) in etcd.endpoints.iter().zip(&peers).enumerate() {
+            let dir = if i == 0 { dirs.primary } else { dirs.replicas };
             let mut command = Command::new("etcd");
             command.arg("--data-dir").arg(dir.join(format!("etcd-{i}"))).args(["--name", &format!("n{i}")]);
             command.args(["--listen-client-urls", client, "--advertise-client-urls", client]);

@@ -2,11 +2,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_client::Cas;
-use headwater_harness::cluster::LocalCluster;
-use headwater_protocol::{Consistency, Seqno, ShardName};
+use headwater_harness::cluster::{LocalCluster, LocalOptions, Member};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::{CommitMode, Consistency, Seqno, ShardName};
 
-use super::{Failure, Reads};
+use super::{Dirs, Failure, Reads};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -19,18 +20,50 @@ pub enum Transport {
     Tcp,
 }
 
-/// An RW and two ROs, with default settings.
+/// A cluster's nodes, and which of them a commit waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Topology {
+    /// An RW without ROs.
+    Lone,
+    /// An RW and two ROs, with commit mode `local`.
+    Local(Transport),
+    /// An RW and two ROs, with commit mode `flushed 1`.
+    Flushed(Transport),
+}
+
+/// A cluster with default settings, except for the commit mode.
 pub struct Headwater(LocalCluster);
 
 impl Headwater {
-    /// Starts the nodes, with their data in `dir`.
-    pub async fn start(dir: &Path, transport: Transport) -> Result<Headwater, Failure> {
-        let transport = match transport {
-            Transport::Shm => "shm",
-            Transport::Tcp => "tcp",
+    /// Starts the nodes. `programs` is the directory of `rw-node` and `ro-node`, if it is not the running program's.
+    pub async fn start(
+        dirs: Dirs<'_>,
+        topology: Topology,
+        programs: Option<&Path>,
+    ) -> Result<Headwater, Failure> {
+        let ros = match topology {
+            Topology::Lone => Vec::new(),
+            Topology::Local(transport) | Topology::Flushed(transport) => {
+                let transport = if transport == Transport::Shm { "shm" } else { "tcp" };
+                vec![("ro-1", transport), ("ro-2", transport)]
+            }
         };
-        let cluster = LocalCluster::start(dir, "peers", &[("ro-1", transport), ("ro-2", transport)]).await;
+        let commit = if matches!(topology, Topology::Flushed(_)) { "flushed 1" } else { "local" };
+        let flags = [("commit", commit.to_owned())];
+        let mut options = LocalOptions::default();
+        (options.flags, options.programs, options.ro_parent) = (&flags, programs, Some(dirs.replicas));
+        let cluster = LocalCluster::start_with(dirs.primary, "peers", &ros, options).await;
         cluster.map(Headwater).map_err(|e| format!("Headwater: {e}"))
+    }
+
+    pub(crate) fn nodes(&self) -> &[Member] {
+        self.0.members()
+    }
+
+    /// Opens a connection to the RW, whose appends request this commit mode.
+    pub async fn connect_with(&self, commit: CommitMode) -> Result<super::Connection, Failure> {
+        let connection = self.connect(Reads::Primary).await?;
+        Ok(super::Connection::Headwater(Connection { commit: Some(commit), ..connection }))
     }
 
     /// Where PostgreSQL's clients reach the RW.
@@ -40,7 +73,12 @@ impl Headwater {
 
     /// Opens a connection.
     pub async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
-        let reader = if reads == Reads::Primary { self.0.rw() } else { &self.0.ros()[0] };
+        let reader = match reads {
+            Reads::Primary => self.0.rw(),
+            Reads::Replica | Reads::Eventual => {
+                self.0.ros().first().ok_or("Headwater: there is no RO to read from")?
+            }
+        };
         Connection::open(self.0.rw().node.address(), reader.node.address(), reads).await
     }
 }
@@ -50,6 +88,8 @@ pub struct Connection {
     rw: headwater_client::Connection,
     reader: headwater_client::Connection,
     consistency: Consistency,
+    /// `None` is the cluster's default.
+    commit: Option<CommitMode>,
 }
 
 fn name(shard: &str) -> Result<ShardName, Failure> {
@@ -68,7 +108,7 @@ impl Connection {
         let rw = open(writer).await?;
         let reader = if reader == writer { rw.clone() } else { open(reader).await? };
         let consistency = if reads == Reads::Eventual { Consistency::Eventual } else { Consistency::Strong };
-        Ok(Connection { rw, reader, consistency })
+        Ok(Connection { rw, reader, consistency, commit: None })
     }
 
     pub async fn compare_and_set(
@@ -78,8 +118,13 @@ impl Connection {
         data: &Bytes,
     ) -> Result<bool, Failure> {
         let expected = expected.map(seqno).transpose()?;
-        let written = self.rw.compare_and_set(&name(shard)?, expected, data.clone(), DEADLINE).await;
-        Ok(matches!(written.map_err(|e| e.to_string())?, Cas::Committed(..)))
+        let request =
+            Request::CompareAndSet { shard: name(shard)?, expected, data: data.clone(), commit: self.commit };
+        match self.rw.call(request, DEADLINE).await.map_err(|e| e.to_string())? {
+            Response::Committed { .. } => Ok(true),
+            Response::Mismatch { .. } => Ok(false),
+            other => Err(format!("unexpected response to a compare-and-set: {other:?}")),
+        }
     }
 
     pub(crate) async fn head(&self, shard: &str) -> Result<Option<u64>, Failure> {

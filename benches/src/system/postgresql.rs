@@ -8,7 +8,7 @@ use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, NoTls, Statement};
 
-use super::{Failure, Headwater, Reads, Route};
+use super::{Dirs, Failure, Headwater, Reads, Route};
 
 /// The isolation level of writes, which also selects their statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub struct Postgresql {
 }
 
 enum Server {
-    Own { primary: PostgreSql, standby: Option<PostgreSql>, route: Route },
+    Own { primary: PostgreSql, standbys: Vec<PostgreSql>, route: Route },
     Headwater(Headwater),
 }
 
@@ -44,32 +44,63 @@ const TABLE: &str = "CREATE TABLE consensus (shard text NOT NULL, sequence_numbe
 
 impl Postgresql {
     /// Starts PostgreSQL with the package's default settings, except for those of connections.
-    pub async fn start(dir: &Path, isolation: Isolation, standby: Standby) -> Result<Postgresql, Failure> {
-        Postgresql::with_delay(dir, isolation, standby, Duration::ZERO).await
+    pub async fn start(dir: &Path, isolation: Isolation) -> Result<Postgresql, Failure> {
+        Postgresql::with_delay(Dirs::shared(dir), isolation, Standby::None, Duration::ZERO).await
     }
 
     /// The standby and remote clients are `round_trip` away from the primary.
     pub async fn with_delay(
-        dir: &Path,
+        dirs: Dirs<'_>,
         isolation: Isolation,
         standby: Standby,
         round_trip: Duration,
     ) -> Result<Postgresql, Failure> {
-        let primary = PostgreSql::durable(dir).await;
+        let primary = PostgreSql::durable(dirs.primary).await;
         let route = Route::new(primary.address(), round_trip)?;
         let client = Postgresql::client(primary.address()).await?;
-        let standby = match standby {
-            Standby::None => None,
-            Standby::RemoteApply => Some(primary.standby_via(dir, route.address()).await),
+        let standbys = match standby {
+            Standby::None => Vec::new(),
+            Standby::RemoteApply => vec![primary.standby_via(dirs.replicas, route.address()).await],
         };
-        if standby.is_some() {
+        if !standbys.is_empty() {
             let query = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' \
                 AND current_setting('synchronous_commit') = 'remote_apply'";
             eventually("the standby is synchronous", async || client.query_opt(query, &[]).await.ok()?).await;
         }
-        let system = Postgresql { server: Server::Own { primary, standby, route }, isolation };
+        let system = Postgresql { server: Server::Own { primary, standbys, route }, isolation };
         client.batch_execute(TABLE).await.map_err(failed)?;
         Ok(system)
+    }
+
+    /// Starts a primary and two standbys. A commit waits until either standby has flushed it, as with `flushed 1`.
+    pub async fn with_quorum(dirs: Dirs<'_>) -> Result<Postgresql, Failure> {
+        let primary = PostgreSql::durable(dirs.primary).await;
+        let standbys = vec![primary.standby(dirs.replicas).await, primary.standby(dirs.replicas).await];
+        let client = Postgresql::client(primary.address()).await?;
+        for statement in [
+            "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'",
+            "ALTER SYSTEM SET synchronous_commit = on",
+            "SELECT pg_reload_conf()",
+        ] {
+            client.batch_execute(statement).await.map_err(failed)?;
+        }
+        let query = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' \
+            HAVING count(*) = 2 AND current_setting('synchronous_commit') = 'on'";
+        eventually("both standbys are in the quorum", async || client.query_opt(query, &[]).await.ok()?)
+            .await;
+        client.batch_execute(TABLE).await.map_err(failed)?;
+        let route = Route::Direct(primary.address().into());
+        Ok(Postgresql {
+            server: Server::Own { primary, standbys, route },
+            isolation: Isolation::ReadCommitted,
+        })
+    }
+
+    pub(super) fn headwater(&self) -> Option<&Headwater> {
+        match &self.server {
+            Server::Headwater(headwater) => Some(headwater),
+            Server::Own { .. } => None,
+        }
     }
 
     /// Uses Headwater through its PostgreSQL endpoint, with the same statements.
@@ -92,7 +123,9 @@ impl Postgresql {
         match (&self.server, reads) {
             (Server::Headwater(headwater), Reads::Primary) => self.open(&headwater.pg()?).await,
             (Server::Own { primary, .. }, Reads::Primary) => self.open(primary.address()).await,
-            (Server::Own { standby: Some(standby), .. }, _) => self.open(standby.address()).await,
+            (Server::Own { standbys, .. }, _) if !standbys.is_empty() => {
+                self.open(standbys[0].address()).await
+            }
             _ => Err("PostgreSQL: there is no standby to read from".into()),
         }
     }

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 pub use self::error::LaunchError;
 pub use self::lease_reads::{LeaseReadTally, lease_reads};
-pub use self::local::{LocalCluster, Member};
+pub use self::local::{LocalCluster, LocalOptions, Member};
 pub use self::namespace::in_new_network;
 pub use self::node::{Node, rdma_addresses};
 pub use self::ports::free_port;

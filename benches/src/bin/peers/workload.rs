@@ -4,8 +4,17 @@ use std::time::{Duration, Instant};
 
 use benches::system::{Connection, Failure, Headwater, Reads, Stream, System};
 use futures_util::future::try_join_all;
-use headwater_harness::bench::load::{self, Kind, Measured, Schedule, Work};
+use headwater_harness::bench::load::{self, Kind, Schedule, Work};
 use headwater_harness::bench::workers::payload;
+use headwater_protocol::CommitMode;
+
+use crate::usage::{self, Outcome};
+
+/// The entry size of the large-entry workload, and the block size of its baseline.
+pub(crate) const LARGE_BYTES: usize = 64 << 10;
+
+/// The streams of the large-entry workload. No group commit has more entries, so the baseline flushes this many blocks.
+pub(crate) const LARGE_STREAMS: usize = 16;
 
 /// Does several things, each so many times of a hundred.
 struct Mix {
@@ -60,16 +69,25 @@ async fn connections(system: &System, many: usize, reads: Reads) -> Result<Vec<C
     try_join_all((0..many).map(|_| system.connect(reads))).await
 }
 
-/// Shards written at the same time, each by its one writer, over so many connections.
+/// Appends entries of `bytes` bytes to each shard serially. Truncates keep 32 to 64 entries per shard.
 pub(crate) async fn compare_and_set(
     system: &System,
     shards: usize,
     connections: usize,
+    bytes: usize,
     seconds: f64,
-) -> Result<Measured, Failure> {
+) -> Result<Outcome, Failure> {
     let connections = self::connections(system, connections, Reads::Primary).await?;
-    let stream = |i: usize| Stream::new(connections[i % connections.len()].clone(), format!("cas/{i}"), 1024);
-    Ok(load::run((0..shards).map(stream).collect(), schedule(seconds)).await)
+    let stream =
+        |i: usize| Stream::new(connections[i % connections.len()].clone(), format!("cas/{i}"), bytes);
+    Ok(usage::run(system, (0..shards).map(stream).collect(), schedule(seconds)).await)
+}
+
+/// One client's appends of 1 KiB in the given commit mode.
+pub(crate) async fn commit(system: &System, mode: CommitMode, seconds: f64) -> Result<Outcome, Failure> {
+    let System::Headwater(headwater) = system else { return Err("only Headwater has commit modes".into()) };
+    let stream = Stream::new(headwater.connect_with(mode).await?, format!("commit/{mode}"), 1024);
+    Ok(usage::run(system, vec![stream], schedule(seconds)).await)
 }
 
 /// Heads read by so many clients, each with a connection; of a hundred things that a client does, `writes` are entries written to shards of its own.
@@ -79,7 +97,7 @@ pub(crate) async fn heads(
     reads: Reads,
     writes: u64,
     seconds: f64,
-) -> Result<Measured, Failure> {
+) -> Result<Outcome, Failure> {
     let connections = connections(system, clients, reads).await?;
     let mut mixes = Vec::new();
     for (i, reader) in connections.into_iter().enumerate() {
@@ -96,7 +114,7 @@ pub(crate) async fn heads(
             turn: i as u64,
         });
     }
-    Ok(load::run(mixes, schedule(seconds)).await)
+    Ok(usage::run(system, mixes, schedule(seconds)).await)
 }
 
 /// Writes a second beside reads: as many as possible would be more beside slow reads than beside fast ones.
@@ -118,7 +136,7 @@ pub(crate) async fn beside_writes(
     beside: Beside,
     seconds: f64,
     round: String,
-) -> Result<Measured, Failure> {
+) -> Result<Outcome, Failure> {
     let writer = system.connect(Reads::Primary).await?;
     let names = |of: &str| (0..64).map(|i| format!("{of}/{round}/{i}")).collect::<Vec<_>>();
     let (read, written) = (names("read"), names("written"));
@@ -144,12 +162,13 @@ pub(crate) async fn beside_writes(
     });
     let (readers, streams) = (readers.collect::<Vec<_>>(), streams.collect::<Vec<_>>());
     let at_a_rate = Schedule { rate: Some(BESIDE_PER_S), ..schedule(seconds) };
-    let (measured, _) = tokio::join!(load::run(readers, schedule(seconds)), load::run(streams, at_a_rate));
+    let (measured, _) =
+        tokio::join!(usage::run(system, readers, schedule(seconds)), load::run(streams, at_a_rate));
     Ok(measured)
 }
 
 /// 10,000 shards of 4 KiB: 90 % compare-and-sets, 8 % scans of 10, 1 % heads, 1 % truncates, by 256 clients on 16 connections.
-pub(crate) async fn mix(system: &System, seconds: f64) -> Result<Measured, Failure> {
+pub(crate) async fn mix(system: &System, seconds: f64) -> Result<Outcome, Failure> {
     const SHARDS: usize = 10_000;
     const CLIENTS: usize = 256;
     let connections = connections(system, 16, Reads::Replica).await?;
@@ -173,7 +192,7 @@ pub(crate) async fn mix(system: &System, seconds: f64) -> Result<Measured, Failu
         })
     });
     let clients = try_join_all(fill).await?;
-    Ok(load::run(clients, schedule(seconds)).await)
+    Ok(usage::run(system, clients, schedule(seconds)).await)
 }
 
 /// How much later than its writer has the answer a reader at a replica has the entry; the median, µs. Less than 0 if he has it first.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use benches::system::{Connection, Etcd, Failure, Isolation, Postgresql, Reads, Standby, System};
+use benches::system::{Connection, Dirs, Etcd, Failure, Isolation, Postgresql, Reads, Standby, System};
 
 use crate::matrix::{Contender, Link};
 use crate::pair::Pair;
@@ -14,8 +14,9 @@ pub(crate) enum Servers {
 
 impl Servers {
     pub(crate) async fn start(dir: &Path, link: Link, host: Contender) -> Result<Servers, Failure> {
-        let postgresql =
-            |standby| Postgresql::with_delay(dir, Isolation::ReadCommitted, standby, link.added());
+        let postgresql = |standby| {
+            Postgresql::with_delay(Dirs::shared(dir), Isolation::ReadCommitted, standby, link.added())
+        };
         let peer = match host {
             Contender::Etcd => System::Etcd(Etcd::with_remote_follower(dir, link.added()).await?),
             Contender::PgPrimary => System::Postgresql(postgresql(Standby::None).await?),

@@ -20,6 +20,20 @@ pub struct LocalCluster {
     /// The RW first.
     members: Vec<Member>,
     dir: TempDir,
+    /// The ROs' files, if they are not in `dir`.
+    ro_dir: Option<TempDir>,
+}
+
+/// How a [`LocalCluster`] differs from the default one.
+#[derive(Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct LocalOptions<'a> {
+    /// Flags of every node.
+    pub flags: &'a [(&'static str, String)],
+    /// The directory of `rw-node` and `ro-node`. By default, it is that of the running program.
+    pub programs: Option<&'a Path>,
+    /// A separate parent directory for the ROs' files, such as another disk.
+    pub ro_parent: Option<&'a Path>,
 }
 
 /// A running node of a [`LocalCluster`].
@@ -45,15 +59,29 @@ impl LocalCluster {
         ros: &[(&str, &str)],
         flags: &[(&'static str, String)],
     ) -> Result<LocalCluster, LaunchError> {
-        let dir = tempfile::Builder::new().prefix(&format!("headwater-{name}-")).tempdir_in(parent);
-        let dir = dir.map_err(LaunchError::file("create a directory in", parent))?;
-        let mut cluster = LocalCluster { members: Vec::new(), dir };
+        LocalCluster::start_with(parent, name, ros, LocalOptions { flags, ..LocalOptions::default() }).await
+    }
+
+    /// Like [`LocalCluster::start_with_flags`], with all options.
+    pub async fn start_with(
+        parent: &Path,
+        name: &str,
+        ros: &[(&str, &str)],
+        options: LocalOptions<'_>,
+    ) -> Result<LocalCluster, LaunchError> {
+        let new_dir = |parent: &Path| {
+            let dir = tempfile::Builder::new().prefix(&format!("headwater-{name}-")).tempdir_in(parent);
+            dir.map_err(LaunchError::file("create a directory in", parent))
+        };
+        let (dir, ro_dir) = (new_dir(parent)?, options.ro_parent.map(new_dir).transpose()?);
+        let mut cluster = LocalCluster { members: Vec::new(), dir, ro_dir };
         let rw = Node::with_defaults("rw-node", cluster.dir.path(), "rw");
-        cluster.members.push(Member::start(rw, name, flags).await?);
+        cluster.members.push(Member::start(rw, name, options).await?);
         for (ro_name, transport) in ros {
-            let mut ro = Node::with_defaults("ro-node", cluster.dir.path(), ro_name);
+            let dir = cluster.ro_dir.as_ref().unwrap_or(&cluster.dir);
+            let mut ro = Node::with_defaults("ro-node", dir.path(), ro_name);
             ro.set("rw", cluster.rw().node.address()).set("transport", transport);
-            cluster.members.push(Member::start(ro, name, flags).await?);
+            cluster.members.push(Member::start(ro, name, options).await?);
         }
         Ok(cluster)
     }
@@ -89,12 +117,9 @@ impl Drop for LocalCluster {
 }
 
 impl Member {
-    async fn start(
-        mut node: Node,
-        cluster: &str,
-        flags: &[(&'static str, String)],
-    ) -> Result<Member, LaunchError> {
-        for (flag, value) in flags {
+    async fn start(mut node: Node, cluster: &str, options: LocalOptions<'_>) -> Result<Member, LaunchError> {
+        node.run_from(options.programs);
+        for (flag, value) in options.flags {
             node.set(flag, value);
         }
         node.set("cluster", cluster).try_spawn()?;

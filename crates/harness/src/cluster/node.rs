@@ -48,6 +48,8 @@ pub fn rdma_addresses() -> Option<(String, String)> {
 pub struct Node {
     name: String,
     program: &'static str,
+    /// The directory of `program`, if it is not this build's.
+    programs: Option<PathBuf>,
     dir: PathBuf,
     address: String,
     flags: BTreeMap<&'static str, OsString>,
@@ -113,6 +115,7 @@ impl Node {
         let mut node = Node {
             name: name.into(),
             program,
+            programs: None,
             dir: dir.into(),
             address: String::new(),
             flags: BTreeMap::new(),
@@ -199,6 +202,11 @@ impl Node {
         self
     }
 
+    /// Takes its program from `dir`, from the next start on. `None` selects this build's.
+    pub(super) fn run_from(&mut self, dir: Option<&Path>) {
+        self.programs = dir.map(Path::to_owned);
+    }
+
     /// Its data directory.
     pub fn data_dir(&self) -> PathBuf {
         PathBuf::from(&self.flags["data-dir"])
@@ -234,7 +242,10 @@ impl Node {
         let _ = fs::remove_file(self.ready_file());
         let log = File::options().create(true).append(true).mode(0o644).open(self.log_file());
         let log = log.map_err(LaunchError::file("create", &self.log_file()))?;
-        let program = find_program(self.program).ok_or(LaunchError::Missing(self.program))?;
+        let program = match &self.programs {
+            Some(dir) => dir.join(self.program),
+            None => find_program(self.program).ok_or(LaunchError::Missing(self.program))?,
+        };
         let mut command = Command::new(&program);
         if let Some(open_files) = self.open_files {
             command = Command::new("sh");
