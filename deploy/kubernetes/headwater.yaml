@@ -3,6 +3,7 @@
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
 #   kubectl apply -f deploy/kubernetes/headwater.yaml
 #
+# For RDMA, apply ../kubernetes-rdma instead.
 # The first pod bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
 # PostgreSQL clients find it with: host=headwater-0.headwater,headwater-1.headwater,headwater-2.headwater
 # port=7700 target_session_attrs=read-write
@@ -93,7 +94,8 @@ spec:
                   matchLabels: {app.kubernetes.io/name: headwater}
       containers:
         - name: node
-          image: headwater
+          # Build it with deploy/container/Containerfile, and prefix the name of your registry.
+          image: headwater:0.1.0
           # Only the first pod may bootstrap, and only if its volume, its peers and etcd know of no cluster.
           command:
             - /bin/sh

@@ -1,5 +1,6 @@
 //! The start-up logic of the files in `deploy/`, run as local processes.
 
+mod rdma_access;
 mod shipped;
 
 use headwater_protocol::{Consistency, Epoch, ShardName};

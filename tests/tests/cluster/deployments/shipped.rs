@@ -7,7 +7,7 @@ use std::process::Command;
 use headwater_tests::cluster::{Cluster, Node, free_port};
 use headwater_tests::etcd::Etcd;
 
-const KUBERNETES: &str = include_str!("../../../../deploy/kubernetes/headwater.yaml");
+pub(super) const KUBERNETES: &str = include_str!("../../../../deploy/kubernetes/headwater.yaml");
 const COMPOSE: &str = include_str!("../../../../deploy/compose/compose.yaml");
 
 pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
@@ -60,12 +60,12 @@ pub(super) fn compose() -> (Cluster, Vec<Etcd>) {
 }
 
 /// The first value of `key`.
-fn value<'a>(yaml: &'a str, key: &str) -> &'a str {
+pub(super) fn value<'a>(yaml: &'a str, key: &str) -> &'a str {
     yaml.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix(": ")).expect(key)
 }
 
 /// The lines nested under the first line `header`, without comments.
-fn block(yaml: &str, header: &str) -> String {
+pub(super) fn block(yaml: &str, header: &str) -> String {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut lines = yaml.lines().filter(|line| !line.trim().starts_with('#'));
     let outer = indent(lines.find(|line| line.trim() == header).expect(header));

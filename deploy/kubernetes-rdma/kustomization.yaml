@@ -1,0 +1,36 @@
+# The cluster of ../kubernetes/headwater.yaml, replicating over RDMA. Create its secret, set the two names marked
+# CHANGE, and then:
+#
+#   kubectl apply -k deploy/kubernetes-rdma
+#
+# Needs an RDMA device plugin and Multus; see docs/deploy.md. It has not been run on a Kubernetes cluster.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [../kubernetes]
+patches:
+  - patch: |
+      apiVersion: apps/v1
+      kind: StatefulSet
+      metadata:
+        name: headwater
+      spec:
+        template:
+          metadata:
+            annotations:
+              # CHANGE: a NetworkAttachmentDefinition (ipoib, macvlan or SR-IOV) that gives each pod an address on the
+              # RDMA device. Nodes discover it; all other traffic stays on the pod network.
+              k8s.v1.cni.cncf.io/networks: headwater-rdma
+          spec:
+            containers:
+              - name: node
+                # On lossless RoCE, add: env: [{name: HEADWATER_RDMA_TOS, value: "106"}]
+                resources:
+                  limits:
+                    # CHANGE: the resource that the device plugin advertises. It provides /dev/infiniband.
+                    rdma/hca_shared_devices_a: 1
+                # A pod cannot set its locked memory limit. IPC_LOCK lifts it, but is effective only for root; all
+                # other capabilities stay dropped. Delete this block if the container runtime has LimitMEMLOCK=infinity.
+                securityContext:
+                  runAsUser: 0
+                  runAsNonRoot: false
+                  capabilities: {add: [IPC_LOCK]}
