@@ -28,20 +28,23 @@
 //! nothing more. After that no write from the peer lands, however late the peer resumes (E3). Dropping the
 //! link destroys the queue pair.
 //!
-//! A failed host or network is detected when a posted request is not acknowledged, within half a second (two
-//! seconds on some NICs). Each side must therefore write at least every quarter of the silence that it
-//! tolerates. A stopped peer is not detected, because its memory stays readable and writable; the caller must
-//! monitor what it writes.
+//! A failed host or network is detected when a posted request is not acknowledged within the link timeout
+//! ([`Timeouts`]), so each side must write regularly. A stopped peer is not detected, because its memory stays
+//! readable and writable; the caller must monitor what it writes.
 
 mod about;
 mod cm;
 mod device;
+mod discover;
 mod establish;
 mod endpoint;
+mod events;
 mod handshake;
+mod inventory;
 mod queue;
 mod queue_pair;
 mod read;
+mod timeouts;
 
 use std::io::{ErrorKind, Read as _};
 use std::os::fd::AsFd;
@@ -58,14 +61,17 @@ use crate::export::{Export, RegionId};
 use crate::{Link, Progress, Read, Transport};
 pub use about::{Device, Gid, GidKind, Port, Unavailable};
 use cm::{Event, Id, ReadDepth};
-pub use device::{address_of, devices};
+pub use device::devices;
+pub use discover::{address_of, discover};
 use endpoint::Endpoint;
-pub use establish::{Listener, Request, Route, TOKEN_BYTES, route};
+pub use establish::{Listener, Request, Route, TOKEN_BYTES, route, route_with_tos};
 use establish::{private_data, readable, wait};
 use handshake::Remote;
+pub use inventory::{Address, Inventory};
 use queue::Queue;
 use queue_pair::{CompletionChannel, Registration};
 pub(crate) use read::ReadInFlight;
+pub use timeouts::Timeouts;
 
 /// A write that finds no room looks for it so long before it sleeps.
 const LOOK: Duration = Duration::from_micros(50);
@@ -94,12 +100,23 @@ pub fn link(
     exports: Vec<Export>,
     timeout: Duration,
 ) -> Result<Arc<dyn Link>, LinkError> {
+    link_with_lease(side, stream, exports, timeout, Duration::ZERO)
+}
+
+/// Like [`link`], whose link timeout is 600 ms, but derives that from `lease` and the device; see [`Timeouts`].
+pub fn link_with_lease(
+    side: Side,
+    stream: impl Into<Wire>,
+    exports: Vec<Export>,
+    timeout: Duration,
+    lease: Duration,
+) -> Result<Arc<dyn Link>, LinkError> {
     let (deadline, stream) = (Instant::now() + timeout, stream.into());
     let socket = stream.socket();
     socket.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let endpoint = match side {
         Side::Connecting(Route(id), token) => {
-            let endpoint = Endpoint::new(id, &exports)?;
+            let endpoint = Endpoint::new(id, &exports, lease)?;
             let depth = endpoint.limits.reads;
             endpoint
                 .id
@@ -108,7 +125,7 @@ pub fn link(
             endpoint
         }
         Side::Accepting(Request { id, depth: asked, .. }) => {
-            let endpoint = Endpoint::new(id, &exports)?;
+            let endpoint = Endpoint::new(id, &exports, lease)?;
             let depth = endpoint.limits.reads;
             let depth =
                 ReadDepth { theirs: asked.theirs.min(depth.theirs), ours: asked.ours.min(depth.ours) };
@@ -221,7 +238,8 @@ impl Shared {
         })?;
         let mut queue = self.queue.lock();
         let full = |queue: &mut Queue| !queue.has_room() && !self.closing.closed();
-        while self.room.wait_while_for(&mut queue, full, queue::OVERDUE).timed_out() {
+        let interval = queue.overdue_after;
+        while self.room.wait_while_for(&mut queue, full, interval).timed_out() {
             // Nobody else may look whether the peer is alive.
             self.done(Queue::progress, queue)?;
             queue = self.queue.lock();

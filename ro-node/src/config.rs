@@ -59,6 +59,11 @@ impl Config {
         list(&self.peers)
     }
 
+    /// Whether the setting `transport` allows RDMA.
+    pub fn allows_verbs(&self) -> bool {
+        matches!(self.transport, Choice::Auto | Choice::Verbs)
+    }
+
     /// The address in the setting `rw`.
     pub fn rw(&self) -> Option<&str> {
         self.rw.as_deref()

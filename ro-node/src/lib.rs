@@ -157,6 +157,7 @@ pub fn follow_v2(
         state: state.clone(),
         peer,
         transport: config.transport,
+        rdma_tos: host.rdma_tos(),
         read_lease,
         kept,
         archive,

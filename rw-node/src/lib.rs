@@ -53,7 +53,7 @@ pub use crate::lease::leader::{Holds, Mandate};
 use crate::membership::members::Members;
 use crate::membership::reconciler;
 use crate::replication::attach::{self, Attacher, Joining, Second};
-use crate::replication::rdma_listener::{Rdma, RdmaListener};
+use crate::replication::rdma_listener::{Rdma, RdmaListener, check_tos};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
 use crate::write::commit::{Commit, Rules};
@@ -348,8 +348,9 @@ fn welcome(
 
 /// Accepts RDMA connections and passes each to the handshake that expects its token.
 fn start_rdma_listener(host: &Host, joining: &Joining) -> Result<RdmaListener, ReignError> {
-    let joining = joining.clone();
+    let (joining, tos) = (joining.clone(), host.rdma_tos());
     let came = move |request: Request| {
+        check_tos(&request, tos);
         if let Err(error) = joining.came(Uuid::from_bytes(request.token), Second::Verbs(request)) {
             warn!(%error, "RDMA connection rejected");
         }

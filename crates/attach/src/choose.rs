@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::conversation::{by_tcp, by_unix, join};
 use crate::error::AttachError;
-use crate::probe::probe;
+use crate::probe::probe_with_tos;
 use crate::{Peer, conversation};
 
 /// How long it may take to find out whether an RDMA device leads to one address.
@@ -55,16 +55,19 @@ pub struct Attached {
 
 /// A better transport that was unavailable, but may become available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Better(Transport);
+pub struct Better {
+    transport: Transport,
+    tos: Option<u8>,
+}
 
 impl Better {
     /// Probes the transport. Takes at most a few seconds.
     pub fn is_there(self, peer: &Peer) -> bool {
-        // Without a device of its own a node asks nobody.
-        if self.0 == Transport::Verbs && verbs::devices().is_err() {
+        // A node without a device need not contact the RW.
+        if self.transport == Transport::Verbs && verbs::devices().is_err() {
             return false;
         }
-        let Ok(link) = probe(peer, self.0) else { return false };
+        let Ok(link) = probe_with_tos(peer, self.transport, self.tos) else { return false };
         futures_executor::block_on(link.read(region::PROBE, headwater_rdma::BELL_WORDS)).is_ok()
     }
 }
@@ -80,6 +83,16 @@ pub fn attach_with_formats(
     stand: Stand,
     choice: Choice,
 ) -> Result<(Attached, Formats), AttachError> {
+    attach_with_tos(peer, stand, choice, None)
+}
+
+/// Like [`attach_with_formats`], with a type of service for a verbs link and its probes.
+pub fn attach_with_tos(
+    peer: &Peer,
+    stand: Stand,
+    choice: Choice,
+    tos: Option<u8>,
+) -> Result<(Attached, Formats), AttachError> {
     let first = by_tcp(peer)?;
     let (mut why, mut better) = (Vec::new(), Vec::new());
     let wanted: &[Transport] = match choice {
@@ -91,7 +104,7 @@ pub fn attach_with_formats(
     for transport in wanted {
         let tried = match transport {
             Transport::Shm => by_shm(peer, &first.welcome, stand),
-            _ => by_verbs(peer, &first.welcome, stand, &why.join("; ")),
+            _ => by_verbs(peer, &first.welcome, stand, tos, &why.join("; ")),
         };
         match tried {
             Ok((link, log_region, welcome, formats, keeps)) => {
@@ -105,7 +118,7 @@ pub fn attach_with_formats(
             Err(not) if choice != Choice::Auto => return Err(not.into()),
             Err(not) => {
                 if !matches!(not, Not::Ever(..)) {
-                    better.push(Better(*transport));
+                    better.push(Better { transport: *transport, tos });
                 }
                 why.push(format!("no {}: {not}", name(*transport)));
             }
@@ -172,44 +185,43 @@ pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Not> {
     welcome.shm_socket.as_deref().ok_or_else(|| never("the RW does not offer it".into()))
 }
 
-fn by_verbs(peer: &Peer, welcome: &Welcome, stand: Stand, why: &str) -> Result<Up, Not> {
-    let route = route(peer, welcome)?;
+fn by_verbs(peer: &Peer, welcome: &Welcome, stand: Stand, tos: Option<u8>, why: &str) -> Result<Up, Not> {
+    let route = route(peer, welcome, tos)?;
     let mut conversation = by_tcp(peer)?;
     let (log_region, exports) = own_region(&conversation.welcome)?;
     let (token, keeps) = conversation.ask_for(attach_by(Transport::Verbs, stand, why))?;
-    let silence_max = conversation.welcome.lease() * SILENT_LEASES;
+    let lease = conversation.welcome.lease();
     let side = Side::Connecting(route, token.into_bytes());
-    let link = verbs::link(side, conversation.stream, exports, silence_max)
+    let link = verbs::link_with_lease(side, conversation.stream, exports, lease * SILENT_LEASES, lease)
         .map_err(AttachError::link(&conversation.address))?;
     Ok((link, log_region, conversation.welcome, conversation.formats, keeps))
 }
 
-/// A way to one of the RW's RDMA addresses, or why there is none.
-pub(crate) fn route(peer: &Peer, welcome: &Welcome) -> Result<Route, Not> {
+/// A route to one of the RW's RDMA addresses, or why there is none.
+pub(crate) fn route(peer: &Peer, welcome: &Welcome, tos: Option<u8>) -> Result<Route, Not> {
     let here = |why: String| Not::Here(Transport::Verbs, why);
-    verbs::devices().map_err(|unavailable| here(unavailable.to_string()))?;
-    let from = peer.rdma_address().map_err(here)?;
-    let mut not = here(format!("the RW offers no RDMA address: {}", welcome.no_verbs));
+    let inventory = verbs::discover().map_err(|unavailable| here(unavailable.to_string()))?;
+    let device = peer.rdma_device().map_err(here)?;
+    // The address by which this node knows the RW indicates the network that the operator meant.
+    let preferred = peer.rw.parse().map(|rw: SocketAddr| rw.ip()).ok();
+    let routes = inventory.routes(device, &welcome.verbs, preferred);
+    let routes = routes.map_err(|unavailable| here(unavailable.to_string()))?;
+    let mut not = here(match welcome.verbs.first() {
+        None => format!("the RW offers no RDMA address: {}", welcome.no_verbs),
+        Some(offered) => format!("this node has no RDMA address of the same IP version as {}", offered.ip()),
+    });
     let deadline = Instant::now() + ROUTES_MAX;
-    for to in in_order(&welcome.verbs, &peer.rw) {
+    for (to, from) in routes {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
         }
-        match verbs::route(to, from, ROUTE_MAX.min(left)) {
+        match verbs::route_with_tos(to, from, tos, ROUTE_MAX.min(left)) {
             Ok(route) => return Ok(route),
             Err(error) => not = AttachError::link(&to.to_string())(error).into(),
         }
     }
     Err(not)
-}
-
-/// First the address that the RW is known by, as it is the one that was meant to be used.
-fn in_order(addresses: &[SocketAddr], rw: &str) -> Vec<SocketAddr> {
-    let meant = rw.parse().map(|rw: SocketAddr| rw.ip()).ok();
-    let mut addresses = addresses.to_vec();
-    addresses.sort_by_key(|address| Some(address.ip()) != meant);
-    addresses
 }
 
 fn name(transport: Transport) -> &'static str {

@@ -11,15 +11,12 @@ mod choose;
 mod probe;
 
 pub use checkpoint::{Partial, discard, fetch_checkpoint, look};
-pub use choose::{Attached, Better, Choice, attach, attach_with_formats, layout};
+pub use choose::{Attached, Better, Choice, attach, attach_with_formats, attach_with_tos, layout};
 pub use error::AttachError;
-pub use probe::probe;
-
-use std::net::IpAddr;
+pub use probe::{probe, probe_with_tos};
 
 use headwater_protocol::Epoch;
 use headwater_protocol::replication::Hello;
-use headwater_rdma::verbs;
 use headwater_security::Identity;
 
 /// The RW to connect to, and this node's identity and options.
@@ -38,15 +35,12 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The address of the RDMA device to use, if one was given.
-    fn rdma_address(&self) -> Result<Option<IpAddr>, String> {
+    /// The name or address of the RDMA device to use, if one was given.
+    fn rdma_device(&self) -> Result<Option<&str>, String> {
         match &*self.rdma {
             "auto" => Ok(None),
             "off" => Err("RDMA is disabled on this node (rdma = off)".into()),
-            device => {
-                let address = device.parse().or_else(|_| verbs::address_of(device));
-                address.map(Some).map_err(|unavailable| unavailable.to_string())
-            }
+            device => Ok(Some(device)),
         }
     }
 }

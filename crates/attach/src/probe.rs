@@ -12,6 +12,15 @@ use crate::error::AttachError;
 /// Opens a test link to the RW over exactly `transport`. It exposes only the read-only region
 /// [`PROBE`](headwater_protocol::regions::region::PROBE), and the RW closes it after a few seconds.
 pub fn probe(peer: &Peer, transport: Transport) -> Result<Arc<dyn Link>, AttachError> {
+    probe_with_tos(peer, transport, None)
+}
+
+/// Like [`probe`], with a type of service for a verbs link.
+pub fn probe_with_tos(
+    peer: &Peer,
+    transport: Transport,
+    tos: Option<u8>,
+) -> Result<Arc<dyn Link>, AttachError> {
     let mut first = by_tcp(peer)?;
     let ask = ToRw::Probe { transport };
     match transport {
@@ -22,9 +31,10 @@ pub fn probe(peer: &Peer, transport: Transport) -> Result<Arc<dyn Link>, AttachE
             shm::link(conversation.stream, Vec::new(), STEP_MAX).map_err(AttachError::link(socket))
         }
         Transport::Verbs => {
-            let route = route(peer, &first.welcome)?;
+            let route = route(peer, &first.welcome, tos)?;
             let (token, _) = first.ask_for(ask)?;
-            verbs::link(Side::Connecting(route, token.into_bytes()), first.stream, Vec::new(), STEP_MAX)
+            let side = Side::Connecting(route, token.into_bytes());
+            verbs::link_with_lease(side, first.stream, Vec::new(), STEP_MAX, first.welcome.lease())
                 .map_err(AttachError::link(&first.address))
         }
         Transport::Tcp => {

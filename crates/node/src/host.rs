@@ -56,6 +56,7 @@ pub struct Host {
     /// The uptime.
     pub timer: Timer,
     memory: Memory,
+    rdma_tos: Option<u8>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -110,6 +111,7 @@ impl Host {
                 stop,
                 timer,
                 memory: Memory::default(),
+                rdma_tos: None,
                 listen,
                 held_port: Mutex::default(),
             },
@@ -126,6 +128,16 @@ impl Host {
     /// Sets the memory budget, for the listeners and roles that start later.
     pub fn set_memory(&mut self, memory: Memory) {
         self.memory = memory;
+    }
+
+    /// The type of service of RDMA links. `None` leaves it to the system.
+    pub fn rdma_tos(&self) -> Option<u8> {
+        self.rdma_tos
+    }
+
+    /// Sets the type of service of RDMA links, for the roles that start later.
+    pub fn set_rdma_tos(&mut self, tos: Option<u8>) {
+        self.rdma_tos = tos;
     }
 
     /// Removes a stale ready file. Call it only after the data directory is locked.

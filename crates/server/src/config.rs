@@ -9,7 +9,7 @@ use std::time::Duration;
 use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
 use headwater_node::memory::Quota;
-use headwater_settings::{Given, de, switch};
+use headwater_settings::{Given, de, number, switch};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -25,6 +25,8 @@ pub(crate) struct Config {
     #[serde(flatten)]
     pub(crate) ro: headwater_ro_node::Config,
     pub(crate) memory_quota: Quota,
+    #[serde(deserialize_with = "rdma_tos")]
+    pub(crate) rdma_tos: Option<u8>,
     #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -47,6 +49,18 @@ fn etcd_file<'de, D: Deserializer<'de>>(input: D) -> Result<Option<PathBuf>, D::
         .map_or(Ok(None), |path| de::file(serde_json::Value::from(path)).map_err(Error::custom))
 }
 
+fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
+    let tos = de::optional(input, |text| {
+        if text.trim().eq_ignore_ascii_case("auto") {
+            return Ok(None);
+        }
+        let tos = number(text).ok().and_then(|tos| u8::try_from(tos).ok());
+        tos.map(Some)
+            .ok_or_else(|| Error::custom("expected auto or a number from 0 to 255, such as 104 for DSCP 26"))
+    });
+    Ok(tos?.flatten())
+}
+
 const ALL_SETTINGS: &[&[Setting]] = &[
     &Common::SETTINGS,
     &headwater_rw_node::Config::SETTINGS,
@@ -57,7 +71,12 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 8] = [
+    const SETTINGS: [Setting; 9] = [
+        Setting(
+            "rdma_tos",
+            "0..255|auto",
+            "Type of service of RDMA links (4 x DSCP + ECN), the same on all nodes; selects the lossless traffic class on RoCE [default: auto, the system's]",
+        ),
         Setting(
             "memory_quota",
             "SIZE|auto|off",
@@ -107,6 +126,7 @@ impl Config {
             rw: Default::default(),
             ro: Default::default(),
             memory_quota: Quota::Auto,
+            rdma_tos: None,
             etcd: String::new(),
             etcd_ttl: DEFAULT_TTL,
             etcd_user: None,
@@ -148,7 +168,23 @@ impl Config {
                     .into(),
             ));
         }
+        if let Some(why) = self.rdma_tos.and(self.why_no_rdma()) {
+            return Err(ConfigError(format!("rdma_tos: has no effect, because {why}")));
+        }
         self.rw.validate()
+    }
+
+    /// Why this node never opens an RDMA link, if its settings say so.
+    fn why_no_rdma(&self) -> Option<&'static str> {
+        let Common { rdma, tls_cert, tls_ca, .. } = &self.common;
+        match &**rdma {
+            "off" => Some("`rdma` is off"),
+            "auto" if tls_cert.is_some() || tls_ca.is_some() => {
+                Some("TLS disables RDMA unless `rdma` names a device")
+            }
+            _ if !self.ro.allows_verbs() => Some("`transport` excludes verbs"),
+            _ => None,
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Descriptions of RDMA devices, for diagnostics and for resolving a device's name to an address.
+//! Descriptions of RDMA devices.
 
 use std::fmt;
 use std::io;
@@ -48,12 +48,13 @@ pub enum GidKind {
     InfiniBand,
     /// Ethernet frames, which are not routable.
     RoceV1,
-    /// UDP packets, which rdma_cm uses.
+    /// UDP packets, which rdma_cm prefers.
     RoceV2,
 }
 
 impl Gid {
-    /// The corresponding IP address, for a RoCE v2 GID.
+    /// The corresponding IP address, for a RoCE v2 GID. [`discover`](super::discover) finds the addresses of
+    /// every kind of port.
     pub fn ip(&self) -> Option<IpAddr> {
         (self.kind == GidKind::RoceV2).then(|| Ipv6Addr::from(self.bytes).to_canonical())
     }
@@ -95,8 +96,8 @@ pub enum Unavailable {
     NoSuchDevice(String),
     /// The device has no address that rdma_cm can use: assign one to its network interface.
     #[error(
-        "the RDMA device {0} has no usable IP address among its GIDs: specify an address instead of the \
-         device name"
+        "the RDMA device {0} has no usable IP address: assign one to its network interface (on InfiniBand, \
+         to its IPoIB interface)"
     )]
     NoAddress(String),
     /// A device could not be listed, opened or queried.

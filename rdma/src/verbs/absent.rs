@@ -1,6 +1,8 @@
 //! A stub of the verbs transport, for builds without the feature `verbs`. It reports RDMA as unavailable.
 
 mod about;
+mod inventory;
+mod timeouts;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -8,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use about::{Device, Gid, GidKind, Port, Unavailable};
+pub use inventory::{Address, Inventory};
+pub use timeouts::Timeouts;
 
 use headwater_security::Wire;
 
@@ -59,6 +63,39 @@ pub fn link(side: Side, _: impl Into<Wire>, _: Vec<Export>, _: Duration) -> Resu
     match side {
         Side::Connecting(Route(none), _) => match none {},
         Side::Accepting(Request { _none: none, .. }) => match none {},
+    }
+}
+
+/// [`Unavailable::NotBuilt`].
+pub fn discover() -> Result<Inventory, Unavailable> {
+    Err(Unavailable::NotBuilt)
+}
+
+/// [`Unavailable::NotBuilt`].
+pub fn route_with_tos(
+    _: SocketAddr,
+    _: Option<IpAddr>,
+    _: Option<u8>,
+    _: Duration,
+) -> Result<Route, LinkError> {
+    Err(not_built())
+}
+
+/// Cannot be called in this build.
+pub fn link_with_lease(
+    side: Side,
+    stream: impl Into<Wire>,
+    exports: Vec<Export>,
+    timeout: Duration,
+    _: Duration,
+) -> Result<Arc<dyn Link>, LinkError> {
+    link(side, stream, exports, timeout)
+}
+
+impl Request {
+    /// Cannot be called in this build.
+    pub fn type_of_service(&self) -> Option<u8> {
+        match self._none {}
     }
 }
 

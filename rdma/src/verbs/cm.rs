@@ -13,11 +13,14 @@ use rdma_sys::*;
 use rustix::fs::OFlags;
 use socket2::SockAddr;
 
+use super::timeouts::RETRIES;
+
 /// Bytes of private data that a request for a connection carries at most, over InfiniBand as over Ethernet.
 pub(super) const PRIVATE_BYTES: usize = 56;
 
-/// `enum { RDMA_OPTION_ID }` and `enum { RDMA_OPTION_ID_ACK_TIMEOUT }` of rdma_cma.h, which the bindings leave out.
+/// Options of rdma_cma.h, which the bindings leave out.
 const OPTION_ID: i32 = 0;
+const OPTION_ID_TOS: i32 = 0;
 const OPTION_ID_ACK_TIMEOUT: i32 = 3;
 
 /// Where events come.
@@ -67,6 +70,8 @@ pub(super) enum Event {
     Disconnected,
     /// The device is going away.
     DeviceRemoved,
+    /// A bond has failed over, so the address may belong to another device now.
+    AddressChanged,
     /// What was asked for did not come to be.
     Failed(io::Error),
     /// Nothing of interest.
@@ -130,6 +135,12 @@ impl Id {
         NonNull::new(context).ok_or_else(|| rustix::io::Errno::NODEV.into())
     }
 
+    /// The number of the device port it is bound to, or 0.
+    pub(super) fn port(&self) -> u8 {
+        // SAFETY: the id is alive, and the field is set together with the context.
+        unsafe { (*self.id.as_ptr()).port_num }
+    }
+
     pub(super) fn bind(&self, address: SocketAddr) -> io::Result<()> {
         let address = SockAddr::from(address);
         // SAFETY: the library only reads the address, of whose family's size it is.
@@ -176,18 +187,29 @@ impl Id {
         check(unsafe { rdma_resolve_route(self.as_ptr(), millis(timeout)) })
     }
 
-    /// How long an acknowledgement may take until the NIC sends again: 4.096 µs · 2^`exponent`. To be set before connecting.
-    pub(super) fn set_ack_timeout(&self, mut exponent: u8) -> io::Result<()> {
-        // SAFETY: the option's value is one byte.
+    /// Sets the time until the NIC retransmits to 4.096 µs · 2^`exponent`. Call it before connecting.
+    pub(super) fn set_ack_timeout(&self, exponent: u8) -> io::Result<()> {
+        self.set_option(OPTION_ID_ACK_TIMEOUT, exponent)
+    }
+
+    /// Sets the type of service. The kernel reads it only when it resolves the route.
+    pub(super) fn set_tos(&self, tos: u8) -> io::Result<()> {
+        self.set_option(OPTION_ID_TOS, tos)
+    }
+
+    fn set_option(&self, option: i32, mut value: u8) -> io::Result<()> {
+        // SAFETY: the id is alive, and the value has the given length.
         check(unsafe {
-            rdma_set_option(
-                self.as_ptr(),
-                OPTION_ID,
-                OPTION_ID_ACK_TIMEOUT,
-                ptr::from_mut(&mut exponent).cast(),
-                1,
-            )
+            rdma_set_option(self.as_ptr(), OPTION_ID, option, ptr::from_mut(&mut value).cast(), 1)
         })
+    }
+
+    /// The traffic class of the path, once there is one.
+    pub(super) fn traffic_class(&self) -> Option<u8> {
+        // SAFETY: the id is alive, and its route is set before the event that announces it.
+        let path = unsafe { (*self.as_ptr()).route.path_rec };
+        // SAFETY: null, or a path that the id owns.
+        unsafe { path.as_ref() }.map(|path| path.traffic_class)
     }
 
     /// Asks the peer for a connection; the outcome is an event.
@@ -246,6 +268,7 @@ impl Id {
             RDMA_CM_EVENT_ESTABLISHED => Event::Established,
             RDMA_CM_EVENT_DISCONNECTED => Event::Disconnected,
             RDMA_CM_EVENT_DEVICE_REMOVAL => Event::DeviceRemoved,
+            RDMA_CM_EVENT_ADDR_CHANGE => Event::AddressChanged,
             RDMA_CM_EVENT_REJECTED => Event::Failed(io::ErrorKind::ConnectionRefused.into()),
             RDMA_CM_EVENT_ADDR_ERROR
             | RDMA_CM_EVENT_ROUTE_ERROR
@@ -302,8 +325,7 @@ fn parameters(private: &[u8], depth: ReadDepth) -> rdma_conn_param {
         responder_resources: depth.theirs,
         initiator_depth: depth.ours,
         flow_control: 1,
-        // Not 7, the most: some take that for "for ever" (soft-RoCE in Linux 6.1).
-        retry_count: 6,
+        retry_count: RETRIES,
         // A ring is posted only where the peer has a receive for it: one that finds none is a fault of ours.
         rnr_retry_count: 0,
         srq: 0,

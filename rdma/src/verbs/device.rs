@@ -1,13 +1,14 @@
-//! RDMA device discovery.
+//! What libibverbs reports about devices: their list, attributes and asynchronous events.
 #![allow(unsafe_code)]
 
 use std::ffi::CStr;
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::ptr::NonNull;
 
 use rdma_sys::*;
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::about::{Device, Gid, GidKind, Port, Unavailable};
@@ -35,21 +36,146 @@ pub fn devices() -> Result<Vec<Device>, Unavailable> {
     }
 }
 
-/// An address of an active port of the device `name`, for rdma_cm. Prefers IPv4, and skips link-local IPv6
-/// addresses.
+/// The name of the device to which `id` is bound.
+pub(super) fn bound_device(id: &Id) -> io::Result<String> {
+    // SAFETY: the context is open as long as the id lives, and the field does not change.
+    let device = unsafe { (*id.context()?.as_ptr()).device };
+    // SAFETY: an open context keeps its device alive.
+    Ok(unsafe { name_of(device) })
+}
+
+/// Whether `id` is bound to an InfiniBand port.
+pub(super) fn is_infiniband(id: &Id) -> io::Result<bool> {
+    // SAFETY: the context is open as long as the id lives.
+    let port = unsafe { query_port(id.context()?, id.port()) }?;
+    Ok(port.link_layer != IBV_LINK_LAYER_ETHERNET)
+}
+
+/// The `local_ca_ack_delay` of the device to which `id` is bound.
+pub(super) fn ack_delay(id: &Id) -> io::Result<u8> {
+    // SAFETY: the context is open as long as the id lives.
+    Ok(unsafe { query_device(id.context()?) }?.local_ca_ack_delay)
+}
+
+/// # Safety
 ///
-/// Errors: [`Unavailable`].
-pub fn address_of(name: &str) -> Result<IpAddr, Unavailable> {
-    let device = devices()?
-        .into_iter()
-        .find(|device| device.name == name)
-        .ok_or_else(|| Unavailable::NoSuchDevice(name.into()))?;
-    let gids = device.ports.iter().filter(|port| port.active).flat_map(|port| &port.gids);
-    let addresses = gids.filter_map(Gid::ip).filter(|ip| match ip {
-        IpAddr::V4(_) => true,
-        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
-    });
-    addresses.min_by_key(IpAddr::is_ipv6).ok_or_else(|| Unavailable::NoAddress(name.into()))
+/// `device` must be alive.
+unsafe fn name_of(device: *mut ibv_device) -> String {
+    // SAFETY: the caller's guarantee.
+    let name = unsafe { ibv_get_device_name(device) };
+    // SAFETY: the name lives as long as the device, and ends with a 0.
+    unsafe { CStr::from_ptr(name) }.to_string_lossy().into_owned()
+}
+
+/// # Safety
+///
+/// `context` must be open.
+unsafe fn query_device(context: NonNull<ibv_context>) -> io::Result<ibv_device_attr> {
+    let mut about = MaybeUninit::<ibv_device_attr>::zeroed();
+    // SAFETY: the context is open, and `about` has room for the result.
+    answered(unsafe { ibv_query_device(context.as_ptr(), about.as_mut_ptr()) })?;
+    // SAFETY: zero is valid for every field that the library did not set.
+    Ok(unsafe { about.assume_init() })
+}
+
+/// # Safety
+///
+/// `context` must be open.
+unsafe fn query_port(context: NonNull<ibv_context>, number: u8) -> io::Result<ibv_port_attr> {
+    let mut about = MaybeUninit::<ibv_port_attr>::zeroed();
+    // SAFETY: the context is open, and `about` has room for the result.
+    answered(unsafe { ibv_query_port(context.as_ptr(), number, about.as_mut_ptr()) })?;
+    // SAFETY: zero is valid for every field that the library did not set.
+    Ok(unsafe { about.assume_init() })
+}
+
+/// An asynchronous event of a device.
+pub(super) enum AsyncEvent {
+    PortDown(u32),
+    PortUp(u32),
+    /// The port, and what changed.
+    PortChanged(u32, &'static str),
+    /// The queue pair's number, and the cause.
+    QueuePairFailed(u32, &'static str),
+    CompletionQueueFailed,
+    DeviceFailed,
+    /// Its `ibv_event_type`.
+    Other(u32),
+}
+
+/// The asynchronous events of the device to which an id is bound. Readable when there is one.
+pub(super) struct AsyncEvents {
+    id: Id,
+    fd: RawFd,
+}
+
+impl AsyncEvents {
+    pub(super) fn new(id: Id) -> io::Result<AsyncEvents> {
+        // SAFETY: the context is open as long as the id lives, and the field does not change.
+        let fd = unsafe { (*id.context()?.as_ptr()).async_fd };
+        let events = AsyncEvents { id, fd };
+        // Destroying a queue pair withdraws its unread events, so a read may find none after a poll did.
+        rustix::fs::fcntl_setfl(&events, OFlags::NONBLOCK)?;
+        Ok(events)
+    }
+
+    pub(super) fn id(&self) -> &Id {
+        &self.id
+    }
+
+    /// The next event, if there is one.
+    ///
+    /// Destroying a queue pair or completion queue blocks until its events are acknowledged. So this
+    /// acknowledges each before it returns, and takes no lock meanwhile.
+    pub(super) fn take(&self) -> io::Result<Option<AsyncEvent>> {
+        use AsyncEvent::*;
+        use ibv_event_type::*;
+
+        let mut event = MaybeUninit::<ibv_async_event>::zeroed();
+        let event = event.as_mut_ptr();
+        // SAFETY: the context is open as long as the id lives, and `event` has room for the result.
+        match check(unsafe { ibv_get_async_event(self.id.context()?.as_ptr(), event) }) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+            other => other?,
+        }
+        // SAFETY: `event` points to a whole struct.
+        let kind = unsafe { &raw const (*event).event_type };
+        // SAFETY: a C enum. It is read as a number, because a newer kernel may report a value that Rust's lacks.
+        let kind = unsafe { kind.cast::<u32>().read() };
+        // SAFETY: the union is initialized, and any bits are a valid number or pointer.
+        let port = unsafe { (*event).element.port_num } as u32;
+        // SAFETY: the same.
+        let pair = unsafe { (*event).element.qp };
+        // SAFETY: called only for the events of a queue pair, which is not freed before they are acknowledged.
+        let failed = |why| QueuePairFailed(unsafe { (*pair).qp_num }, why);
+        let is = |known: ibv_event_type| kind == known as u32;
+        let taken = match () {
+            () if is(IBV_EVENT_PORT_ERR) => PortDown(port),
+            () if is(IBV_EVENT_PORT_ACTIVE) => PortUp(port),
+            () if is(IBV_EVENT_GID_CHANGE) => PortChanged(port, "GID table"),
+            () if is(IBV_EVENT_LID_CHANGE) => PortChanged(port, "LID"),
+            () if is(IBV_EVENT_PKEY_CHANGE) => PortChanged(port, "partition keys"),
+            () if is(IBV_EVENT_SM_CHANGE) || is(IBV_EVENT_CLIENT_REREGISTER) => {
+                PortChanged(port, "subnet manager")
+            }
+            () if is(IBV_EVENT_QP_FATAL) => failed("fatal error"),
+            () if is(IBV_EVENT_QP_REQ_ERR) => failed("invalid request from the peer"),
+            () if is(IBV_EVENT_QP_ACCESS_ERR) => failed("access violation by the peer"),
+            () if is(IBV_EVENT_CQ_ERR) => CompletionQueueFailed,
+            () if is(IBV_EVENT_DEVICE_FATAL) => DeviceFailed,
+            () => Other(kind),
+        };
+        // SAFETY: the library filled it in; it is acknowledged once and not read afterwards.
+        unsafe { ibv_ack_async_event(event) };
+        Ok(Some(taken))
+    }
+}
+
+impl AsFd for AsyncEvents {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: the descriptor is open as long as the context, which the id keeps open.
+        unsafe { BorrowedFd::borrow_raw(self.fd) }
+    }
 }
 
 /// The library's list of devices.
@@ -77,10 +203,8 @@ impl List {
         let entry = unsafe { self.first.as_ptr().add(i) };
         // SAFETY: the list is alive and has so many entries.
         let device = unsafe { *entry };
-        // SAFETY: a device of the list is alive.
-        let name = unsafe { ibv_get_device_name(device) };
-        // SAFETY: the device's name, alive as it is, ended by a 0.
-        let name = unsafe { CStr::from_ptr(name) }.to_string_lossy().into_owned();
+        // SAFETY: the list keeps its devices alive.
+        let name = unsafe { name_of(device) };
         let failed = |doing| {
             let device = name.clone();
             move |source| Unavailable::Device { doing, device, source }
@@ -108,19 +232,13 @@ struct Context(NonNull<ibv_context>);
 impl Context {
     /// How many ports it has.
     fn ports(&self) -> io::Result<u8> {
-        let mut about = MaybeUninit::<ibv_device_attr>::zeroed();
-        // SAFETY: the device is open; there is room for the answer.
-        answered(unsafe { ibv_query_device(self.0.as_ptr(), about.as_mut_ptr()) })?;
-        // SAFETY: the number was filled in.
-        Ok(unsafe { (*about.as_ptr()).phys_port_cnt })
+        // SAFETY: the context is open.
+        Ok(unsafe { query_device(self.0) }?.phys_port_cnt)
     }
 
     fn port(&self, number: u8) -> io::Result<Port> {
-        let mut about = MaybeUninit::<ibv_port_attr>::zeroed();
-        // SAFETY: the device is open; there is room for the answer.
-        answered(unsafe { ibv_query_port(self.0.as_ptr(), number, about.as_mut_ptr()) })?;
-        // SAFETY: all of it are numbers, zero at least.
-        let about = unsafe { about.assume_init() };
+        // SAFETY: the context is open.
+        let about = unsafe { query_port(self.0, number) }?;
         let mut gids = Vec::new();
         for index in 0..about.gid_tbl_len.max(0) as u32 {
             let mut entry = MaybeUninit::<ibv_gid_entry>::zeroed();

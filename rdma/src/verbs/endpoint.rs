@@ -2,19 +2,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
 use super::cm::Id;
+use super::device::ack_delay;
+use super::events;
 use super::queue::{LANDING_WORDS, Parts, RECEIVES, SEND_DEPTH, STAGING_WORDS};
 use super::queue_pair::{CompletionChannel, CompletionQueue, Domain, Limits, QueuePair, Registration, Right};
+use super::timeouts::Timeouts;
 use crate::error::LinkError;
 use crate::export::{Access, Export};
 use crate::region::{Region, RegionError};
-
-/// A NIC that gets no acknowledgement sends again after 4.096 µs · 2^this, seven times in all: 67 ms and half a second, up to four times as
-/// long where a NIC takes the liberty that it has.
-const ACK_TIMEOUT_EXPONENT: u8 = 14;
 
 /// One side of a connection to be. Its receives are posted: whatever the peer sends first finds one.
 pub(super) struct Endpoint {
@@ -28,9 +28,14 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// Makes one on the device of `id`, which has an address but is not connected.
-    pub(super) fn new(id: Id, exports: &[Export]) -> Result<Endpoint, LinkError> {
+    pub(super) fn new(id: Id, exports: &[Export], lease: Duration) -> Result<Endpoint, LinkError> {
         let making = |doing| LinkError::io::<io::Error>(doing);
-        id.set_ack_timeout(ACK_TIMEOUT_EXPONENT).map_err(making("set the RDMA acknowledgement timeout"))?;
+        if let Err(error) = events::monitor(&id) {
+            tracing::warn!(%error, "cannot read the RDMA device's events");
+        }
+        let timeouts = Timeouts::new(lease, ack_delay(&id).map_err(making("query the RDMA device"))?);
+        tracing::debug!(?timeouts, "RDMA timeouts chosen");
+        id.set_ack_timeout(timeouts.ack_exponent).map_err(making("set the RDMA acknowledgement timeout"))?;
         let id = Arc::new(id);
         let domain = Domain::new(id.clone()).map_err(making("allocate a protection domain"))?;
         let domain = Arc::new(domain);
@@ -61,7 +66,7 @@ impl Endpoint {
         let pair = QueuePair::new(&domain, &sends, &receives, SEND_DEPTH, RECEIVES)
             .map_err(making("create a queue pair"))?;
         pair.post_receives(RECEIVES as usize).map_err(making("post receives"))?;
-        let parts = Parts { pair, sends, receives, staging, landing };
+        let parts = Parts { pair, sends, receives, staging, landing, overdue_after: timeouts.link / 2 };
         Ok(Endpoint { id, channel, registered, parts, limits })
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, poll};
 
 use super::cm::{Event, Id, Incoming, PRIVATE_BYTES, ReadDepth};
+use super::device::is_infiniband;
 use crate::announce::MAGIC;
 use crate::error::{LinkError, Why};
 
@@ -71,7 +72,8 @@ impl Listener {
     /// Waits for the next connection request, or returns `None` once [`stop`](Listener::stop) has been
     /// called. Rejects requests of other protocols, and any beyond 16 pending ones.
     ///
-    /// Errors: [`LinkError::Io`], or [`LinkError::Closed`] if the device was removed. Both are permanent.
+    /// Errors: [`LinkError::Io`], also after a bond's failover, or [`LinkError::Closed`] if the device was
+    /// removed. Both are permanent: bind a new listener.
     pub fn accept(&self) -> Result<Option<Request>, LinkError> {
         loop {
             let mut fds = [readable(&self.id), readable(&self.stopped)];
@@ -98,6 +100,10 @@ impl Listener {
                 Some(Event::Failed(error)) => tracing::warn!(%error, "cannot accept an RDMA connection"),
                 Some(Event::DeviceRemoved) => {
                     return Err(LinkError::Closed { why: Why::DeviceRemoved });
+                }
+                Some(Event::AddressChanged) => {
+                    let moved = io::Error::other("the address has moved to another port of its bond");
+                    return Err(LinkError::io("wait for RDMA connections")(moved));
                 }
                 _ => {}
             }
@@ -139,6 +145,14 @@ pub struct Request {
     undecided: Undecided,
 }
 
+impl Request {
+    /// The type of service that the peer chose, which applies in both directions. `None` on InfiniBand, where
+    /// the request carries only the subnet manager's translation of it.
+    pub fn type_of_service(&self) -> Option<u8> {
+        self.id.traffic_class().filter(|_| matches!(is_infiniband(&self.id), Ok(false)))
+    }
+}
+
 /// A resolved route to a peer. [`link`](super::link) turns it into a connection.
 pub struct Route(pub(super) Id);
 
@@ -146,21 +160,43 @@ pub struct Route(pub(super) Id);
 ///
 /// Errors: [`LinkError::Io`] if no device reaches the address, or it does not respond.
 pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<Route, LinkError> {
+    route_with_tos(to, from, None, timeout)
+}
+
+/// Like [`route`], with a type of service instead of the system's default.
+///
+/// The connection request carries the resolved path, and the listener's side sends on its reverse. So `tos`
+/// applies in both directions, and a listener has none of its own.
+///
+/// Errors: also [`LinkError::Io`] for a `tos` on InfiniBand with IPv6, which the kernel would ignore.
+pub fn route_with_tos(
+    to: SocketAddr,
+    from: Option<IpAddr>,
+    tos: Option<u8>,
+    timeout: Duration,
+) -> Result<Route, LinkError> {
     let deadline = Instant::now() + timeout;
     loop {
-        match resolve(to, from, deadline) {
+        match resolve(to, from, tos, deadline) {
             Err(Why::Io(error)) if error.kind() == ErrorKind::TimedOut && Instant::now() < deadline => {}
             resolved => return resolved.map_err(named("resolve an RDMA route to the peer")),
         }
     }
 }
 
-/// One try of the kernel's.
-fn resolve(to: SocketAddr, from: Option<IpAddr>, deadline: Instant) -> Result<Route, Why> {
+/// Makes one attempt.
+fn resolve(to: SocketAddr, from: Option<IpAddr>, tos: Option<u8>, deadline: Instant) -> Result<Route, Why> {
     let id = Id::new().map_err(Why::io)?;
     let from = from.map(|ip| SocketAddr::new(ip, 0));
     id.resolve_address(to, from, RESOLVE_TRY).map_err(Why::io)?;
     await_event(&id, None, deadline, |event| matches!(event, Event::AddressResolved))?;
+    if let Some(tos) = tos {
+        if to.is_ipv6() && is_infiniband(&id).map_err(Why::io)? {
+            let why = "a type of service on InfiniBand needs IPv4 addresses";
+            return Err(Why::io(io::Error::new(ErrorKind::Unsupported, why)));
+        }
+        id.set_tos(tos).map_err(Why::io)?;
+    }
     id.resolve_route(RESOLVE_TRY).map_err(Why::io)?;
     await_event(&id, None, deadline, |event| matches!(event, Event::RouteResolved))?;
     Ok(Route(id))

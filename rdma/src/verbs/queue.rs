@@ -5,7 +5,7 @@
 //!   request is in flight. A completion implies that all earlier requests have completed. A full queue or
 //!   staging memory thus always contains a signaled request, and neither is overrun.
 //! - A NIC gives up on an unresponsive peer after a number of retries. soft-RoCE does not count them while
-//!   more is posted, so posting also checks the age of the oldest signaled request ([`OVERDUE`]).
+//!   more is posted, so posting also checks the age of the oldest signaled request ([`Queue::overdue_after`]).
 //! - A doorbell consumes a receive at the peer. Each side posts [`RECEIVES`], and a doorbell takes one of
 //!   [`RINGS_MAX`] *credits*. The peer returns credits with the same kind of message, once it has consumed
 //!   and reposted half of them. Without a credit, a doorbell is *owed*, once per region, and is posted when
@@ -33,10 +33,6 @@ pub(super) const SEND_DEPTH: u32 = 256;
 /// Of these, kept free of writes: for reads, rings and credits, which must not wait behind a bulk of writes.
 const RESERVED: u64 = 64;
 const SIGNAL_EVERY: u64 = 32;
-
-/// A request that has not ended after this long is looked at again after as long; then the peer is taken for dead. Twice, because a first
-/// look may come after a standstill of this host's, when the answer is still to be taken.
-pub(super) const OVERDUE: Duration = Duration::from_millis(300);
 
 /// A queue pair put out of service is waited for so long.
 const FLUSH_MAX: Duration = Duration::from_millis(100);
@@ -95,6 +91,9 @@ pub(super) struct Queue {
     /// The signaled requests that have not ended, oldest first.
     signaled: VecDeque<Signaled>,
 
+    /// Half the link timeout. A request older than this is checked again after the same time, and only then
+    /// is the peer considered dead: the first check may follow a stall of this host.
+    pub(super) overdue_after: Duration,
     /// A signaled request that was found overdue, and when.
     overdue: Option<(u64, Instant)>,
 
@@ -143,12 +142,13 @@ pub(super) struct Parts {
     pub(super) receives: Arc<CompletionQueue>,
     pub(super) staging: Registration,
     pub(super) landing: Registration,
+    pub(super) overdue_after: Duration,
 }
 
 impl Queue {
     /// The queue of a connection that is made, on a device that can so much. Its receives are posted.
     pub(super) fn new(parts: Parts) -> io::Result<Queue> {
-        let Parts { pair, sends, receives, staging, landing } = parts;
+        let Parts { pair, sends, receives, staging, landing, overdue_after } = parts;
         let reads = pair.read_depth()?.min(usize::from(READS_POSTED_MAX));
         Ok(Queue {
             pair: Some(pair),
@@ -165,6 +165,7 @@ impl Queue {
             staged_signaled_at: 0,
             released: 0,
             signaled: VecDeque::new(),
+            overdue_after,
             overdue: None,
             credits: RINGS_MAX,
             owed: 0,
@@ -365,9 +366,9 @@ impl Queue {
     fn look_for_overdue(&mut self) -> Result<(), Why> {
         let Some(oldest) = self.signaled.front() else { return Ok(()) };
         match self.overdue {
-            _ if oldest.posted.elapsed() < OVERDUE => {}
+            _ if oldest.posted.elapsed() < self.overdue_after => {}
             Some((number, found)) if number == oldest.number => {
-                if found.elapsed() >= OVERDUE {
+                if found.elapsed() >= self.overdue_after {
                     return Err(Why::NoAnswer);
                 }
             }

@@ -6,6 +6,7 @@
 mod common;
 
 mod conformance;
+mod fabric;
 mod tcp_peers;
 mod two_processes;
 mod verbs;

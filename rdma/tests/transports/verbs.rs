@@ -61,7 +61,7 @@ fn where_there_is_no_rdma_it_says_so() {
     }
 }
 
-mod needs_devices {
+pub(crate) mod needs_devices {
     use super::*;
 
     #[test]
@@ -413,10 +413,10 @@ mod needs_devices {
 
     /// A network on which nothing arrives, until this is dropped: one device, or each, has a wrong hardware address of the other's. (An interface
     /// that is down would do as well, but that soft-RoCE's connection manager does not survive it.)
-    struct Cut(Vec<Vec<String>>);
+    pub(crate) struct Cut(Vec<Vec<String>>);
 
     impl Cut {
-        fn new(ways: &[(IpAddr, IpAddr)]) -> Cut {
+        pub(crate) fn new(ways: &[(IpAddr, IpAddr)]) -> Cut {
             let cut = |(from, to): &(IpAddr, IpAddr)| {
                 let way = vec![to.to_string(), "dev".into(), interface(*from)];
                 neighbours("replace", &way, &["lladdr", "02:00:00:00:00:77", "nud", "permanent"]);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Attached, Choice, Peer, attach_with_formats, layout, look};
+use headwater_attach::{AttachError, Attached, Choice, Peer, attach_with_tos, layout, look};
 use headwater_node::{EXIT_DISK_FAILED, Stop};
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::regions::log;
@@ -62,6 +62,7 @@ pub(crate) struct FollowerTask {
     pub(crate) state: Arc<State>,
     pub(crate) peer: Peer,
     pub(crate) transport: Choice,
+    pub(crate) rdma_tos: Option<u8>,
     /// The setting `read_lease`.
     pub(crate) read_lease: bool,
     pub(crate) kept: Option<Kept>,
@@ -149,7 +150,7 @@ impl FollowerTask {
                 held = begun.unwrap_or(held);
                 self.state.control.rests(held.stand());
             }
-            match attach_with_formats(&peer, held.stand(), self.transport) {
+            match attach_with_tos(&peer, held.stand(), self.transport, self.rdma_tos) {
                 Ok((attached, formats)) => {
                     (ever, retry, ask_another) = (true, RETRY.0, false);
                     rw.clone_from(&peer.rw);

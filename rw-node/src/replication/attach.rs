@@ -331,7 +331,13 @@ impl Attacher {
                     (Transport::Verbs, Stream::Tcp(stream)) => match second()? {
                         Second::Verbs(request) => {
                             let side = verbs::Side::Accepting(request);
-                            Ok(verbs::link(side, stream, exports, silence_max)?)
+                            Ok(verbs::link_with_lease(
+                                side,
+                                stream,
+                                exports,
+                                silence_max,
+                                self.welcome.lease(),
+                            )?)
                         }
                         Second::Tcp(_) => Err(AttachError::OtherTransport),
                     },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use headwater_rdma::verbs::{self, Listener, Port, Request};
+use headwater_rdma::verbs::{self, Listener, Request};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
@@ -83,7 +83,7 @@ impl RdmaListener {
         Ok(RdmaListener { state, keeper: Mutex::new(Some(keeper)) })
     }
 
-    /// Where ROs may come, and why nowhere if so.
+    /// The addresses to offer to an RO, or the reason why there are none.
     pub(crate) fn offer(&self) -> (Vec<SocketAddr>, String) {
         let address = match &*self.state.endpoint.lock() {
             Endpoint::Open(_, address) => *address,
@@ -93,15 +93,11 @@ impl RdmaListener {
         if !address.ip().is_unspecified() {
             return (vec![address], String::new());
         }
-        match verbs::devices() {
-            Ok(devices) => {
-                let ports = devices.iter().flat_map(|device| &device.ports).filter(|port| port.active);
-                let ips = ports.flat_map(addresses);
-                (
-                    ips.map(|ip| SocketAddr::new(ip, address.port())).collect(),
-                    "no device has an address".into(),
-                )
-            }
+        let on_all_devices = verbs::discover().and_then(|inventory| {
+            Ok(inventory.addresses()?.iter().map(|local| SocketAddr::new(local.ip, address.port())).collect())
+        });
+        match on_all_devices {
+            Ok(addresses) => (addresses, String::new()),
             Err(unavailable) => (Vec::new(), unavailable.to_string()),
         }
     }
@@ -123,13 +119,18 @@ impl RdmaListener {
     }
 }
 
-/// The addresses by which others may reach a port.
-fn addresses(port: &Port) -> impl Iterator<Item = IpAddr> {
-    let is_of_use = |ip: &IpAddr| match ip {
-        IpAddr::V4(_) => true,
-        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
-    };
-    port.gids.iter().filter_map(verbs::Gid::ip).filter(is_of_use)
+/// Warns if an RO chose another type of service than `ours`. The RO's applies, because it opens the link.
+pub(crate) fn check_tos(request: &Request, ours: Option<u8>) {
+    if let Some(rdma_tos) = ours
+        && let Some(requested) = request.type_of_service()
+        && requested != rdma_tos
+    {
+        warn!(
+            target: LOG_TARGET,
+            requested, rdma_tos,
+            "RDMA link uses another type of service; set the same `rdma_tos` on every node"
+        );
+    }
 }
 
 impl State {

@@ -2,6 +2,8 @@
 //!
 //! `scripts/test-in-soft-roce -p headwater-tests --test cluster rdma:: -- --ignored`
 
+mod fabric;
+
 use std::process::{Child, Command};
 use std::time::Instant;
 
@@ -131,7 +133,9 @@ async fn when_the_link_goes_down_tcp_takes_over_until_it_is_up_again() {
     let ro = &cluster.ros[0];
     assert!(command(&["ip", "link", "set", "plug1", "down"]).wait().unwrap().success());
     assert_tcp_takes_over(ro, &load).await;
+    ro.logged("RDMA port down device=rxe1 port=1").await;
     assert!(command(&["ip", "link", "set", "plug1", "up"]).wait().unwrap().success());
+    ro.logged("RDMA port up device=rxe1 port=1").await;
     ro.until("it is on verbs again", is_by("verbs")).await;
     load.work(20, 20).await;
     load.stop().await.assert_linearizable();

@@ -9,7 +9,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::regions::{BELL_WORDS, region};
 use headwater_protocol::replication::{Hello, Transport};
 use headwater_protocol::status::NodeStatus;
-use headwater_rdma::verbs::{self, Device, Port, Unavailable};
+use headwater_rdma::verbs::{self, Device, Inventory, Port, Unavailable};
 use headwater_security::Identity;
 use uuid::Uuid;
 
@@ -24,9 +24,9 @@ const RING_BYTES: u64 = 65 << 20;
 
 /// The devices, and what the kernel has for them.
 pub(crate) fn checks() -> Vec<Check> {
-    let mut checks = match verbs::devices() {
-        Ok(devices) => of_devices(&devices),
-        Err(Unavailable::NoActivePort(devices)) => of_devices(&devices),
+    let mut checks = match verbs::discover() {
+        Ok(inventory) => of_devices(&inventory),
+        Err(Unavailable::NoActivePort(devices)) => of_devices(&Inventory::new(devices, Vec::new())),
         Err(unavailable) => vec![none(&unavailable)],
     };
     checks.push(huge_pages());
@@ -42,6 +42,9 @@ fn none(unavailable: &Unavailable) -> Check {
         Unavailable::Kernel | Unavailable::ConnectionManager(_) => {
             "nodes use shm and tcp; for RDMA load the device's driver, and rdma_ucm and ib_uverbs"
         }
+        Unavailable::Device { .. } => {
+            "nodes use shm and tcp; for RDMA allow access to /dev/infiniband and to netlink sockets"
+        }
         _ => "nodes use shm and tcp; for soft-RoCE: rdma link add rxe0 type rxe netdev INTERFACE",
     };
     Check {
@@ -52,30 +55,40 @@ fn none(unavailable: &Unavailable) -> Check {
     }
 }
 
-fn of_devices(devices: &[Device]) -> Vec<Check> {
-    let ports = devices.iter().flat_map(|device| device.ports.iter().map(move |port| (device, port)));
-    ports.map(|(device, port)| of_port(device, port)).collect()
+fn of_devices(inventory: &Inventory) -> Vec<Check> {
+    let ports =
+        inventory.devices.iter().flat_map(|device| device.ports.iter().map(move |port| (device, port)));
+    ports.map(|(device, port)| of_port(inventory, device, port)).collect()
 }
 
-fn of_port(device: &Device, port: &Port) -> Check {
+/// Passes a port only if a node can offer one of its addresses.
+fn of_port(inventory: &Inventory, device: &Device, port: &Port) -> Check {
     let check = format!("RDMA device {} port {}", device.name, port.number);
-    let kind = if port.infiniband { "InfiniBand" } else { "Ethernet (RoCE)" };
+    let (kind, activate, add_address) = if port.infiniband {
+        (
+            "InfiniBand",
+            "check its cable, and that a subnet manager such as opensm runs",
+            "load the module ib_ipoib and give the port's IPoIB interface an IP address: RDMA connections need one",
+        )
+    } else {
+        (
+            "Ethernet (RoCE)",
+            "bring its link up: ip link set INTERFACE up",
+            "give its interface an IP address: RDMA connections need one. iWARP devices are not supported",
+        )
+    };
     let gids: Vec<String> = port.gids.iter().map(|gid| format!("{}: {gid}", gid.index)).collect();
     let found = format!("{kind}, MTU {}, GIDs {}", port.mtu, gids.join(", "));
     if !port.active {
-        return Check::warn(
-            &check,
-            format!("not active, {found}"),
-            "bring its link up: ip link set INTERFACE up",
-        );
+        return Check::warn(&check, format!("not active, {found}"), activate);
     }
-    let addressed = port.infiniband || port.gids.iter().any(|gid| gid.ip().is_some());
-    Check::good_if(
-        addressed,
-        &check,
-        format!("active, {found}"),
-        "give its interface an IP address: RDMA connections need one",
-    )
+    let usable = inventory.usable().into_iter();
+    let ours = usable.filter(|address| address.device == device.name && address.port == port.number);
+    let addresses = Vec::from_iter(ours.map(|address| format!("{} on {}", address.ip, address.interface)));
+    if addresses.is_empty() {
+        return Check::warn(&check, format!("active, {found}; no usable IP address"), add_address);
+    }
+    Check::ok(&check, format!("active, {found}; addresses {}", addresses.join(", ")))
 }
 
 /// Whether rings can lie in huge pages.
@@ -137,4 +150,25 @@ fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, Attac
         times.push(started.elapsed());
     }
     Ok(times)
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_rdma::verbs::Address;
+
+    use super::*;
+
+    #[test]
+    fn an_infiniband_port_passes_only_when_active_with_an_address() {
+        let port = |number, active| Port { number, active, infiniband: true, mtu: 4096, gids: Vec::new() };
+        let device =
+            Device { name: "mlx4_0".into(), ports: vec![port(1, true), port(2, true), port(3, false)] };
+        let address = |port| Address::new([10, 0, port, 1].into(), 24, "ib0", "mlx4_0", port);
+        let checks = of_devices(&Inventory::new(vec![device], vec![address(1), address(3)]));
+        let [addressed, bare, down] = &checks[..] else { panic!("{checks:?}") };
+        assert!(matches!(addressed.verdict, Verdict::Ok), "{addressed:?}");
+        assert!(addressed.found.ends_with("addresses 10.0.1.1 on ib0"), "{addressed:?}");
+        assert!(matches!(bare.verdict, Verdict::Warn) && bare.advice.contains("ib_ipoib"), "{bare:?}");
+        assert!(matches!(down.verdict, Verdict::Warn) && down.advice.contains("subnet manager"), "{down:?}");
+    }
 }

@@ -46,6 +46,11 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("anonymous", &["Local => local", "toml:true => on"], &["all", "no", "toml:false"]),
     ("rdma", &["AUTO => auto", "toml:false => off", "None => off", " Rxe0 => Rxe0"], &["toml:[]"]),
+    (
+        "rdma_tos",
+        &["106 => 106", "0 => 0", "1 => 1", "toml:0x68 => 104", " Auto => null", "off => null"],
+        &["256", "-1", "af31", "toml:true"],
+    ),
     ("transport", &["TCP => tcp", " Shm => shm"], &["udp"]),
     ("commit_when_short", &["Refuse => refuse"], &["drop"]),
     (
@@ -180,6 +185,21 @@ fn flags_override_variables_which_override_the_file() {
     assert_eq!([&common.name, &common.cluster, &common.archive], ["7", "variable", "file"]);
     assert_eq!(common.data_dir(), Some("headwater-7".into()));
     assert_eq!(Common { data_dir: Some("none".into()), ..common }.data_dir(), None);
+}
+
+#[test]
+fn a_type_of_service_is_rejected_where_it_has_no_effect() {
+    for (setting, cause) in [
+        ("--rdma=off", "`rdma` is off"),
+        ("--transport=tcp", "`transport` excludes verbs"),
+        ("--transport=shm", "`transport` excludes verbs"),
+        ("--tls-ca=ca", "TLS disables RDMA"),
+    ] {
+        let error = load("rdma_tos = 0", &[], &[setting]).unwrap_err();
+        assert!(error.contains("rdma_tos") && error.contains(cause), "{error}");
+        load("rdma_tos = 'auto'", &[], &[setting]).unwrap();
+    }
+    load("rdma_tos = 106", &[], &["--tls-ca=ca", "--rdma=mlx5_0", "--transport=verbs"]).unwrap();
 }
 
 #[test]

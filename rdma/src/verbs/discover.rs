@@ -1,0 +1,53 @@
+//! Finds the host's RDMA addresses by binding an rdma_cm id to each address of its network interfaces.
+
+use std::io;
+use std::net::IpAddr;
+
+use if_addrs::{IfAddr, Interface};
+
+use super::about::Unavailable;
+use super::cm::Id;
+use super::device::{bound_device, devices};
+use super::inventory::{Address, Inventory, is_reachable};
+
+/// This host's [`devices`] and their IP addresses. Sends no packet.
+///
+/// Errors: [`Unavailable`], for the first missing prerequisite.
+pub fn discover() -> Result<Inventory, Unavailable> {
+    let devices = devices()?;
+    let interfaces = if_addrs::get_if_addrs().map_err(|source| Unavailable::Device {
+        doing: "list the network interfaces of",
+        device: "(all)".into(),
+        source,
+    })?;
+    let mut bound = Vec::<Address>::new();
+    // An InfiniBand port is active, and its address can be bound, even while its IPoIB interface is down.
+    for interface in interfaces.into_iter().filter(Interface::is_oper_up) {
+        let (ip, prefix) = match interface.addr {
+            IfAddr::V4(address) => (address.ip.into(), address.prefixlen),
+            IfAddr::V6(address) => (address.ip.into(), address.prefixlen),
+        };
+        if !is_reachable(ip) || bound.iter().any(|address| address.ip == ip) {
+            continue;
+        }
+        let id = Id::new().map_err(Unavailable::ConnectionManager)?;
+        match bind(&id, ip) {
+            Ok((device, port)) => bound.push(Address::new(ip, prefix, &interface.name, &device, port)),
+            // The usual outcome for an interface without RDMA.
+            Err(error) => tracing::debug!(%ip, %error, "address is not bound to an RDMA device"),
+        }
+    }
+    Ok(Inventory::new(devices, bound))
+}
+
+/// The first [usable](Inventory::usable) address of the device `name`.
+///
+/// Errors: [`Unavailable`].
+pub fn address_of(name: &str) -> Result<IpAddr, Unavailable> {
+    Ok(discover()?.addresses_of(name)?[0].ip)
+}
+
+fn bind(id: &Id, ip: IpAddr) -> io::Result<(String, u8)> {
+    id.bind((ip, 0).into())?;
+    Ok((bound_device(id)?, id.port()))
+}

@@ -1,0 +1,72 @@
+//! Logs the asynchronous events of devices.
+//!
+//! librdmacm opens each device once per process, so all links on it share one event queue. One thread per
+//! device reads it. The thread outlives the links, so that it also reports a port's recovery.
+//!
+//! Links do not depend on it: they learn of a failure from their completions and timeouts.
+
+use std::convert::Infallible;
+use std::io;
+
+use parking_lot::Mutex;
+use tracing::{debug, error, info, warn};
+
+use super::cm::{Event, Id};
+use super::device::{AsyncEvent, AsyncEvents, bound_device};
+use super::establish::{readable, wait};
+
+/// The addresses of the device contexts that have a thread.
+static MONITORED: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+
+/// Starts the thread for the device of `link`, unless it runs already.
+pub(super) fn monitor(link: &Id) -> io::Result<()> {
+    let context = link.context()?.addr().get();
+    let mut monitored = MONITORED.lock();
+    if monitored.contains(&context) {
+        return Ok(());
+    }
+    // An id of its own keeps the context open, and reports the device's removal.
+    let (id, mut address) = (Id::new()?, link.address()?);
+    address.set_port(0);
+    id.bind(address)?;
+    if id.context()?.addr().get() != context {
+        return Err(io::Error::other(format!("{} has moved to another device", address.ip())));
+    }
+    let device = bound_device(&id)?;
+    let events = AsyncEvents::new(id)?;
+    std::thread::Builder::new().name("rdma-events".into()).spawn(move || {
+        let Err(why) = read(&events, &device);
+        warn!(%device, %why, "RDMA device lost");
+        // Before the id is dropped: another context may then get the same address.
+        MONITORED.lock().retain(|other| *other != context);
+        drop(events);
+    })?;
+    monitored.push(context);
+    Ok(())
+}
+
+fn read(events: &AsyncEvents, device: &str) -> io::Result<Infallible> {
+    loop {
+        wait(&mut [readable(events), readable(events.id())], None)?;
+        while let Some(event) = events.take()? {
+            log(device, event);
+        }
+        if let Some(Event::DeviceRemoved) = events.id().event()? {
+            return Err(io::Error::other("it was removed"));
+        }
+    }
+}
+
+fn log(device: &str, event: AsyncEvent) {
+    match event {
+        AsyncEvent::PortDown(port) => warn!(%device, port, "RDMA port down"),
+        AsyncEvent::PortUp(port) => info!(%device, port, "RDMA port up"),
+        AsyncEvent::PortChanged(port, what) => info!(%device, port, %what, "RDMA port reconfigured"),
+        AsyncEvent::QueuePairFailed(queue_pair, why) => {
+            warn!(%device, queue_pair, %why, "RDMA queue pair failed");
+        }
+        AsyncEvent::CompletionQueueFailed => error!(%device, "RDMA completion queue failed"),
+        AsyncEvent::DeviceFailed => error!(%device, "RDMA device failed"),
+        AsyncEvent::Other(kind) => debug!(%device, kind, "RDMA event"),
+    }
+}

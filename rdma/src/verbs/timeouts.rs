@@ -1,0 +1,52 @@
+//! How long a link waits for an acknowledgement from the peer's device. No clock, no I/O.
+//!
+//! Both values are local to one side of a link, so the peer may use others.
+
+use std::time::Duration;
+
+/// Retransmissions of a request. Not 7, the maximum, which soft-RoCE in Linux 6.1 treats as unlimited.
+pub(super) const RETRIES: u8 = 6;
+
+/// 67 ms. A lower ACK timeout would take scheduling delays of a software device for packet loss.
+const ACK_EXPONENT_MIN: u8 = 14;
+/// The field has five bits.
+const ACK_EXPONENT_MAX: u8 = 31;
+
+/// Covers all retransmissions at [`ACK_EXPONENT_MIN`], however short the lease is.
+const LINK_MIN: Duration = Duration::from_millis(600);
+
+/// Nodes post at least every half lease. A failure is thus found within this many leases plus three halves
+/// (one until a request is posted, two for the checks of its age), before the six leases of silence after
+/// which an RO gives up on any transport.
+const LINK_LEASES_MAX: u32 = 4;
+
+/// The timeouts of one side of a link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Timeouts {
+    /// The device retransmits after 4.096 µs · 2^this.
+    pub ack_exponent: u8,
+    /// The link closes if a request stays unacknowledged for this long.
+    pub link: Duration,
+}
+
+impl Timeouts {
+    /// The timeouts for a cluster's `lease`, on a device whose `local_ca_ack_delay` is `ack_delay`.
+    ///
+    /// The link outlasts the device's retransmissions as far as the lease allows. A longer lease does not raise
+    /// the ACK timeout above the device's delay, because one lost packet stalls the link for that long.
+    pub fn new(lease: Duration, ack_delay: u8) -> Timeouts {
+        let limit = lease.saturating_mul(LINK_LEASES_MAX).max(LINK_MIN);
+        let attempts = u32::from(RETRIES) + 1;
+        let device = ack_delay.clamp(ACK_EXPONENT_MIN, ACK_EXPONENT_MAX);
+        let fits = |exponent: &u8| ack_timeout(*exponent) * attempts <= limit;
+        let ack_exponent = (ACK_EXPONENT_MIN..=device).rfind(fits).unwrap_or(ACK_EXPONENT_MIN);
+        // A device may round a lower exponent up to its own. The extra attempt lets it report the failure first.
+        let link = (ack_timeout(device) * (attempts + 1)).clamp(LINK_MIN, limit);
+        Timeouts { ack_exponent, link }
+    }
+}
+
+fn ack_timeout(exponent: u8) -> Duration {
+    Duration::from_nanos(4096 << exponent)
+}

@@ -1,0 +1,22 @@
+//! The RDMA settings and device events, through the programs.
+
+use headwater_tests::cluster::Cluster;
+
+use super::{command, is_by};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn an_ro_connects_by_device_name_with_its_type_of_service_and_logs_device_events() {
+    let cluster = Cluster::start(&[("lease", "2s"), ("rdma", "auto"), ("rdma-tos", "106")], &[]).await;
+    // The RW offers both devices' addresses. The first is rxe0's, so the link crosses the bridge.
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "verbs");
+    ro.set("rdma", "rxe1").set("rdma-tos", "104").start().await;
+    ro.until("it is on verbs", is_by("verbs")).await;
+    cluster.rw.logged("RDMA link uses another type of service").await;
+    cluster.rw.logged("requested=104 rdma_tos=106").await;
+
+    for change in ["add", "del"] {
+        assert!(command(&["ip", "address", change, "10.9.1.2/32", "dev", "port1"]).wait().unwrap().success());
+    }
+    ro.logged("RDMA port reconfigured device=rxe1 port=1 what=GID table").await;
+}
