@@ -1,10 +1,11 @@
+mod outbox;
 mod v2;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
@@ -14,12 +15,12 @@ use headwater_protocol::v2::Response as AnyResponse;
 use headwater_protocol::{Consistency, Lsn, Malformed, Seqno, ShardName};
 use headwater_security::Identity;
 use parking_lot::Mutex;
-use tokio::io;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
+use self::outbox::Outbox;
 use crate::ClientError;
 use crate::operation::{self, Cas, Head, Message, Operation, Scan, Shards, Truncated};
 use crate::socket::{self, Frames, Writer, expiry};
@@ -33,9 +34,6 @@ const REQUEST_BYTES_MIN: usize = 64 << 10;
 
 /// The unit in which the bytes in flight are counted.
 const ROOM_BYTES: usize = 1 << 10;
-
-/// Bytes that wait for a socket that takes none. Past [`IN_FLIGHT_BYTES_MAX`] these are requests that nobody waits for any more.
-const OUTBOX_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 
 /// A multiplexed connection to one node. Responses arrive in any order. It neither retries nor routes.
 ///
@@ -75,25 +73,16 @@ struct Shared {
 #[derive(Default)]
 struct Calls {
     last_id: u64,
+    /// The number of [`Call`]s that exist.
+    open: usize,
     waiting: HashMap<u64, oneshot::Sender<Result<AnyResponse, Malformed>>>,
     lost: Option<String>,
 }
 
-/// - While `busy`, one caller or the task is writing, and only it writes: frames never mix.
-/// - `bytes` are behind what the writer has in hand; they are empty unless it is busy.
-#[derive(Default)]
-struct Outbox {
-    bytes: BytesMut,
-    busy: bool,
-}
-
-impl Outbox {
-    /// Takes back what the socket did not take of the writer's bytes. It goes before what came meanwhile.
-    fn put_back(&mut self, mut rest: BytesMut) {
-        if !rest.is_empty() {
-            rest.unsplit(std::mem::take(&mut self.bytes));
-            self.bytes = rest;
-        }
+impl Calls {
+    /// Whether a call has received its response, but has not returned it yet. Its caller is likely to send again soon.
+    fn any_resuming(&self) -> bool {
+        self.open > self.waiting.len()
     }
 }
 
@@ -173,7 +162,7 @@ impl Connection {
         let mut call = Call::register(shared).map_err(unreachable)?;
         let mut frame = BytesMut::with_capacity(request.bytes() + 128);
         request.encode(call.id, node_deadline_ms(expires), &mut frame);
-        shared.send(frame).map_err(unreachable)?;
+        shared.send(frame, call.in_burst).map_err(unreachable)?;
 
         match timeout_at(expires, &mut call.answer).await {
             Ok(Ok(Ok(AnyResponse::V1(Response::Error(error))))) => Err(ClientError::Refused(error)),
@@ -310,6 +299,8 @@ fn node_deadline_ms(expires: Instant) -> u32 {
 struct Call<'a> {
     shared: &'a Shared,
     id: u64,
+    /// Other callers are likely to send right after this one.
+    in_burst: bool,
     answer: oneshot::Receiver<Result<AnyResponse, Malformed>>,
 }
 
@@ -320,76 +311,25 @@ impl Call<'_> {
         if let Some(why) = &calls.lost {
             return Err(why.clone());
         }
+        let in_burst = calls.any_resuming();
+        calls.open += 1;
         calls.last_id += 1;
         let id = calls.last_id;
         let (sender, answer) = oneshot::channel();
         calls.waiting.insert(id, sender);
-        Ok(Call { shared, id, answer })
+        Ok(Call { shared, id, in_burst, answer })
     }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        self.shared.calls.lock().waiting.remove(&self.id);
+        let mut calls = self.shared.calls.lock();
+        calls.open -= 1;
+        calls.waiting.remove(&self.id);
     }
 }
 
 impl Shared {
-    /// Writes the frame, or leaves it to whoever is writing. An error says that nothing of this frame was sent.
-    ///
-    /// With nobody else writing the frame goes out here, by one call of the kernel and without waking another task.
-    fn send(&self, mut frame: BytesMut) -> Result<(), String> {
-        {
-            let mut outbox = self.outbox.lock();
-            if outbox.bytes.len() + frame.len() > OUTBOX_BYTES_MAX {
-                return Err("the send buffer is full: the node is not reading requests".into());
-            }
-            if outbox.busy {
-                outbox.bytes.unsplit(frame);
-                return Ok(());
-            }
-            debug_assert!(outbox.bytes.is_empty());
-            outbox.busy = true;
-        }
-        match self.socket.write_now(&frame) {
-            Ok(written) => frame.advance(written),
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            Err(e) => {
-                self.lose(e.to_string());
-                return Err(e.to_string());
-            }
-        }
-        let mut outbox = self.outbox.lock();
-        outbox.put_back(frame);
-        if outbox.bytes.is_empty() {
-            outbox.busy = false;
-        } else {
-            self.queued.notify_one();
-        }
-        Ok(())
-    }
-
-    /// Writes what callers left, all that has gathered at once. Ends with the connection.
-    async fn write_queued(&self) -> io::Error {
-        loop {
-            self.queued.notified().await;
-            loop {
-                let batch = {
-                    let mut outbox = self.outbox.lock();
-                    debug_assert!(outbox.busy);
-                    if outbox.bytes.is_empty() {
-                        outbox.busy = false;
-                        break;
-                    }
-                    std::mem::take(&mut outbox.bytes)
-                };
-                if let Err(error) = self.socket.write_all(&batch).await {
-                    return error;
-                }
-            }
-        }
-    }
-
     /// Hands answers to their calls. Ends with the connection, and says why.
     async fn read_answers(&self, frames: &mut Frames) -> String {
         loop {

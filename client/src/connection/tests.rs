@@ -313,6 +313,38 @@ async fn frames_do_not_mix() {
     }
 }
 
+#[tokio::test]
+async fn a_lone_request_is_written_directly_and_a_burst_by_the_task() {
+    let node = Listener::greeting(async |mut peer| {
+        while let Some(frame) = peer.next().await {
+            peer.answer(frame.id, &committed(frame.id, 8)).await;
+        }
+    })
+    .await;
+    let connection = open(&node).await;
+    let queued = || connection.0.shared.outbox.lock().bytes.len();
+    let start = || {
+        let mut call = Box::pin(connection.call(write_request("x"), LONG));
+        assert!(call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        call
+    };
+    let (first, second) = (start(), start());
+    assert_eq!(queued(), 0);
+    assert_eq!(second.await.unwrap(), committed(2, 8));
+
+    // The first call has its response, and is not polled: that must not stall the burst.
+    let third = start();
+    let frame_bytes = queued();
+    let fourth = start();
+    assert!(frame_bytes > 0 && queued() == 2 * frame_bytes);
+    assert_eq!((third.await.unwrap(), fourth.await.unwrap()), (committed(3, 8), committed(4, 8)));
+
+    drop(first);
+    let fifth = start();
+    assert_eq!(queued(), 0);
+    assert_eq!(fifth.await.unwrap(), committed(5, 8));
+}
+
 #[test]
 fn what_a_socket_did_not_take_goes_before_what_came_meanwhile() {
     for (rest, meanwhile) in [("ab", "cd"), ("", "abcd"), ("abcd", "")] {
