@@ -95,6 +95,7 @@ impl System {
     }
 }
 
+// etcd's futures are boxed: they are so large that moving them would slow the calls to every system.
 impl Connection {
     /// Connects to one Headwater node, and sends it every request.
     pub async fn to_node(address: &str, reads: Reads) -> Result<Connection, Failure> {
@@ -111,7 +112,7 @@ impl Connection {
         match self {
             Connection::Headwater(connection) => connection.compare_and_set(shard, expected, data).await,
             Connection::Postgresql(connection) => connection.compare_and_set(shard, expected, data).await,
-            Connection::Etcd(connection) => connection.compare_and_set(shard, expected, data).await,
+            Connection::Etcd(connection) => Box::pin(connection.compare_and_set(shard, expected, data)).await,
             Connection::Redis(connection) => connection.compare_and_set(shard, expected, data).await,
         }
     }
@@ -121,7 +122,7 @@ impl Connection {
         match self {
             Connection::Headwater(connection) => connection.head(shard).await,
             Connection::Postgresql(connection) => connection.head(shard).await,
-            Connection::Etcd(connection) => connection.head(shard).await,
+            Connection::Etcd(connection) => Box::pin(connection.head(shard)).await,
             Connection::Redis(connection) => connection.head(shard).await,
         }
     }
@@ -131,7 +132,7 @@ impl Connection {
         match self {
             Connection::Headwater(connection) => connection.scan(shard, from, limit).await,
             Connection::Postgresql(connection) => connection.scan(shard, from, limit).await,
-            Connection::Etcd(connection) => connection.scan(shard, from, limit).await,
+            Connection::Etcd(connection) => Box::pin(connection.scan(shard, from, limit)).await,
             Connection::Redis(connection) => connection.scan(shard, from, limit).await,
         }
     }
@@ -141,7 +142,7 @@ impl Connection {
         match self {
             Connection::Headwater(connection) => connection.truncate(shard, cut).await,
             Connection::Postgresql(connection) => connection.truncate(shard, cut).await,
-            Connection::Etcd(connection) => connection.truncate(shard, cut).await,
+            Connection::Etcd(connection) => Box::pin(connection.truncate(shard, cut)).await,
             Connection::Redis(connection) => connection.truncate(shard, cut).await,
         }
     }
