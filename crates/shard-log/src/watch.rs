@@ -147,4 +147,23 @@ mod tests {
             assert!(!watches.any());
         }
     }
+
+    #[test]
+    fn a_watch_is_woken_while_others_of_its_shard_begin_and_end() {
+        let watches = Arc::new(Watches::default());
+        let shard = ShardName::new("s").unwrap();
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..5000 {
+                        let watch = watches.add(&shard);
+                        assert!(watches.any());
+                        watches.wake(&shard);
+                        assert!(watch.changes.as_ref().unwrap().has_changed().unwrap());
+                    }
+                });
+            }
+        });
+        assert!(!watches.any() && watches.shards.is_empty());
+    }
 }
