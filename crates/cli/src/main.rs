@@ -35,6 +35,7 @@ mod chaos;
 mod bench;
 mod wal;
 mod doctor;
+mod check_rdma;
 mod user;
 mod shell;
 
@@ -118,6 +119,8 @@ enum Command {
     User(user::UserArgs),
     /// Check this machine's configuration and its connectivity to the nodes
     Doctor(doctor::DoctorArgs),
+    /// Check RDMA between two hosts: ordering, fencing, latency and throughput
+    CheckRdma(check_rdma::CheckRdmaArgs),
     /// Print shell completions
     Completions(shell::CompletionsArgs),
     /// Write man pages to a directory
@@ -181,6 +184,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Restore(args) => restore::run(out, args).await,
         Command::User(args) => user::run(out, args),
         Command::Doctor(args) => doctor::run(out, cluster, args).await,
+        Command::CheckRdma(args) => check_rdma::run(out, args).await,
         Command::Completions(args) => shell::completions(out, Cli::command(), &args),
         Command::Man(args) => shell::man(Cli::command(), &args),
     }

@@ -9,6 +9,7 @@ mod atomic_histories;
 mod automatic_failover;
 mod bad_input;
 mod chaos;
+mod check_rdma;
 mod checkpoints;
 mod cli;
 mod commit_losses;
