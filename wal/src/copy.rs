@@ -34,6 +34,8 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// How long records gather while nobody waits for them to be on disk; after so many bytes no longer.
 const GATHERING: Duration = Duration::from_millis(5);
 const GATHERED_BYTES_MAX: usize = 1 << 20;
+/// The largest buffer that is kept for reuse.
+const SPARE_BYTES_MAX: usize = 4 << 20;
 /// How often a full disk is tried again.
 const SHORTAGE_RETRY: Duration = Duration::from_millis(250);
 
@@ -55,6 +57,8 @@ struct Waiting {
     /// Somebody waits for it.
     hurry: bool,
     stopping: bool,
+    /// The emptied buffer of an earlier stretch, for the next one.
+    spare: Vec<u64>,
 }
 
 struct Shared {
@@ -128,6 +132,7 @@ impl LogCopy {
                 }
                 theirs.persisted.store(writer.end.get(), Ordering::Release);
                 on_persisted(writer.end);
+                theirs.recycle(stretches);
             }
         };
         let thread = thread::Builder::new().name("wal-copy".into()).spawn(run);
@@ -169,11 +174,12 @@ impl LogCopy {
         };
         let follows = waiting.stretches.back().is_some_and(|last| last.last.lsn == received.start);
         if starts.is_some() || !follows {
+            let words = std::mem::take(&mut waiting.spare);
             waiting.stretches.push_back(Stretch {
                 at: received.start,
                 epoch: received.epoch,
                 ring_bytes: starts.unwrap_or_default(),
-                words: Vec::new(),
+                words,
                 last: received.last_record(),
                 format,
             });
@@ -234,6 +240,15 @@ impl Shared {
         (waiting.bytes, waiting.hurry) = (0, false);
         let stretches = std::mem::take(&mut waiting.stretches);
         (!stretches.is_empty()).then_some(stretches)
+    }
+
+    /// Keeps a written stretch's buffer, so that the next one neither grows by copying nor touches fresh pages.
+    fn recycle(&self, mut written: VecDeque<Stretch>) {
+        let Some(Stretch { mut words, .. }) = written.pop_back() else { return };
+        if words.capacity() * WORD_BYTES <= SPARE_BYTES_MAX {
+            words.clear();
+            self.waiting.lock().spare = words;
+        }
     }
 }
 

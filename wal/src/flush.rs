@@ -12,7 +12,6 @@ use headwater_sync::atomic::Ordering;
 use headwater_sync::thread::{self, JoinHandle};
 
 use crate::error::FlushError;
-use crate::record::WORD_BYTES;
 use crate::segment::SegmentWriter;
 use crate::wal::{FlusherState, Wal};
 
@@ -21,15 +20,6 @@ const BATCH_BYTES_MAX: u64 = 8 << 20;
 
 /// A batch of one record alone is no longer than this.
 const LONGEST_BATCH_BYTES: u64 = 2 * ENTRY_BYTES_MAX as u64;
-
-/// Words that are copied out of the ring and written at a time.
-const WRITE_WORDS: usize = (1 << 20) / WORD_BYTES;
-
-/// Zeros that are written ahead of the log, along with a small batch: flushing bytes that were written before is cheaper than flushing the first
-/// ones of a reserved block, which the file system has to note.
-const ZEROS_BYTES: u64 = 256 << 10;
-/// Larger batches gain nothing by it.
-const SMALL_BATCH_BYTES: u64 = 16 << 10;
 
 /// How often a full disk, or a process without descriptors, is looked at again while space is wanted.
 const SHORTAGE_RETRY: Duration = Duration::from_millis(250);
@@ -86,8 +76,6 @@ pub fn spawn_flusher(
         .ok_or_else(|| io::Error::new(io::ErrorKind::AlreadyExists, "the WAL flusher was already started"))?;
     *wal.flusher.turn.lock() = Some(Turn {
         writer: SegmentWriter::after(wal.layout.clone(), wal.flushed()),
-        words: Vec::new(),
-        written: wal.flushed(),
         on_batch: Box::new(on_batch),
         on_flushed: Box::new(on_flushed),
         on_failed: Box::new(on_failed),
@@ -123,9 +111,6 @@ impl Drop for Running {
 /// What it takes to flush. Who holds it has the turn: the flusher's thread, or who calls [`Duty::flush`].
 pub(crate) struct Turn {
     writer: SegmentWriter,
-    words: Vec<u64>,
-    /// The file has been written up to there: log, and then zeros.
-    written: Lsn,
     on_batch: Box<dyn FnMut() + Send>,
     on_flushed: Box<dyn FnMut(Lsn) + Send>,
     on_failed: Box<dyn FnOnce(FlushError) + Send>,
@@ -142,20 +127,7 @@ impl Turn {
         let began = Instant::now();
         wal.dir().health().begin_write(began);
         let end = wal.ring.record_end_within(start, BATCH_BYTES_MAX);
-        let mut at = start;
-        while at < end {
-            self.words.resize(WRITE_WORDS.min(end.since(at) as usize / WORD_BYTES), 0);
-            wal.ring.copy_out(at, &mut self.words).expect("unflushed bytes are never overwritten (W6)");
-            let next = at.advance((self.words.len() * WORD_BYTES) as u64);
-            if next == end && self.written < end && end.since(start) <= SMALL_BATCH_BYTES {
-                // Not into the next file: the log may never reach it.
-                let zeros = ZEROS_BYTES.min(wal.layout.boundary(end).since(end));
-                self.words.resize(self.words.len() + zeros as usize / WORD_BYTES, 0);
-                self.written = end.advance(zeros);
-            }
-            self.write(wal, at)?;
-            at = next;
-        }
+        self.write(wal, start, end)?;
         self.writer.sync()?;
         wal.dir().health().end_write();
         // No time passes where every order of steps is tried: there it is always quick.
@@ -168,13 +140,16 @@ impl Turn {
         Ok(())
     }
 
-    /// Writes the words at `at`. Where the next file cannot be opened for want of descriptors it tries again until it can: the disk
-    /// did nothing wrong. Writes are refused meanwhile.
-    fn write(&mut self, wal: &Wal, at: Lsn) -> Result<(), FlushError> {
+    /// Writes the log bytes `start..end`. Without a descriptor for the next file, it rejects appends and retries, because
+    /// the disk has not failed.
+    fn write(&mut self, wal: &Wal, start: Lsn, end: Lsn) -> Result<(), FlushError> {
+        let fill = |at, words: &mut [u64]| {
+            wal.ring.copy_out(at, words).expect("unflushed bytes are never overwritten (W6)");
+        };
         let was_short = wal.disk_full();
         let mut waited = false;
         loop {
-            match self.writer.write(at, &self.words) {
+            match self.writer.write_with(start, end, fill) {
                 Err(error) if error.is_want_of_files() => wal.set_short(Some(&error)),
                 written => {
                     // Only what was said here: the flusher may have found the disk full meanwhile.

@@ -19,6 +19,7 @@ mod segment;
 mod data_dir;
 mod dir_watch;
 mod durable;
+mod direct;
 mod cow;
 mod health;
 mod recovered;
@@ -38,6 +39,7 @@ pub use copy::LogCopy;
 pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;
 pub use dir_watch::{DirWatch, FileLost};
+pub use direct::turn_direct_io_off;
 pub use durable::{flushing_is_off, turn_flushing_off};
 pub use error::{
     AppendError, CheckpointFlaw, Damage, FileError, Flaw, FlushError, OpenError, Overwritten, ReadError,

@@ -25,7 +25,7 @@ use crate::record::{
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
-use crate::segment::{self, Layout, SegmentFile, SegmentWriter, remove_if_there};
+use crate::segment::{self, Layout, SegmentFile, remove_if_there};
 
 /// Words that are read from disk at a time.
 const CHUNK_WORDS: usize = (1 << 20) / WORD_BYTES;
@@ -413,18 +413,8 @@ impl Found {
     /// What was not known to be flushed is written again first: after a flush that failed, the system may hold those
     /// bytes as clean although the disk never got them, so that flushing alone would do nothing.
     pub(crate) fn make_durable(&self, report: &Report) -> Result<(), FileError> {
-        let end = report.end;
-        let mut writer = SegmentWriter::new(self.layout.clone());
-        let mut words = Vec::new();
         let flushed = if self.is_copy() { self.copied } else { report.flushed };
-        let mut at = flushed.max(self.newest_start()).max(self.origin.lsn);
-        while at < end {
-            words.resize(CHUNK_WORDS.min(end.since(at) as usize / WORD_BYTES), 0);
-            self.layout.read(at, &mut words)?;
-            writer.write(at, &words)?;
-            at = at.advance((words.len() * WORD_BYTES) as u64);
-        }
-        writer.sync()?;
+        self.layout.rewrite(flushed.max(self.newest_start()).max(self.origin.lsn), report.end)?;
         self.layout.sync_dir()
     }
 

@@ -22,6 +22,8 @@
 //! epoch-start record are durable. A short segment or an invalid header is therefore corruption, never the
 //! result of a crash.
 
+mod writer;
+
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
@@ -35,10 +37,11 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cow;
-use crate::dir_watch::{self, Watched};
+use crate::dir_watch;
 use crate::durable::{flush_all, flush_data};
 use crate::error::{FileError, OpenError};
 use crate::record::WORD_BYTES;
+pub(crate) use writer::SegmentWriter;
 
 const MAGIC: [u8; 8] = *b"HEADWAL\0";
 const VERSION: u32 = 1;
@@ -226,6 +229,25 @@ impl Layout {
         Ok(())
     }
 
+    /// Writes the log bytes `at..end` again, and flushes them.
+    pub(crate) fn rewrite(&self, mut at: Lsn, end: Lsn) -> Result<(), FileError> {
+        let mut buffer = vec![0; end.since(at).min(1 << 20) as usize];
+        while at < end {
+            let (path, until) = (self.path(at), end.min(self.first(at).advance(self.segment_bytes)));
+            let file = File::options().read(true).write(true).open(&path);
+            let file = file.map_err(FileError::of("open", &path))?;
+            while at < until {
+                let length = buffer.len().min(until.since(at) as usize);
+                let bytes = &mut buffer[..length];
+                file.read_exact_at(bytes, self.offset(at)).map_err(FileError::of("read", &path))?;
+                file.write_all_at(bytes, self.offset(at)).map_err(FileError::of("write", &path))?;
+                at = at.advance(length as u64);
+            }
+            flush_data(&file).map_err(FileError::of("flush", &path))?;
+        }
+        Ok(())
+    }
+
     /// Creates a segment file whose log bytes are `records` and then zeros; durable, name and all, when this returns.
     /// After an error there is no such file.
     pub(crate) fn create(&self, header: &SegmentHeader, records: &[u64]) -> Result<(), FileError> {
@@ -408,67 +430,5 @@ fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
             Ok(())
         }
         other => other.map_err(Into::into),
-    }
-}
-
-/// Writes log bytes to segment files that exist, one file open at a time.
-pub(crate) struct SegmentWriter {
-    layout: Layout,
-    open: Option<(Lsn, PathBuf, File)>,
-    watched: Option<Watched>,
-}
-
-impl SegmentWriter {
-    pub(crate) fn new(layout: Layout) -> SegmentWriter {
-        SegmentWriter { layout, open: None, watched: None }
-    }
-
-    /// A writer for a log that ends at `end`. The last segment is watched even before the first write.
-    pub(crate) fn after(layout: Layout, end: Lsn) -> SegmentWriter {
-        let watched = Watched::new(layout.path(Lsn::new(end.get().saturating_sub(1))));
-        SegmentWriter { layout, open: None, watched }
-    }
-
-    /// Writes the words at `at`. A file that is left behind on the way is flushed.
-    pub(crate) fn write(&mut self, mut at: Lsn, mut words: &[u64]) -> Result<(), FileError> {
-        while !words.is_empty() {
-            let (part, rest) = words.split_at(self.layout.words_until_boundary(at, words.len()));
-            let offset = self.layout.offset(at);
-            let (path, file) = self.file(at)?;
-            let bytes: &[u8] = bytemuck::cast_slice(part);
-            // Not `write_all_at`: a short write is a failure, and nothing is written after a failure (W5).
-            let written = file.write_at(bytes, offset).map_err(FileError::of("write", path))?;
-            if written != bytes.len() {
-                return Err(FileError::of("write all of", path)(std::io::Error::from(
-                    std::io::ErrorKind::WriteZero,
-                )));
-            }
-            at = at.advance(bytes.len() as u64);
-            words = rest;
-        }
-        Ok(())
-    }
-
-    /// Makes what was written durable.
-    pub(crate) fn sync(&mut self) -> Result<(), FileError> {
-        match &self.open {
-            Some((_, path, file)) => flush_data(file).map_err(FileError::of("flush", path)),
-            None => Ok(()),
-        }
-    }
-
-    fn file(&mut self, at: Lsn) -> Result<(&Path, &File), FileError> {
-        let first = self.layout.first(at);
-        if self.open.as_ref().is_none_or(|(open, ..)| *open != first) {
-            self.sync()?;
-            let path = self.layout.path(at);
-            // Released first, because it may be the same file.
-            self.watched = None;
-            self.watched = Watched::new(path.clone());
-            let file = File::options().write(true).open(&path).map_err(FileError::of("open", &path))?;
-            self.open = Some((first, path, file));
-        }
-        let (_, path, file) = self.open.as_ref().expect("it was opened above");
-        Ok((path, file))
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Config {
     pub(crate) memory_quota: Quota,
     #[serde(deserialize_with = "rdma_tos")]
     pub(crate) rdma_tos: Option<u8>,
+    #[serde(deserialize_with = "de::keyword")]
+    pub(crate) direct_io: DirectIo,
     #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -41,6 +43,14 @@ pub(crate) struct Config {
     etcd_tls_cert: Option<PathBuf>,
     #[serde(deserialize_with = "etcd_file")]
     etcd_tls_key: Option<PathBuf>,
+}
+
+/// Whether the WAL is written past the page cache.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DirectIo {
+    On,
+    Off,
 }
 
 /// May be empty, like `etcd` itself.
@@ -71,12 +81,13 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 9] = [
+    const SETTINGS: [Setting; 10] = [
         Setting(
             "rdma_tos",
             "0..255|auto",
             "Type of service of RDMA links (4 x DSCP + ECN), the same on all nodes; selects the lossless traffic class on RoCE [default: auto, the system's]",
         ),
+        Setting("direct_io", "on|off", "Whether the WAL is written past the page cache, where the file system supports it"),
         Setting(
             "memory_quota",
             "SIZE|auto|off",
@@ -127,6 +138,7 @@ impl Config {
             ro: Default::default(),
             memory_quota: Quota::Auto,
             rdma_tos: None,
+            direct_io: DirectIo::On,
             etcd: String::new(),
             etcd_ttl: DEFAULT_TTL,
             etcd_user: None,

@@ -27,7 +27,7 @@ use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::{
     DataDir, LogIdentity, OpenError, RecordV2, Recovered, RecoveredState, ReignOptions, Standing,
-    turn_flushing_off,
+    turn_direct_io_off, turn_flushing_off,
 };
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -101,6 +101,9 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     if config.common.fsync == Fsync::Off {
         turn_flushing_off();
         error!("UNSAFE: fsync is off; a host crash or power failure loses acknowledged writes");
+    }
+    if config.direct_io == config::DirectIo::Off {
+        turn_direct_io_off();
     }
     let (mut host, server, doors) = Host::start(config.common.clone())?;
     host.set_memory(memory::budget(&config, limits));

@@ -72,6 +72,8 @@ fn path_of(path: &CStr) -> &Path {
 
 impl Disks {
     pub(crate) fn new(chance: &mut Rng) -> Disks {
+        // The log is still written in whole blocks. Undoing a write takes unaligned reads, which direct I/O rejects.
+        headwater_wal::turn_direct_io_off();
         // An RO's may be the slower one: then it has not flushed yet what was published long ago.
         let flush = [(); HOSTS_MAX].map(|()| [(20_000, 400_000), (1_000_000, 10_000_000)][chance.usize(..2)]);
         Disks { flush, ..Disks::default() }
