@@ -9,7 +9,7 @@ use headwater_node::{Stop, lease_clock_us};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region, state};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
-use headwater_rdma::{LinkError, Post, Region};
+use headwater_rdma::{LinkError, Post, Region, Transport};
 
 use crate::lease::ReadLease;
 use crate::lease::requester::Requester;
@@ -23,6 +23,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 /// After a record the thread looks again this many times, giving way each time, before it sleeps.
 const LOOKS: u32 = 4;
+/// Progress that no commit awaits is reported at most this often. Over a network, each report costs the RW a wake-up.
+const REPORT_INTERVAL: Duration = Duration::from_millis(2);
 /// The RW hears of the room in the ring at the latest when one in so many parts of it has become free.
 const ROOM_PARTS: u64 = 4;
 /// Which of the progress words gives back the RW's clock.
@@ -172,10 +174,20 @@ impl<'a> LogStream<'a> {
 
     /// The time until a heartbeat or a read lease request is due.
     fn until_next_report(&self) -> Duration {
-        let heartbeat =
-            self.beat.map_or(Duration::ZERO, |beat| self.heartbeat.saturating_sub(beat.elapsed()));
+        let heartbeat = self.until_progress_is_due();
         let until = |at: u64| Duration::from_micros(at.saturating_sub(lease_clock_us()));
         self.requester.next_request().map_or(heartbeat, |at| until(at).min(heartbeat))
+    }
+
+    /// The time until the progress words are written even if no commit awaits them.
+    fn until_progress_is_due(&self) -> Duration {
+        let has_moved = self.applied.get() != self.reported[1] || self.persisted.get() != self.reported[2];
+        let interval = match self.upstream.link.transport() {
+            _ if !has_moved => self.heartbeat,
+            Transport::Shm => Duration::ZERO,
+            Transport::Tcp | Transport::Verbs => REPORT_INTERVAL.min(self.heartbeat),
+        };
+        self.beat.map_or(Duration::ZERO, |beat| interval.saturating_sub(beat.elapsed()))
     }
 
     /// Releases the read lease, so that commits need not wait for its expiry (L7). Closing the link could discard
@@ -242,16 +254,10 @@ impl<'a> LogStream<'a> {
         self.upstream.renew(stepped.echo_us);
         (self.received, self.applied, self.persisted) =
             (stepped.received, stepped.applied, stepped.persisted);
-        let due = self.beat.is_none_or(|beat| beat.elapsed() >= self.heartbeat);
+        let due = self.until_progress_is_due().is_zero();
         // What is only received is worth a word when it makes room in the ring.
         let makes_room = self.received.get().saturating_sub(self.reported[0]) >= self.ring_bytes / ROOM_PARTS;
-        let moved = self.applied.get() != self.reported[1] || self.persisted.get() != self.reported[2];
-        if due
-            || makes_room
-            || moved
-            || self.is_awaited()
-            || self.word(log::CLOCK) != self.reported[CLOCK_ECHO]
-        {
+        if due || makes_room || self.is_awaited() || self.word(log::CLOCK) != self.reported[CLOCK_ECHO] {
             self.report()?;
         }
         // After the report, so that the RW checks the request against current progress.
