@@ -7,6 +7,7 @@ mod admission;
 mod allocator;
 mod buffers;
 mod cgroup;
+mod growth;
 mod limits;
 mod plan;
 mod reclaim;

@@ -147,7 +147,7 @@ impl Applier {
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
                     }
-                    self.quota.pending += record.record.entries_memory();
+                    self.quota.received(record.record.entries_memory());
                     self.held.pending.push_back(record);
                     moved = true;
                 }

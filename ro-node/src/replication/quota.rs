@@ -53,6 +53,13 @@ impl Quota {
         self.pending == 0 || self.stored + self.pending <= self.bound
     }
 
+    /// Counts the memory of a received record's entries.
+    #[inline]
+    pub(crate) fn received(&mut self, bytes: u64) {
+        self.pending += bytes;
+        self.memory.allocated(bytes as usize);
+    }
+
     /// Ends a step. Only growth stops the RO: one that starts above its bound can still follow truncates.
     #[inline]
     pub(crate) fn end(&mut self, log: &ShardLog, moved: bool) {

@@ -230,6 +230,7 @@ impl Writer {
                 data.len()
             )));
         }
+        self.memory.allocated(data.len());
         let change = Change::Append { shard: shard.clone(), seqno, data };
         let record = Prepared::new(&change);
         let mut state = self.state.lock();

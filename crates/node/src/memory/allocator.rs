@@ -1,7 +1,12 @@
 //! The calls into glibc's allocator. With another C library they do nothing.
 #![allow(unsafe_code)]
 
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::Limits;
+
+static CONSTRAINED: AtomicBool = AtomicBool::new(false);
 
 /// Adapts the allocator to `limits`. Call it before the process starts its second thread.
 ///
@@ -9,12 +14,18 @@ use super::Limits;
 /// large buffers outside of it, freed space is available to every later allocation.
 pub fn configure_allocator(limits: &Limits) {
     if limits.data.is_some() || limits.address_space.is_some() {
+        CONSTRAINED.store(true, Ordering::Relaxed);
         #[cfg(target_env = "gnu")]
         for (parameter, value) in [(libc::M_ARENA_MAX, 1), (libc::M_MMAP_THRESHOLD, 128 << 10)] {
             // SAFETY: `mallopt` takes no pointers, and changes the parameter under the allocator's lock.
             unsafe { libc::mallopt(parameter, value) };
         }
     }
+}
+
+/// Whether the allocator is adapted to an rlimit.
+pub(super) fn is_constrained() -> bool {
+    CONSTRAINED.load(Ordering::Relaxed)
 }
 
 /// Returns the heaps' free pages to the system. A thread that allocates meanwhile may have to wait.
@@ -24,4 +35,50 @@ pub(super) fn trim() {
     unsafe {
         libc::malloc_trim(0);
     }
+}
+
+/// Sets how far a heap grows beyond an allocation that does not fit; `None` restores the default.
+///
+/// glibc then stops adapting its other thresholds, so this also fixes those at values that keep a request's buffers
+/// in the heap.
+pub(super) fn set_heap_step(bytes: Option<usize>) {
+    #[cfg(target_env = "gnu")]
+    for (parameter, value) in [
+        (libc::M_TOP_PAD, bytes.unwrap_or(128 << 10)),
+        (libc::M_MMAP_THRESHOLD, 4 << 20),
+        (libc::M_TRIM_THRESHOLD, 8 << 20),
+    ] {
+        // SAFETY: `mallopt` takes no pointers, and changes the parameter under the allocator's lock.
+        unsafe { libc::mallopt(parameter, value as libc::c_int) };
+    }
+}
+
+/// The address at which the main thread's heap ends. It makes no system call.
+#[inline]
+pub(super) fn heap_end() -> usize {
+    // SAFETY: without an increment, `sbrk` changes nothing.
+    if cfg!(target_env = "gnu") { unsafe { libc::sbrk(0) }.addr() } else { 0 }
+}
+
+/// Advice to the kernel that does not change the contents of memory.
+#[derive(Clone, Copy)]
+pub(super) enum Advice {
+    HugePages,
+    SmallPages,
+    /// Allocate the pages now.
+    Populate,
+}
+
+/// Advises the kernel about the whole pages in `addresses`. It may refuse, which costs only time.
+pub(super) fn advise(addresses: Range<usize>, advice: Advice) {
+    let advice = match advice {
+        Advice::HugePages => libc::MADV_HUGEPAGE,
+        Advice::SmallPages => libc::MADV_NOHUGEPAGE,
+        Advice::Populate => libc::MADV_POPULATE_WRITE,
+    };
+    let page = rustix::param::page_size();
+    let start = addresses.start.next_multiple_of(page);
+    let bytes = addresses.end.saturating_sub(start) / page * page;
+    // SAFETY: none of these changes the contents of memory or unmaps it, and an unmapped range is an error.
+    unsafe { libc::madvise(std::ptr::without_provenance_mut(start), bytes, advice) };
 }

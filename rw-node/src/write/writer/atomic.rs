@@ -151,6 +151,8 @@ impl Writer {
         };
         let lsn = state.append(write, &record, condition, self)?;
         state.tentative.extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));
+        drop(state);
+        self.memory.allocated(record.log_bytes() as usize);
         Ok((v2::Response::Commit(Outcome::Committed { lsn, effects }), lsn, true))
     }
 }
