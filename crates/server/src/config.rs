@@ -87,7 +87,11 @@ impl Config {
             "0..255|auto",
             "Type of service of RDMA links (4 x DSCP + ECN), the same on all nodes; selects the lossless traffic class on RoCE [default: auto, the system's]",
         ),
-        Setting("direct_io", "on|off", "Whether the WAL is written past the page cache, where the file system supports it"),
+        Setting(
+            "direct_io",
+            "on|off",
+            "Whether the WAL is written past the page cache, where the file system supports it",
+        ),
         Setting(
             "memory_quota",
             "SIZE|auto|off",

@@ -138,9 +138,11 @@ impl SegmentWriter {
         // Released first, because it may be the same file.
         self.watched = None;
         self.watched = Watched::new(path.clone());
-        let file = File::options().read(true).write(true).open(&path).map_err(FileError::of("open", &path))?;
+        let file =
+            File::options().read(true).write(true).open(&path).map_err(FileError::of("open", &path))?;
         let partial = read_partial(&file, self.layout.offset(at)).map_err(FileError::of("read", &path))?;
-        self.open = Some(OpenSegment { first, path, file: DirectFile::new(file), end: at, partial, written: at });
+        self.open =
+            Some(OpenSegment { first, path, file: DirectFile::new(file), end: at, partial, written: at });
         Ok(())
     }
 }
