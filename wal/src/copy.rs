@@ -35,7 +35,7 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 const GATHERING: Duration = Duration::from_millis(5);
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 /// The largest buffer that is kept for reuse.
-const SPARE_BYTES_MAX: usize = 4 << 20;
+const SPARE_BYTES_MAX: usize = 2 << 20;
 /// How often a full disk is tried again.
 const SHORTAGE_RETRY: Duration = Duration::from_millis(250);
 

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use memmap2::{Advice, MmapMut};
 use rustix::fs::OFlags;
 
 use crate::durable::flushing_is_off;
@@ -15,6 +16,8 @@ use crate::record::WORD_BYTES;
 
 /// The alignment of a direct write's buffer, offset and length. It suits disks with sectors of up to 4 KiB.
 pub(crate) const ALIGN_BYTES: usize = 4096;
+/// The longest write, and the size of a huge page.
+pub(crate) const BUFFER_BYTES: usize = 2 << 20;
 
 static OFF: AtomicBool = AtomicBool::new(false);
 
@@ -57,19 +60,35 @@ impl DirectFile {
     }
 }
 
-/// A reusable buffer that starts at a multiple of [`ALIGN_BYTES`].
+/// A reusable buffer of up to [`BUFFER_BYTES`] that is aligned for direct writes.
 #[derive(Default)]
-pub(crate) struct AlignedBuffer(Vec<u64>);
+pub(crate) struct AlignedBuffer {
+    /// Contains a huge page, if the kernel grants one. The disk then gets one contiguous range, not one per 4 KiB.
+    mapping: Option<MmapMut>,
+    /// Used without a mapping.
+    heap: Vec<u64>,
+}
 
 impl AlignedBuffer {
+    /// Prepares the buffer for writes to `file`.
+    pub(crate) fn adapt_to(&mut self, file: &DirectFile) {
+        if file.is_direct && self.mapping.is_none() {
+            let mapping = MmapMut::map_anon(2 * BUFFER_BYTES).ok();
+            self.mapping = mapping.filter(|mapping| mapping.advise(Advice::HugePage).is_ok());
+        }
+    }
+
     /// Space for `count` words, with arbitrary contents.
     pub(crate) fn words(&mut self, count: usize) -> &mut [u64] {
-        let needed = count + ALIGN_BYTES / WORD_BYTES;
-        if self.0.len() < needed {
-            self.0 = vec![0; count.next_power_of_two() + ALIGN_BYTES / WORD_BYTES];
-        }
-        let address = self.0.as_ptr().addr();
-        let skipped = (address.next_multiple_of(ALIGN_BYTES) - address) / WORD_BYTES;
-        &mut self.0[skipped..][..count]
+        let (words, align) = match &mut self.mapping {
+            Some(mapping) => (bytemuck::cast_slice_mut(mapping), BUFFER_BYTES),
+            None => {
+                let needed = count + ALIGN_BYTES / WORD_BYTES;
+                self.heap.resize(self.heap.len().max(needed), 0);
+                (&mut self.heap[..], ALIGN_BYTES)
+            }
+        };
+        let address = words.as_ptr().addr();
+        &mut words[(address.next_multiple_of(align) - address) / WORD_BYTES..][..count]
     }
 }

@@ -32,6 +32,7 @@
 mod commit;
 mod v2;
 
+use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -135,6 +136,23 @@ pub struct Prepared {
     body: Vec<u64>,
 }
 
+thread_local! {
+    /// The body of this thread's previous record, so that the next one needs no allocation.
+    static SPARE_BODY: Cell<Vec<u64>> = const { Cell::new(Vec::new()) };
+}
+
+/// The largest body that is kept for reuse.
+const SPARE_BYTES_MAX: usize = 256 << 10;
+
+impl Drop for Prepared {
+    fn drop(&mut self) {
+        if self.body.capacity() * WORD_BYTES <= SPARE_BYTES_MAX {
+            // Fails only while the thread exits.
+            let _ = SPARE_BODY.try_with(|spare| spare.set(std::mem::take(&mut self.body)));
+        }
+    }
+}
+
 impl Prepared {
     /// Encodes a change. Its data is copied here, so that appending copies whole words.
     ///
@@ -180,7 +198,10 @@ impl Prepared {
     fn named(kind: Kind, seqno: Seqno, shard: &ShardName, data: &[u8]) -> Prepared {
         let name = shard.as_str().as_bytes();
         let body_bytes = WORD_BYTES + name.len() + data.len();
-        let mut body = vec![0; body_words(body_bytes)];
+        let mut body = SPARE_BODY.try_with(Cell::take).unwrap_or_default();
+        body.resize(body_words(body_bytes), 0);
+        // Everything but the padding is overwritten.
+        body[body_words(body_bytes) - 1] = 0;
         body[0] = seqno.get();
         let (name_part, data_part) =
             bytemuck::cast_slice_mut(&mut body[1..])[..name.len() + data.len()].split_at_mut(name.len());

@@ -297,3 +297,24 @@ async fn flushed_is_answered_when_an_ro_has_it_on_disk() {
         }
     }
 }
+
+/// An RO defers a report that no commit awaits and that follows another one closely, but not until its heartbeat.
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_that_no_commit_awaits_reaches_the_rw_promptly() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    rw.set(LONG_LEASE.0, LONG_LEASE.1).set("fsync", "off").start().await;
+    // Without a log, no flush wakes it.
+    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
+    ro.set("data-dir", "none").start().await;
+    ro.attached().await;
+    let client = rw.client(PATIENCE).await;
+    for round in 0..10 {
+        let mut lsn = Lsn::ZERO;
+        for n in 0..4 {
+            lsn = write(&client, "s", 4 * round + n).await.unwrap();
+        }
+        let reported = rw.until("the RO's report", |status| status.replicas[0].applied >= lsn);
+        tokio::time::timeout(PROMPT, reported).await.expect("the report does not wait for a heartbeat");
+    }
+}

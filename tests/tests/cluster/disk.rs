@@ -1,6 +1,7 @@
 //! Disks that are full, taken, forbidden, someone else's, or damaged.
 
 mod btrfs;
+mod direct_io;
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt};

@@ -152,3 +152,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_reused_body_is_padded_with_zeros() {
+    for bytes in (0..40).rev().chain(0..40) {
+        let (shard, data) = (ShardName::new("s").unwrap(), vec![0xff; bytes].into());
+        let change = Change::Append { shard, seqno: Seqno::ZERO, data };
+        let words = lay_out(&Prepared::new(&change), Lsn::ZERO, Lsn::ZERO, 0);
+        assert_eq!(read_back(&words, Lsn::ZERO, 0).unwrap().1, Record::Change(change));
+    }
+}

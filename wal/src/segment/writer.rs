@@ -8,7 +8,7 @@ use headwater_protocol::Lsn;
 
 use super::{BLOCK_BYTES, Layout};
 use crate::dir_watch::Watched;
-use crate::direct::{ALIGN_BYTES, AlignedBuffer, DirectFile};
+use crate::direct::{ALIGN_BYTES, AlignedBuffer, BUFFER_BYTES, DirectFile};
 use crate::durable::flush_data;
 use crate::error::FileError;
 use crate::record::WORD_BYTES;
@@ -17,8 +17,6 @@ use crate::record::WORD_BYTES;
 const _: () = assert!(BLOCK_BYTES.is_multiple_of(ALIGN_BYTES));
 const ALIGN: u64 = ALIGN_BYTES as u64;
 
-/// The longest write.
-const WRITE_BYTES_MAX: u64 = 2 << 20;
 /// A small write that reaches unwritten blocks adds this many zeros: the first flush of a preallocated block also has
 /// to update the file system's metadata.
 const ZEROS_BYTES: u64 = 256 << 10;
@@ -61,7 +59,7 @@ impl Blocks {
     fn plan(at: Lsn, end: Lsn, written: Lsn, limit: Lsn) -> Blocks {
         let start = Lsn::new(at.get() - at.get() % ALIGN);
         let is_small = end.since(at) <= SMALL_BYTES_MAX;
-        let end = end.min(limit).min(start.advance(WRITE_BYTES_MAX));
+        let end = end.min(limit).min(start.advance(BUFFER_BYTES as u64));
         let zeros = if is_small && written < end { ZEROS_BYTES } else { 0 };
         let padded = Lsn::new((end.get() + zeros).next_multiple_of(ALIGN)).min(limit);
         Blocks { start, end, padded }
@@ -141,8 +139,9 @@ impl SegmentWriter {
         let file =
             File::options().read(true).write(true).open(&path).map_err(FileError::of("open", &path))?;
         let partial = read_partial(&file, self.layout.offset(at)).map_err(FileError::of("read", &path))?;
-        self.open =
-            Some(OpenSegment { first, path, file: DirectFile::new(file), end: at, partial, written: at });
+        let file = DirectFile::new(file);
+        self.buffer.adapt_to(&file);
+        self.open = Some(OpenSegment { first, path, file, end: at, partial, written: at });
         Ok(())
     }
 }

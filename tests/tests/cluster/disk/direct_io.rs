@@ -1,0 +1,51 @@
+//! The setting `direct_io`.
+
+use rustix::fs::OFlags;
+
+use super::*;
+
+/// For each segment that the node has open for writing, whether it bypasses the page cache.
+fn direct_segments(node: &Node) -> Vec<bool> {
+    let process = PathBuf::from(format!("/proc/{}", node.pid()));
+    let flags = |descriptor: fs::DirEntry| {
+        fs::read_link(descriptor.path()).ok()?.extension().filter(|extension| *extension == "wal")?;
+        let info = fs::read_to_string(process.join("fdinfo").join(descriptor.file_name())).ok()?;
+        let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
+        Some(OFlags::from_bits_retain(u32::from_str_radix(octal.trim(), 8).unwrap()))
+    };
+    let open = fs::read_dir(process.join("fd")).unwrap().flatten().filter_map(flags);
+    open.filter(|flags| flags.contains(OFlags::RDWR)).map(|flags| flags.contains(OFlags::DIRECT)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_roles_follow_the_setting_and_continue_a_log_that_was_written_the_other_way() {
+    let dir = tempfile::tempdir().unwrap();
+    if rustix::fs::fcntl_setfl(tempfile::tempfile_in(dir.path()).unwrap(), OFlags::DIRECT).is_err() {
+        return report_skipped(format_args!("{} does not support direct I/O", dir.path().display()));
+    }
+    let mut rw = Node::rw(dir.path(), "rw");
+    rw.start().await;
+    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
+    ro.start().await;
+    let mut head = None;
+    for (is_direct, next) in [(true, "off"), (false, "on"), (true, "on")] {
+        let Cas::Committed(seqno, lsn) = append(&rw.connect().await, head).await.unwrap() else {
+            panic!("the head is not {head:?}")
+        };
+        head = Some(seqno);
+        rw.on_an_ros_disk(lsn).await;
+        for node in [&mut ro, &mut rw] {
+            assert_eq!(direct_segments(node), [is_direct], "{}", node.name());
+            node.kill();
+            node.set("direct-io", next);
+        }
+        rw.start().await;
+        ro.start().await;
+    }
+    let ro = ro.connect().await;
+    let scan = ro.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong, PATIENCE).await.unwrap();
+    assert_eq!(
+        scan.entries.into_iter().map(|entry| entry.data).collect::<Vec<_>>(),
+        [[5; 10_000].as_slice(); 3]
+    );
+}
