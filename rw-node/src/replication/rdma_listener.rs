@@ -14,6 +14,8 @@ const LOG_TARGET: &str = "headwater_rw_node::verbs_door";
 
 /// How often a host without RDMA is looked at again.
 const RETRY: Duration = Duration::from_secs(10);
+/// The pause before a listener that worked is replaced, as after a bond failover.
+const REOPEN: Duration = Duration::from_millis(200);
 
 /// Where ROs may come over RDMA.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,10 +72,11 @@ impl RdmaListener {
         let kept = state.clone();
         let keep = move || {
             loop {
+                let pause = if listener.is_some() { REOPEN } else { RETRY };
                 if let Some(listener) = listener {
                     kept.take_all(&listener, &came);
                 }
-                if kept.is_shut_within(RETRY) {
+                if kept.is_shut_within(pause) {
                     return;
                 }
                 listener = kept.listen(&rdma);
