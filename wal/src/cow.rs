@@ -69,6 +69,6 @@ fn is_nocow(file: &File) -> io::Result<bool> {
     Ok(ioctl_getflags(file)?.contains(IFlags::NOCOW))
 }
 
-fn file_system(file: &File) -> io::Result<u32> {
+pub(crate) fn file_system(file: &File) -> io::Result<u32> {
     Ok(fstatfs(file)?.f_type as u32)
 }

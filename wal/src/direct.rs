@@ -1,7 +1,7 @@
 //! Direct I/O (`O_DIRECT`): writes that go from an aligned buffer to the disk, past the page cache.
 //!
 //! The log is flushed as soon as it is written and is seldom read, so caching it costs a copy and a fresh page for
-//! every 4 KiB. Direct writes still need `fdatasync`. Readers use the page cache, which the kernel keeps coherent.
+//! every 4 KiB. Direct writes still need `fdatasync`. Readers use the page cache.
 
 use std::fs::File;
 use std::io;
@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use memmap2::{Advice, MmapMut};
 use rustix::fs::OFlags;
 
+use crate::cow::file_system;
 use crate::durable::flushing_is_off;
 use crate::record::WORD_BYTES;
 
@@ -18,6 +19,10 @@ use crate::record::WORD_BYTES;
 pub(crate) const ALIGN_BYTES: usize = 4096;
 /// The longest write, and the size of a huge page.
 pub(crate) const BUFFER_BYTES: usize = 2 << 20;
+
+/// The `f_type` of ext4 and XFS. They drop the pages that a concurrent reader has cached once a direct write completes.
+/// Elsewhere that is not certain, and the archive could store stale bytes.
+const COHERENT: [u32; 2] = [0xef53, 0x5846_5342];
 
 static OFF: AtomicBool = AtomicBool::new(false);
 
@@ -27,7 +32,7 @@ pub fn turn_direct_io_off() {
     OFF.store(true, Ordering::Relaxed);
 }
 
-/// A file that is written directly for as long as its file system accepts that.
+/// A file that is written directly where that is safe and possible.
 pub(crate) struct DirectFile {
     file: File,
     is_direct: bool,
@@ -37,7 +42,9 @@ impl DirectFile {
     pub(crate) fn new(file: File) -> DirectFile {
         // Without flushes, a direct write would be the only call that waits for the disk.
         let is_wanted = !OFF.load(Ordering::Relaxed) && !flushing_is_off();
-        let is_direct = is_wanted && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        let is_direct = is_wanted
+            && file_system(&file).is_ok_and(|found| COHERENT.contains(&found))
+            && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
         DirectFile { file, is_direct }
     }
 

@@ -90,7 +90,7 @@ impl Config {
         Setting(
             "direct_io",
             "on|off",
-            "Whether the WAL is written past the page cache, where the file system supports it",
+            "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on",
         ),
         Setting(
             "memory_quota",

@@ -20,22 +20,23 @@ fn direct_segments(node: &Node) -> Vec<bool> {
 #[tokio::test(flavor = "multi_thread")]
 async fn both_roles_follow_the_setting_and_continue_a_log_that_was_written_the_other_way() {
     let dir = tempfile::tempdir().unwrap();
-    if rustix::fs::fcntl_setfl(tempfile::tempfile_in(dir.path()).unwrap(), OFlags::DIRECT).is_err() {
-        return report_skipped(format_args!("{} does not support direct I/O", dir.path().display()));
-    }
+    let is_ext4_or_xfs = matches!(rustix::fs::statfs(dir.path()).unwrap().f_type, 0xef53 | 0x5846_5342);
     let mut rw = Node::rw(dir.path(), "rw");
     rw.start().await;
     let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
     ro.start().await;
     let mut head = None;
-    for (is_direct, next) in [(true, "off"), (false, "on"), (true, "on")] {
-        let Cas::Committed(seqno, lsn) = append(&rw.connect().await, head).await.unwrap() else {
-            panic!("the head is not {head:?}")
-        };
-        head = Some(seqno);
-        rw.on_an_ros_disk(lsn).await;
+    for (is_on, next) in [(true, "off"), (false, "on"), (true, "on")] {
+        // An RO may store the first entry while it creates the epoch's segment, which leaves no file open.
+        for _ in 0..2 {
+            let Cas::Committed(seqno, lsn) = append(&rw.connect().await, head).await.unwrap() else {
+                panic!("the head is not {head:?}")
+            };
+            head = Some(seqno);
+            rw.on_an_ros_disk(lsn).await;
+        }
         for node in [&mut ro, &mut rw] {
-            assert_eq!(direct_segments(node), [is_direct], "{}", node.name());
+            assert_eq!(direct_segments(node), [is_on && is_ext4_or_xfs], "{}", node.name());
             node.kill();
             node.set("direct-io", next);
         }
@@ -46,6 +47,6 @@ async fn both_roles_follow_the_setting_and_continue_a_log_that_was_written_the_o
     let scan = ro.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(
         scan.entries.into_iter().map(|entry| entry.data).collect::<Vec<_>>(),
-        [[5; 10_000].as_slice(); 3]
+        [[5; 10_000].as_slice(); 6]
     );
 }
