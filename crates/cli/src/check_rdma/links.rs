@@ -33,7 +33,7 @@ pub(super) struct Links {
 
 enum Tcp {
     Connect(SocketAddr),
-    Accept(TcpListener),
+    Accept { listener: TcpListener, control: TcpStream },
 }
 
 /// This host's end of the RDMA connections.
@@ -47,15 +47,15 @@ impl Links {
         Links { token: token.into_bytes(), tcp: Tcp::Connect(listener), rdma: None }
     }
 
-    /// `listener` must be non-blocking.
-    pub(super) fn listener(listener: TcpListener, token: Uuid) -> Links {
-        Links { token: token.into_bytes(), tcp: Tcp::Accept(listener), rdma: None }
+    /// `listener` must be non-blocking. `control` is the control connection, which closes if the client exits.
+    pub(super) fn listener(listener: TcpListener, control: TcpStream, token: Uuid) -> Links {
+        Links { token: token.into_bytes(), tcp: Tcp::Accept { listener, control }, rdma: None }
     }
 
     pub(super) fn host(&self) -> Host {
         match self.tcp {
             Tcp::Connect(_) => Host::Client,
-            Tcp::Accept(_) => Host::Listener,
+            Tcp::Accept { .. } => Host::Listener,
         }
     }
 
@@ -83,8 +83,8 @@ impl Links {
     }
 
     fn stream(&self, timeout: Duration) -> io::Result<TcpStream> {
-        let listener = match &self.tcp {
-            Tcp::Accept(listener) => listener,
+        let (listener, control) = match &self.tcp {
+            Tcp::Accept { listener, control } => (listener, control),
             Tcp::Connect(address) => {
                 let mut stream = TcpStream::connect_timeout(address, timeout)?;
                 stream.set_nodelay(true)?;
@@ -92,7 +92,8 @@ impl Links {
             }
         };
         let deadline = Instant::now() + timeout;
-        while let Some((mut stream, _)) = accept(listener, deadline)? {
+        while Instant::now() < deadline && !is_closed(control) {
+            let Some((mut stream, _)) = accept(listener, Instant::now() + POLL_INTERVAL)? else { continue };
             let mut token = [0; verbs::TOKEN_BYTES];
             stream.set_read_timeout(Some(TOKEN_TIMEOUT))?;
             if stream.read_exact(&mut token).is_ok() && token == self.token {

@@ -40,8 +40,11 @@ pub(super) fn listen(out: Output, address: &str, wait: Duration) -> Result<(Cont
     out.note(format_args!("listening on {}", listener.local_addr().map_err(failed)?));
     let deadline = Instant::now() + wait;
     while let Some((stream, from)) = links::accept(&listener, deadline).map_err(failed)? {
+        let watched = stream.try_clone().map_err(failed)?;
         match receive_plan(stream) {
-            Ok((control, plan, token)) => return Ok((control, Links::listener(listener, token), plan)),
+            Ok((control, plan, token)) => {
+                return Ok((control, Links::listener(listener, watched, token), plan));
+            }
             Err(error) => out.note(format_args!("warning: rejected a connection from {from}: {error}")),
         }
     }

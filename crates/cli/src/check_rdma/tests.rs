@@ -27,6 +27,7 @@ fn run(name: &str, defect: Defect, timeout: Duration) -> Outcome {
     let (address, token) = (listener.local_addr().unwrap(), Uuid::new_v4());
     let (connected, accepted) = (TcpStream::connect(address).unwrap(), listener.accept().unwrap().0);
     listener.set_nonblocking(true).unwrap();
+    let watched = accepted.try_clone().unwrap();
     let host = |stream, links: Links| {
         let mut control = Control::new(stream, 2 * TIMEOUT).unwrap();
         let limits = Limits { duration: Duration::from_millis(1), timeout };
@@ -34,7 +35,7 @@ fn run(name: &str, defect: Defect, timeout: Duration) -> Outcome {
         Runner { control: &mut control, host: links.host(), limits }.run(check, Host::Client, open).unwrap()
     };
     thread::scope(|scope| {
-        let listener = scope.spawn(|| host(accepted, Links::listener(listener, token)));
+        let listener = scope.spawn(|| host(accepted, Links::listener(listener, watched, token)));
         let outcome = host(connected, Links::client(address, token));
         assert_eq!(outcome, listener.join().unwrap());
         outcome
