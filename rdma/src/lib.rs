@@ -19,6 +19,20 @@
 //! Writes are asynchronous. `Ok` means that the write was posted; only the owner can confirm its arrival,
 //! with a write of its own. Once a link has closed, it is unknown which of the last writes arrived.
 //!
+//! # Bulk data
+//!
+//! [`Link::transfer`] writes from shared memory or a file, in one batch with the writes that announce the data:
+//!
+//! | Transport | From memory | From a file |
+//! | --- | --- | --- |
+//! | shm | one copy, into the peer's region | one read, into the peer's region |
+//! | tcp | one `sendmsg` | `sendfile` |
+//! | tcp with TLS | through a buffer | through a buffer |
+//! | verbs | one `ibv_post_send`; in place if [registered](Link::register_source), else staged | through a buffer, then staged |
+//!
+//! The words of a transfer are not atomic, and neither are those in a region's
+//! [bulk area](Region::set_bulk_area). Trust them only once a later write has announced them.
+//!
 //! # What is not protected
 //!
 //! A peer with write access can write anything into a region at any time (except its doorbell, over tcp). A
@@ -41,6 +55,7 @@ mod error;
 mod closing;
 mod announce;
 mod read_many;
+mod transfer;
 pub mod shm;
 #[cfg(not(headwater_loom))]
 pub mod tcp;
@@ -51,6 +66,7 @@ pub mod verbs;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
@@ -62,6 +78,7 @@ pub use export::{Access, EXPORTS_MAX, Export, RegionId};
 pub use place::place;
 pub use read_many::ReadMany;
 pub use region::{Region, RegionError};
+pub use transfer::{LinkStats, Source, Transfer, TransferId};
 
 /// A step of [`Link::post`].
 #[derive(Clone, Copy, Debug)]
@@ -116,6 +133,44 @@ pub trait Link: Send + Sync {
             Post::Write { region, at_word, words } => self.write(region, at_word, words),
             Post::Ring { region } => self.ring(region),
         })
+    }
+
+    /// Posts `transfer` and then the operations `then`, as one batch and without a staging copy where the
+    /// transport allows it. Otherwise the source passes through `buffer`, whose content is arbitrary before and
+    /// after the call.
+    ///
+    /// Errors as [`post`](Link::post), and [`LinkError::Io`] if a source file fails or is too short. The link may
+    /// then be closed and part of the source written, but nothing of `then` is posted.
+    fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        then: &[Post<'_>],
+        buffer: &mut Vec<u64>,
+    ) -> Result<TransferId, LinkError> {
+        self.post(&[transfer.buffered(buffer)?])?;
+        self.post(then).map(|()| TransferId::default())
+    }
+
+    /// Whether the link has finished reading the source of this transfer and of all earlier ones. Only verbs
+    /// reads a source after [`transfer`](Link::transfer) has returned. Does not wait.
+    ///
+    /// Errors: [`LinkError::Closed`].
+    fn is_complete(&self, _transfer: TransferId) -> Result<bool, LinkError> {
+        Ok(true)
+    }
+
+    /// Lets the NIC read later transfers from `region` in place, and keeps the region until the link is dropped.
+    /// The peer gains no access to it. Only verbs needs this.
+    ///
+    /// Errors: [`LinkError::Locked`] if RLIMIT_MEMLOCK is finite and applies to this process, [`LinkError::Io`]
+    /// and [`LinkError::Closed`]. After the first two, transfers work through a staging copy.
+    fn register_source(&self, _region: &Arc<Region>) -> Result<(), LinkError> {
+        Ok(())
+    }
+
+    /// What this side has posted so far.
+    fn stats(&self) -> LinkStats {
+        LinkStats::default()
     }
 
     /// Posts a write and rings the doorbell, if both are possible without blocking. Otherwise does nothing

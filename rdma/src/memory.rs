@@ -1,13 +1,16 @@
 //! Memory that other processes read and write concurrently.
 //!
 //! - It is accessed only as atomics, never as `&[u8]` or `&mut`. To the compiler, another process is like
-//!   another thread, and atomics have no data races.
+//!   another thread, and atomics have no data races. System calls get raw pointers to it.
 //! - Its size cannot change while it is mapped: the file's seals are checked first, so no access raises
 //!   SIGBUS.
 #![allow(unsafe_code)]
 
+use std::fs::File;
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::marker::PhantomData;
+use std::net::TcpStream;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
 use std::time::Duration;
@@ -86,6 +89,87 @@ impl Drop for Mapping {
         let unmapped = unsafe { rustix::mm::munmap(self.start.as_ptr().cast(), self.bytes) };
         debug_assert_eq!(unmapped, Ok(()), "munmap of a mapped range failed");
     }
+}
+
+/// Bytes for the kernel to read: an `IoSlice` that may also point to shared memory.
+#[derive(Clone, Copy)]
+#[repr(transparent)]
+pub(crate) struct Span<'a>(libc::iovec, PhantomData<&'a [AtomicU64]>);
+
+impl<'a> Span<'a> {
+    pub(crate) fn private(words: &'a [u64]) -> Span<'a> {
+        Span(iovec(words, 0), PhantomData)
+    }
+
+    pub(crate) fn shared(words: &'a [AtomicU64]) -> Span<'a> {
+        Span(iovec(words, 0), PhantomData)
+    }
+
+    /// Removes the first `bytes` of `spans`, and any empty spans that then lead.
+    pub(crate) fn advance(spans: &mut &mut [Span<'a>], mut bytes: usize) {
+        while let Some(Span(first, _)) = spans.first_mut() {
+            if bytes < first.iov_len {
+                first.iov_base = first.iov_base.wrapping_byte_add(bytes);
+                first.iov_len -= bytes;
+                return;
+            }
+            bytes -= first.iov_len;
+            *spans = &mut std::mem::take(spans)[1..];
+        }
+    }
+}
+
+/// Sends a prefix of `spans` in one call, and returns its length in bytes.
+pub(crate) fn send(socket: &TcpStream, spans: &[Span<'_>]) -> io::Result<usize> {
+    // SAFETY: a message header consists of integers and pointers, for which zero is valid.
+    let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
+    (message.msg_iov, message.msg_iovlen) = (spans.as_ptr().cast_mut().cast(), spans.len() as _);
+    // SAFETY: a span is an iovec within memory that it borrows, and the kernel only reads both.
+    byte_count(unsafe { libc::sendmsg(socket.as_raw_fd(), &message, libc::MSG_NOSIGNAL) })
+}
+
+/// Receives in one call into `words` after their first `skip` bytes, and then into `overflow`. Returns the number of
+/// bytes. The stores are ordered like those of [`place`](crate::place::place), but are not atomic.
+pub(crate) fn receive(
+    socket: &TcpStream,
+    words: &[AtomicU64],
+    skip: usize,
+    overflow: &mut [u64],
+) -> io::Result<usize> {
+    let overflow = libc::iovec { iov_base: overflow.as_mut_ptr().cast(), iov_len: size_of_val(overflow) };
+    let parts = [iovec(words, skip), overflow];
+    fence(Ordering::Release);
+    // SAFETY: the first part lies within atomics, which may be written through a shared reference and for which every
+    // bit pattern is valid. The second is borrowed exclusively.
+    byte_count(unsafe { libc::readv(socket.as_raw_fd(), parts.as_ptr(), 2) })
+}
+
+/// Fills `words` from `file`, starting at byte `offset`. The stores are as those of [`receive`].
+pub(crate) fn read_exact_at(file: &File, words: &[AtomicU64], offset: u64) -> io::Result<()> {
+    fence(Ordering::Release);
+    let mut filled = 0;
+    while filled < size_of_val(words) {
+        let rest = iovec(words, filled);
+        let at = offset.saturating_add(filled as u64).try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
+        // SAFETY: as for the first part in `receive`.
+        match byte_count(unsafe { libc::pread(file.as_raw_fd(), rest.iov_base, rest.iov_len, at) }) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(bytes) => filled += bytes,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// The bytes of `words` after the first `skip`. Panics if there are fewer.
+fn iovec<T>(words: &[T], skip: usize) -> libc::iovec {
+    let iov_len = size_of_val(words).checked_sub(skip).expect("the skipped bytes lie within the words");
+    libc::iovec { iov_base: words.as_ptr().cast_mut().wrapping_byte_add(skip).cast(), iov_len }
+}
+
+fn byte_count(result: isize) -> io::Result<usize> {
+    usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
 /// Sleeps until [`wake`] is called for the word, at most `timeout`, unless the word's low half is not `seen` any more. Now and then it

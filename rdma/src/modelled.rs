@@ -1,8 +1,10 @@
 //! Replaces `memory.rs` under `--cfg headwater_loom`. loom's atomics are not plain memory, so they can
 //! neither be mapped nor serve as futexes.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use headwater_sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +28,13 @@ impl Mapping {
     pub(crate) fn load(&self, word: usize) -> u64 {
         self.0[word].load(Ordering::Acquire)
     }
+}
+
+pub(crate) fn read_exact_at(file: &File, words: &[AtomicU64], offset: u64) -> io::Result<()> {
+    let mut buffer = vec![0u64; words.len()];
+    file.read_exact_at(bytemuck::cast_slice_mut(&mut buffer), offset)?;
+    crate::place::place(words, &buffer);
+    Ok(())
 }
 
 loom::lazy_static! {

@@ -13,3 +13,12 @@ pub fn place(place: &[AtomicU64], words: &[u64]) {
         place.store(*word, Ordering::Relaxed);
     }
 }
+
+/// Like [`place`], from memory that another thread may write meanwhile.
+pub(crate) fn place_shared(place: &[AtomicU64], source: &[AtomicU64]) {
+    debug_assert_eq!(place.len(), source.len(), "a write has the length of its destination");
+    fence(Ordering::Release);
+    for (place, word) in place.iter().zip(source) {
+        place.store(word.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+}

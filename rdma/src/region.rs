@@ -2,6 +2,7 @@ use std::fmt;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_sync::atomic::AtomicU64;
@@ -31,6 +32,8 @@ pub(crate) const SIZE_SEALS: SealFlags = SealFlags::SHRINK.union(SealFlags::GROW
 pub struct Region {
     file: OwnedFd,
     mapping: Mapping,
+    /// The first word of the bulk area.
+    bulk_from: AtomicUsize,
 }
 
 /// Why a region could not be created.
@@ -102,13 +105,25 @@ impl Region {
         };
         rustix::fs::fcntl_add_seals(&file, SIZE_SEALS).map_err(|e| failed("seal")(e.into()))?;
         let mapping = Mapping::new(file.as_fd(), words, true).map_err(failed("map"))?;
-        Ok(Arc::new(Region { file, mapping }))
+        Ok(Arc::new(Region { file, mapping, bulk_from: AtomicUsize::new(words) }))
     }
 
     /// The words, including the doorbell. Peers may write them at any time, so load each once and trust only
     /// verified data.
     pub fn words(&self) -> &[AtomicU64] {
         self.mapping.words()
+    }
+
+    /// Declares that the words from `first_word` on need not be written atomically, because the owner trusts them
+    /// only once a later write has announced them. The tcp transport then receives large writes straight into
+    /// them, and a link that fails may leave part of a write there.
+    pub fn set_bulk_area(&self, first_word: usize) {
+        self.bulk_from.store(first_word, Ordering::Relaxed);
+    }
+
+    /// Whether `word` and all later words are in the bulk area.
+    pub(crate) fn is_bulk(&self, word: usize) -> bool {
+        word >= self.bulk_from.load(Ordering::Relaxed)
     }
 
     /// The doorbell's count. Read it **before** checking for new data, then pass it to

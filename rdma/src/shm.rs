@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 use crate::closing::{Closing, Threads};
 use crate::error::{LinkError, Violation, Why};
 use crate::export::{Export, RegionId};
-use crate::place::place;
-use crate::{Link, Read, Transport, bell};
+use crate::place::{place, place_shared};
+use crate::transfer::unreadable;
+use crate::{Link, Post, Read, Source, Transfer, TransferId, Transport, bell, memory};
 use handover::Handed;
 
 /// Opens a link to a peer on this host. Exchanges `exports` for the peer's over a connected UNIX stream,
@@ -121,6 +122,25 @@ impl Link for ShmLink {
         handed.extent.allows_ring()?;
         bell::ring(handed.mapping.words());
         Ok(())
+    }
+
+    fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        then: &[Post<'_>],
+        _: &mut Vec<u64>,
+    ) -> Result<TransferId, LinkError> {
+        let Transfer { source, region, at_word } = transfer;
+        let handed = self.region(region)?;
+        handed.extent.allows_write(at_word, source.words())?;
+        let to = &handed.mapping.words()[at_word..at_word + source.words()];
+        match source {
+            Source::Memory(memory) => place_shared(to, memory),
+            Source::File { file, offset, .. } => {
+                memory::read_exact_at(file, to, offset).map_err(unreadable)?
+            }
+        }
+        self.post(then).map(|()| TransferId::default())
     }
 
     fn write_now(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<bool, LinkError> {

@@ -15,9 +15,11 @@
 mod agent;
 mod answers;
 mod frame;
+mod send;
 
-use std::io::{self, IoSlice, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headwater_security::Wire;
@@ -28,12 +30,10 @@ use tokio::sync::oneshot;
 use crate::closing::{Closing, Threads};
 use crate::error::{LinkError, Why};
 use crate::export::{Export, Extent, RegionId};
-use crate::{Link, Post, Read, ReadMany, Transport, announce};
+use crate::{Link, LinkStats, Post, Read, ReadMany, Transfer, TransferId, Transport, announce};
 use answers::{PendingRead, PendingReads};
-use frame::{FRAME_WORDS_MAX, Frame};
+use frame::Frame;
 
-/// A payload up to this is copied to be sent together with what comes before and after it: 8 KiB.
-const COPIED_WORDS_MAX: usize = 1024;
 /// Words being read on one link at most.
 const READS_MAX: usize = 4096;
 
@@ -81,6 +81,8 @@ pub fn link(
         closing,
         posting: Mutex::default(),
         reads: Mutex::default(),
+        sends: AtomicU64::new(0),
+        staged_bytes: AtomicU64::new(0),
     });
     let mut link = TcpLink { shared, threads: Threads::default() };
     for (name, body) in [("rdma-agent", agent::run as fn(&Shared) -> Why), ("rdma-answers", answers::run)] {
@@ -119,6 +121,9 @@ struct Shared {
     closing: Closing,
     posting: Mutex<Vec<u64>>,
     reads: Mutex<PendingReads>,
+    /// For [`LinkStats`].
+    sends: AtomicU64,
+    staged_bytes: AtomicU64,
 }
 
 impl Shared {
@@ -137,24 +142,6 @@ impl Shared {
     /// The peer's region of that number.
     fn region(&self, id: RegionId) -> Result<&Extent, LinkError> {
         self.peer.iter().find(|extent| extent.id == id).ok_or(LinkError::NoSuchRegion { region: id })
-    }
-
-    /// Sends what `frames` holds, and after it `payload`. The caller holds `posting`, whose content `frames` is.
-    fn send(&self, frames: &mut Vec<u64>, payload: &[u64]) -> Result<(), LinkError> {
-        debug_assert!(self.posting.is_locked(), "frames are sent under the posting lock");
-        self.closing.check()?;
-        let mut parts =
-            [IoSlice::new(bytemuck::cast_slice(frames)), IoSlice::new(bytemuck::cast_slice(payload))];
-        let mut rest = &mut parts[..];
-        while rest.iter().any(|part| !part.is_empty()) {
-            match (&self.out).write_vectored(rest) {
-                Ok(sent) => IoSlice::advance_slices(&mut rest, sent),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(self.close(Why::of_io(e, Why::Stuck(self.silence_max)))),
-            }
-        }
-        frames.clear();
-        Ok(())
     }
 
     /// Sends reads of one or more words in one call.
@@ -188,34 +175,27 @@ impl Link for TcpLink {
     }
 
     fn post(&self, posts: &[Post<'_>]) -> Result<(), LinkError> {
-        self.shared.closing.check()?;
-        for post in posts {
-            match *post {
-                Post::Write { region, at_word, words } => {
-                    self.shared.region(region)?.allows_write(at_word, words.len())?;
-                }
-                Post::Ring { region } => self.shared.region(region)?.allows_ring()?,
-            }
+        self.shared.check(posts)?;
+        self.shared.send_posts(&mut self.shared.posting.lock(), posts.iter().copied())
+    }
+
+    fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        then: &[Post<'_>],
+        buffer: &mut Vec<u64>,
+    ) -> Result<TransferId, LinkError> {
+        self.shared.check(then)?;
+        self.shared.region(transfer.region)?.allows_write(transfer.at_word, transfer.source.words())?;
+        self.shared.send_transfer(transfer, then, buffer).map(|()| TransferId::default())
+    }
+
+    fn stats(&self) -> LinkStats {
+        LinkStats {
+            sends: self.shared.sends.load(Ordering::Relaxed),
+            inline_writes: 0,
+            staged_bytes: self.shared.staged_bytes.load(Ordering::Relaxed),
         }
-        let mut frames = self.shared.posting.lock();
-        for post in posts {
-            match *post {
-                Post::Write { region, at_word, words } => {
-                    for (i, payload) in words.chunks(FRAME_WORDS_MAX).enumerate() {
-                        let at_word = at_word + i * FRAME_WORDS_MAX;
-                        frames.extend(Frame::Write { region, at_word, count: payload.len() }.encode());
-                        // Small ones are copied, to go in one call with the next; large ones are not.
-                        if payload.len() <= COPIED_WORDS_MAX {
-                            frames.extend_from_slice(payload);
-                        } else {
-                            self.shared.send(&mut frames, payload)?;
-                        }
-                    }
-                }
-                Post::Ring { region } => frames.extend(Frame::Ring { region }.encode()),
-            }
-        }
-        self.shared.send(&mut frames, &[])
     }
 
     fn write_now(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<bool, LinkError> {

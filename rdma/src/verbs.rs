@@ -41,6 +41,7 @@ mod endpoint;
 mod events;
 mod handshake;
 mod inventory;
+mod post;
 mod queue;
 mod queue_pair;
 mod read;
@@ -58,7 +59,7 @@ use tokio::sync::oneshot;
 use crate::closing::{Closing, Threads};
 use crate::error::{LinkError, Violation, Why};
 use crate::export::{Export, RegionId};
-use crate::{Link, Progress, Read, Transport};
+use crate::{Link, LinkStats, Post, Progress, Read, Region, Transfer, TransferId, Transport};
 pub use about::{Device, Gid, GidKind, Port, Unavailable};
 use cm::{Event, Id, ReadDepth};
 pub use device::devices;
@@ -313,23 +314,36 @@ impl Link for VerbsLink {
     }
 
     fn write(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<(), LinkError> {
-        let (_, remote) = self.shared.region(region)?;
-        remote.extent.allows_write(at_word, words.len())?;
-        let (mut to, mut rest) = (remote.place.plus(at_word), words);
-        while !rest.is_empty() {
-            let posted = self.shared.with_queue(|queue| queue.write(to, rest))?;
-            (to, rest) = (to.plus(posted), &rest[posted..]);
-            if posted == 0 {
-                self.shared.wait_for_room()?;
-            }
-        }
-        Ok(())
+        self.post(&[Post::Write { region, at_word, words }])
     }
 
     fn ring(&self, region: RegionId) -> Result<(), LinkError> {
-        let (index, remote) = self.shared.region(region)?;
-        remote.extent.allows_ring()?;
-        self.shared.with_queue(|queue| queue.ring(index))
+        self.post(&[Post::Ring { region }])
+    }
+
+    fn post(&self, posts: &[Post<'_>]) -> Result<(), LinkError> {
+        self.shared.post(None, posts).map(drop)
+    }
+
+    fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        then: &[Post<'_>],
+        buffer: &mut Vec<u64>,
+    ) -> Result<TransferId, LinkError> {
+        self.shared.transfer(transfer, then, buffer)
+    }
+
+    fn is_complete(&self, transfer: TransferId) -> Result<bool, LinkError> {
+        self.shared.with_queue(|queue| queue.is_complete(transfer))
+    }
+
+    fn register_source(&self, region: &Arc<Region>) -> Result<(), LinkError> {
+        self.shared.register_source(region)
+    }
+
+    fn stats(&self) -> LinkStats {
+        self.shared.queue.lock().stats()
     }
 
     fn write_now(&self, region: RegionId, at_word: usize, words: &[u64]) -> Result<bool, LinkError> {

@@ -112,7 +112,7 @@ pub fn reign(
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (standing.dir.clone(), standing.log.clone());
     let (holds, lost) = mandate.map(|Mandate { holds, lost }| (holds, lost)).unzip();
-    let (wal, appender) = open_wal(config, standing, options)?;
+    let (wal, appender, log_region) = open_wal(config, standing, options)?;
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
     let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max);
@@ -136,6 +136,7 @@ pub fn reign(
     let attacher = Arc::new(Attacher {
         welcome,
         wal: wal.clone(),
+        log_region,
         table: table_region,
         commit: commit.clone(),
         stop: stop.clone(),
@@ -195,7 +196,7 @@ fn open_wal(
     config: &Config,
     standing: Standing,
     options: &ReignOptions,
-) -> Result<(Arc<Wal>, Appender), ReignError> {
+) -> Result<(Arc<Wal>, Appender, Arc<Region>), ReignError> {
     let Standing { dir, identity, log, end, published } = standing;
     let unconfirmed = config.commit != CommitMode::Local && end.lsn > Lsn::ZERO;
     let options = ReignOptions { published: unconfirmed.then_some(published), ..options.clone() };
@@ -203,12 +204,12 @@ fn open_wal(
     let ring_bytes = config.ring_bytes.as_u64().max(identity.ring_bytes);
     let log_region = Region::create("headwater-log", log::RING + (ring_bytes / 8) as usize)?;
     let (wal, appender) =
-        Wal::reign(dir.clone(), identity, end, &options, log_region, log::RING, ring_bytes)?;
+        Wal::reign(dir.clone(), identity, end, &options, log_region.clone(), log::RING, ring_bytes)?;
     info!(
         dir = %dir.path().display(), cluster = %wal.cluster(), id = %wal.cluster_id(), epoch = %wal.epoch(),
         recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "epoch started"
     );
-    Ok((wal, appender))
+    Ok((wal, appender, log_region))
 }
 
 /// Initializes the timestamp table and the commit state, with no ROs attached.

@@ -30,6 +30,7 @@ mod flush;
 mod recover;
 mod receive;
 mod reader;
+mod segment_reader;
 mod copy;
 pub mod checkpoint;
 
@@ -53,4 +54,5 @@ pub use record::{HEADER_BYTES, Kind, Prepared, Record, RecordInfo, RecordInfoV2,
 pub use recover::{Report, Torn, check, check_v2};
 pub use recovered::{LogIdentity, Recovered, Standing};
 pub use ring::{Ring, Words};
+pub use segment_reader::{SegmentRange, SegmentReader};
 pub use wal::{ReignOptions, Wal};

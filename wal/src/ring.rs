@@ -141,6 +141,27 @@ impl Ring {
         Lsn::new(self.reserved.load(Ordering::Relaxed)).since(from) > self.bytes()
     }
 
+    /// The memory of `count` appended words at `from`, to be read in place and then validated with [`Ring::holds`].
+    ///
+    /// `None` if they wrap around, or are not in the newer half of the buffer. Half a buffer must thus be appended
+    /// before they are overwritten.
+    pub fn recent(&self, from: Lsn, count: usize) -> Option<&[AtomicU64]> {
+        let appended = self.appended();
+        let age = appended.since(from);
+        if from < self.start || age > self.bytes() / 2 || (count * WORD_BYTES) as u64 > age {
+            return None;
+        }
+        let (memory, wrapped) = self.memory.places(from, count);
+        wrapped.is_empty().then_some(memory)
+    }
+
+    /// Whether the appended words from `from` on are in the buffer. If so, earlier reads of them were valid (S5).
+    pub fn holds(&self, from: Lsn) -> bool {
+        // Pairs with the fence in `append`.
+        fence(Ordering::Acquire);
+        from >= self.start && !self.is_overwritten(from)
+    }
+
     /// Writes a record at the end. Only the [`Appender`](crate::Appender), which is one, calls it.
     pub(crate) fn append(&self, header: &[u64; HEADER_WORDS], body: &[u64]) {
         let start = self.appended();

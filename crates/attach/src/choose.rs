@@ -248,6 +248,7 @@ pub fn layout(welcome: &Welcome) -> Layout {
 fn own_region(welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export>), AttachError> {
     let words = log::RING + (welcome.ring_bytes / 8) as usize;
     let log_region = Region::create("headwater-ring", words)?;
+    log_region.set_bulk_area(log::RING);
     let export = Export { id: region::LOG, region: log_region.clone(), access: Access::Write };
     Ok((log_region, vec![export]))
 }

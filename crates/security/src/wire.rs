@@ -43,6 +43,11 @@ impl Wire {
         &self.socket
     }
 
+    /// The underlying socket if the connection has no TLS, so that data may bypass this type.
+    pub fn plaintext_socket(&self) -> Option<&TcpStream> {
+        self.tls.is_none().then_some(&self.socket)
+    }
+
     /// Shuts the connection down and wakes blocked calls. Fails if it is already closed.
     pub fn shutdown(&self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Both)

@@ -1,29 +1,33 @@
+//! Executes the peer's frames on this side's regions.
+
 use std::io::{self, Read as _, Write as _};
-use std::sync::atomic::Ordering;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Shared;
 use super::frame::{FRAME_WORDS_MAX, Frame, HEAD_WORDS};
 use crate::closing::Closing;
 use crate::error::{LinkError, Violation, Why};
 use crate::export::{Export, RegionId};
-use crate::memory::WORD_BYTES;
+use crate::memory::{self, WORD_BYTES};
 use crate::place::place;
 
-/// Carries out the peer's frames until the link ends; says why it did.
+/// The smallest write that is received straight into a region. Smaller ones are cheaper to receive in batches.
+const DIRECT_WORDS_MIN: usize = 2048;
+/// What is received after such a write in the same call: enough for control words and the next write's header.
+const LOOKAHEAD_WORDS: usize = 32;
+
+/// Executes the peer's frames until the link ends, and returns the reason.
 pub(super) fn run(shared: &Shared) -> Why {
-    // Whatever arrives begins with a frame's head, and the largest frame fits: so some frame is always completed.
+    // The buffer starts with a frame's header and the largest frame fits, so a full buffer completes a frame.
     let mut buffer = vec![0u64; HEAD_WORDS + FRAME_WORDS_MAX];
     let mut filled_bytes = 0;
     let mut answers = Vec::new();
     loop {
-        let room = &mut bytemuck::cast_slice_mut(&mut buffer)[filled_bytes..];
-        debug_assert!(!room.is_empty(), "a full buffer holds a complete frame");
-        match (&shared.agent).read(room) {
-            Ok(0) => return Why::PeerGone,
-            Ok(n) => filled_bytes += n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-            Err(e) => return Why::of_io(e, Why::Silent(shared.silence_max)),
-        }
+        filled_bytes = match receive(shared, &mut buffer, filled_bytes) {
+            Ok(bytes) => bytes,
+            Err(why) => return why,
+        };
         let used_words =
             match carry_out_all(&shared.closing, &buffer[..filled_bytes / WORD_BYTES], &mut answers) {
                 Ok(words) => words,
@@ -36,6 +40,60 @@ pub(super) fn run(shared: &Shared) -> Why {
             return Why::of_io(e, Why::Stuck(shared.silence_max));
         }
         answers.clear();
+    }
+}
+
+/// Continues the incomplete frame in the first `filled_bytes` of `buffer`, and returns the buffer's new fill.
+fn receive(shared: &Shared, buffer: &mut [u64], filled_bytes: usize) -> Result<usize, Why> {
+    if let Some(socket) = shared.agent.plaintext_socket()
+        && let Some(to) = direct_destination(shared.closing.exports(), &buffer[..filled_bytes / WORD_BYTES])
+    {
+        return receive_direct(shared, socket, to, buffer, filled_bytes - HEAD_WORDS * WORD_BYTES);
+    }
+    let room = &mut bytemuck::cast_slice_mut(buffer)[filled_bytes..];
+    debug_assert!(!room.is_empty(), "a full buffer holds a complete frame");
+    Ok(filled_bytes + received_bytes(shared, (&shared.agent).read(room))?)
+}
+
+/// The destination of the frame that `words` start, if it is a large, allowed write into a bulk area.
+fn direct_destination<'a>(exports: &'a [Export], words: &[u64]) -> Option<&'a [AtomicU64]> {
+    let Ok(Frame::Write { region, at_word, count }) = Frame::decode(*words.first_chunk()?) else {
+        return None;
+    };
+    let export = find(exports, region).ok()?;
+    export.extent().allows_write(at_word, count).ok()?;
+    (count >= DIRECT_WORDS_MIN && export.region.is_bulk(at_word))
+        .then(|| &export.region.words()[at_word..at_word + count])
+}
+
+/// Completes a write into `to`, of which `buffer` holds the header and `done` bytes. Returns how many bytes of the
+/// following frames are then in `buffer`.
+fn receive_direct(
+    shared: &Shared,
+    socket: &TcpStream,
+    to: &[AtomicU64],
+    buffer: &mut [u64],
+    mut done: usize,
+) -> Result<usize, Why> {
+    let check_open = || if shared.closing.closed() { Err(Why::Here) } else { Ok(()) };
+    check_open()?;
+    // The next call completes a partial last word.
+    let words = done.div_ceil(WORD_BYTES);
+    place(&to[..words], &buffer[HEAD_WORDS..][..words]);
+    while done < size_of_val(to) {
+        check_open()?;
+        done += received_bytes(shared, memory::receive(socket, to, done, &mut buffer[..LOOKAHEAD_WORDS]))?;
+    }
+    Ok(done - size_of_val(to))
+}
+
+/// Interprets the result of one read. An interrupted read has received nothing.
+fn received_bytes(shared: &Shared, result: io::Result<usize>) -> Result<usize, Why> {
+    match result {
+        Ok(0) => Err(Why::PeerGone),
+        Ok(bytes) => Ok(bytes),
+        Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(0),
+        Err(e) => Err(Why::of_io(e, Why::Silent(shared.silence_max))),
     }
 }
 

@@ -1,9 +1,9 @@
 //! One side's posted requests and their completions. One lock covers all of it, so posting has a total order.
 //!
 //! - Requests are numbered as they are posted, and complete in that order (RC). These are signaled: one in
-//!   [`SIGNAL_EVERY`], every read, one per quarter of the staging memory, and one whenever no signaled
-//!   request is in flight. A completion implies that all earlier requests have completed. A full queue or
-//!   staging memory thus always contains a signaled request, and neither is overrun.
+//!   [`SIGNAL_EVERY`], every read, every write in place, one per quarter of the staging memory, and one
+//!   whenever no signaled request is in flight. A completion implies that all earlier requests have completed.
+//!   A full queue or staging memory thus always contains a signaled request, and neither is overrun.
 //! - A NIC gives up on an unresponsive peer after a number of retries. soft-RoCE does not count them while
 //!   more is posted, so posting also checks the age of the oldest signaled request ([`Queue::overdue_after`]).
 //! - A doorbell consumes a receive at the peer. Each side posts [`RECEIVES`], and a doorbell takes one of
@@ -12,6 +12,8 @@
 //!   returning credits wake this side's thread. So a stopped peer delays nothing else, a missing receive
 //!   never stalls the queue pair, and no wake-up is lost. Credit messages need no credit: each returns at
 //!   least half of [`RINGS_MAX`], so at most two are in flight, and they have their own receives.
+
+mod chain;
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,9 +26,10 @@ use tokio::sync::oneshot;
 use super::queue_pair::{
     CHAIN_MAX, Completion, CompletionQueue, POLL_MAX, Place, QueuePair, Registration, Work, WorkRequest,
 };
+use crate::LinkStats;
 use crate::error::{LinkError, Violation, Why};
 use crate::export::{Access, EXPORTS_MAX, Export};
-use crate::place::place;
+pub(super) use chain::Operation;
 
 /// Requests that the send queue holds.
 pub(super) const SEND_DEPTH: u32 = 256;
@@ -79,6 +82,11 @@ pub(super) struct Queue {
     receives: Arc<CompletionQueue>,
     staging: Registration,
     landing: Registration,
+    /// Memory that transfers read in place.
+    sources: Vec<Registration>,
+    /// Requests posted up to the last one that reads in place.
+    in_place_at: u64,
+    stats: LinkStats,
 
     posted: u64,
     completed: u64,
@@ -158,6 +166,9 @@ impl Queue {
             receives,
             staging,
             landing,
+            sources: Vec::new(),
+            in_place_at: 0,
+            stats: LinkStats::default(),
             posted: 0,
             completed: 0,
             signaled_at: 0,
@@ -177,42 +188,6 @@ impl Queue {
             events_wanted: false,
             round_trip: Duration::ZERO,
         })
-    }
-
-    /// Posts what there is room for of a write of `words` to `to`; gives how many words that was.
-    pub(super) fn write(&mut self, to: Place, words: &[u64]) -> Result<usize, Why> {
-        self.progress()?;
-        let mut chain = Vec::with_capacity(words.len().div_ceil(CHUNK_WORDS).min(CHAIN_MAX));
-        let mut done = 0;
-        while done < words.len() && chain.len() < CHAIN_MAX && self.has_room() {
-            let chunk = &words[done..words.len().min(done + CHUNK_WORDS)];
-            let work = self.stage(to.plus(done), chunk);
-            chain.push(self.request(work, None));
-            done += chunk.len();
-        }
-        self.post(&chain)?;
-        Ok(done)
-    }
-
-    /// Posts a write and a ring of the peer's region `index` after it; or nothing, if either would have to wait.
-    pub(super) fn write_and_ring(&mut self, to: Place, words: &[u64], index: usize) -> Result<bool, Why> {
-        self.progress()?;
-        if words.len() > CHUNK_WORDS || !self.has_room() || self.credits == 0 {
-            return Ok(false);
-        }
-        let write = self.stage(to, words);
-        let write = self.request(write, None);
-        self.credits -= 1;
-        self.owed &= !(1 << index);
-        let ring = self.request(Work::Ring { immediate: index as u32 }, None);
-        self.post(&[write, ring])?;
-        Ok(true)
-    }
-
-    /// Rings the peer's region `index`, after what was posted before; now or as soon as there is a credit.
-    pub(super) fn ring(&mut self, index: usize) -> Result<(), Why> {
-        self.owed |= 1 << index;
-        self.progress()
     }
 
     /// Reads the word at `from`, now or as soon as a slot is free. False if so many reads are under way that no more are taken.
@@ -308,28 +283,12 @@ impl Queue {
         u64::from(SEND_DEPTH) - (self.posted - self.completed)
     }
 
-    /// A write of `words`: taken along if they are few, else from a copy.
-    fn stage<'a>(&mut self, to: Place, words: &'a [u64]) -> Work<'a> {
-        let inline_bytes = self.pair.as_ref().map_or(0, |pair| pair.inline_bytes);
-        if size_of_val(words) <= inline_bytes {
-            return Work::WriteInline { words, to };
-        }
-        let size = STAGING_WORDS as u64;
-        let mut at = (self.staged % size) as usize;
-        if at + words.len() > STAGING_WORDS {
-            self.staged += size - at as u64;
-            at = 0;
-        }
-        place(&self.staging.region().words()[at..at + words.len()], words);
-        self.staged += words.len() as u64;
-        Work::Write { from: self.staging.local(at), words: words.len(), to }
-    }
-
     /// The next request. It must be posted.
     fn request<'a>(&mut self, work: Work<'a>, read: Option<PostedRead>) -> WorkRequest<'a> {
         let number = self.posted;
         self.posted += 1;
         let signaled = read.is_some()
+            || self.posted == self.in_place_at
             || self.signaled.is_empty()
             || self.posted - self.signaled_at >= SIGNAL_EVERY
             || self.staged - self.staged_signaled_at >= SIGNAL_EVERY_WORDS;
@@ -342,6 +301,7 @@ impl Queue {
 
     fn post(&mut self, chain: &[WorkRequest<'_>]) -> Result<(), Why> {
         debug_assert!(self.posted - self.completed <= u64::from(SEND_DEPTH), "the send queue is not overrun");
+        self.stats.sends += u64::from(!chain.is_empty());
         match &self.pair {
             Some(pair) => pair.post(chain).map_err(Why::io),
             None => Err(Why::Here),
@@ -419,10 +379,7 @@ impl Queue {
             return self.request(Work::Ring { immediate: CREDIT | credits }, None);
         }
         if self.owed != 0 && self.credits > 0 {
-            let index = self.owed.trailing_zeros();
-            self.owed &= !(1 << index);
-            self.credits -= 1;
-            return self.request(Work::Ring { immediate: index }, None);
+            return self.doorbell(self.owed.trailing_zeros() as usize);
         }
         let read = self.waiting.pop_front().expect("only called when something is due");
         let slot = self.slots.pop().expect("only called when something is due");

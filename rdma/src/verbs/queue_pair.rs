@@ -9,6 +9,7 @@ use std::mem::{self, MaybeUninit};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use rdma_sys::*;
 use rustix::fs::OFlags;
@@ -95,7 +96,7 @@ pub(super) enum Right {
 pub(super) struct Registration {
     mr: NonNull<ibv_mr>,
     region: Arc<Region>,
-    _domain: Arc<Domain>,
+    domain: Arc<Domain>,
 }
 
 // SAFETY: as for domains.
@@ -125,7 +126,7 @@ impl Registration {
                 access.0 as i32,
             )
         })?;
-        Ok(Registration { mr, region, _domain: domain.clone() })
+        Ok(Registration { mr, region, domain: domain.clone() })
     }
 
     /// The region.
@@ -138,6 +139,18 @@ impl Registration {
         // SAFETY: it is alive.
         let key = unsafe { self.mr.as_ref() }.lkey;
         Place { address: self.address(word), key }
+    }
+
+    /// Where `memory` is for this side's NIC, if it lies within the region.
+    pub(super) fn locate(&self, memory: &[AtomicU64]) -> Option<Place> {
+        let (all, part) = (self.region.words().as_ptr_range(), memory.as_ptr_range());
+        (all.start <= part.start && part.end <= all.end)
+            .then(|| self.local((part.start.addr() - all.start.addr()) / WORD_BYTES))
+    }
+
+    /// Its protection domain.
+    pub(super) fn domain(&self) -> &Arc<Domain> {
+        &self.domain
     }
 
     /// Where the first word is, for the peer's NIC.
@@ -317,6 +330,7 @@ impl Drop for CompletionQueue {
 }
 
 /// One thing for the NIC to do.
+#[derive(Clone, Copy)]
 pub(super) struct WorkRequest<'a> {
     pub(super) number: u64,
     /// Whether its success is to be completed too.
@@ -327,9 +341,9 @@ pub(super) struct WorkRequest<'a> {
 /// What to do.
 #[derive(Clone, Copy)]
 pub(super) enum Work<'a> {
-    /// Write from memory of ours, which must stay as it is until this has ended.
+    /// Write from registered memory, which the NIC reads at any time until the request completes.
     Write { from: Place, words: usize, to: Place },
-    /// Write words that are taken along.
+    /// Write words that are copied into the request.
     WriteInline { words: &'a [u64], to: Place },
     /// Wake the peer's thread and give it a number. Needs a receive there.
     Ring { immediate: u32 },

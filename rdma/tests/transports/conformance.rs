@@ -421,6 +421,8 @@ macro_rules! conformance {
     };
 }
 
+mod transfers;
+
 conformance! {
     writes_arrive_where_they_are_posted
     writes_become_visible_in_the_order_posted

@@ -10,3 +10,4 @@ mod fabric;
 mod tcp_peers;
 mod two_processes;
 mod verbs;
+mod verbs_posting;

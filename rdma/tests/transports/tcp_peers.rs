@@ -1,5 +1,7 @@
 //! tcp against peers that are not what they should be, their bytes made by hand.
 
+mod bulk;
+
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;

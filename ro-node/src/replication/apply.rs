@@ -17,6 +17,8 @@ use crate::replication::quota::{Quota, TooSmall};
 
 /// Records taken from the ring in one go before what is flushed of them is applied.
 const BATCH: usize = 1024;
+/// The most log bytes per step, give or take a record. Entries then reuse the memory that earlier steps freed.
+const BATCH_BYTES: u64 = 512 << 10;
 /// How long bytes below the tail may fail to verify before they are fetched again.
 const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 
@@ -128,8 +130,9 @@ impl Applier {
     ) -> Result<bool, ApplyError> {
         let mut moved = false;
         self.quota.begin(log, self.held.applied.lsn >= self.whole)?;
+        let batch_end = self.received().advance(BATCH_BYTES);
         for _ in 0..BATCH {
-            if !self.has_room() || !self.quota.has_room() {
+            if self.received() >= batch_end || !self.has_room() || !self.quota.has_room() {
                 break;
             }
             match self.receiver.next_v2(tail) {

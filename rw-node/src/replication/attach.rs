@@ -85,6 +85,8 @@ impl Joining {
 pub(crate) struct Attacher {
     pub(crate) welcome: Welcome,
     pub(crate) wal: Arc<Wal>,
+    /// The memory of the WAL's ring buffer.
+    pub(crate) log_region: Arc<Region>,
     pub(crate) table: Arc<Region>,
     pub(crate) commit: Arc<Commit>,
     pub(crate) stop: Stop,
@@ -422,6 +424,7 @@ impl Attacher {
         Shipper {
             replica,
             wal: self.wal.clone(),
+            log_region: self.log_region.clone(),
             commit: self.commit.clone(),
             members: self.members.clone(),
             heartbeat: self.welcome.lease() / 4,

@@ -40,6 +40,7 @@ mod rdma;
 mod read_leases;
 mod security;
 mod settings;
+mod shipping;
 mod stop;
 mod user_text;
 mod transfer;

@@ -10,6 +10,7 @@ mod support;
 
 mod checkpoint;
 mod damage;
+mod in_place;
 mod inline_flush;
 mod receive;
 mod reopen;

@@ -67,7 +67,9 @@ pub(crate) fn carry_out(call: &Call) -> isize {
         libc::SYS_epoll_ctl => epoll_ctl(look, call),
         libc::SYS_poll | libc::SYS_ppoll => poll(look, call),
         libc::SYS_read | libc::SYS_readv | libc::SYS_recvfrom | libc::SYS_recvmsg => receive(look, call),
-        libc::SYS_write | libc::SYS_writev | libc::SYS_sendto | libc::SYS_sendmsg => send(look, call),
+        libc::SYS_write | libc::SYS_writev | libc::SYS_sendto | libc::SYS_sendmsg | libc::SYS_sendfile => {
+            send(look, call)
+        }
         libc::SYS_close => look.close(call.fd()),
         libc::SYS_mmap => mmap(look, call),
         libc::SYS_fcntl => look.duplicated(call.fd(), call.forward()),

@@ -46,6 +46,7 @@ const TRAPPED: &[c_long] = &[
     libc::SYS_writev,
     libc::SYS_sendto,
     libc::SYS_sendmsg,
+    libc::SYS_sendfile,
     libc::SYS_close,
     // Sockets
     libc::SYS_socket,

@@ -1,0 +1,101 @@
+//! Posts writes, transfers and doorbells, and registers the memory that transfers read in place.
+
+use std::io;
+use std::sync::Arc;
+
+use rustix::process::{Resource, getrlimit};
+use rustix::thread::{CapabilitySet, capabilities};
+
+use super::Shared;
+use super::queue::Operation;
+use super::queue_pair::{Registration, Right};
+use crate::error::LinkError;
+use crate::{Post, Region, Source, Transfer, TransferId};
+
+impl Shared {
+    /// Posts `first`, if any, and then `posts`. They form one chain unless the queue fills up.
+    pub(super) fn post(
+        &self,
+        first: Option<Operation<'_>>,
+        posts: &[Post<'_>],
+    ) -> Result<TransferId, LinkError> {
+        posts.iter().try_for_each(|post| self.operation(*post).map(drop))?;
+        // Only closing can make the second check fail. It takes the queue's lock, so `with_queue` fails first.
+        let rest = posts.iter().map_while(|post| self.operation(*post).ok());
+        let mut operations = first.into_iter().chain(rest).peekable();
+        loop {
+            let (is_done, id) = self.with_queue(|queue| {
+                queue.post_chain(&mut operations)?;
+                Ok((operations.peek().is_none(), queue.last_transfer()))
+            })?;
+            if is_done {
+                return Ok(id);
+            }
+            self.wait_for_room()?;
+        }
+    }
+
+    pub(super) fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        then: &[Post<'_>],
+        buffer: &mut Vec<u64>,
+    ) -> Result<TransferId, LinkError> {
+        let (_, remote) = self.region(transfer.region)?;
+        remote.extent.allows_write(transfer.at_word, transfer.source.words())?;
+        let first = match transfer.source {
+            Source::Memory(memory) => Operation::Transfer { to: remote.place.plus(transfer.at_word), memory },
+            // Not read into the staging memory, because the queue's lock must not wait for a disk.
+            Source::File { .. } => self.operation(transfer.buffered(buffer)?)?,
+        };
+        self.post(Some(first), then)
+    }
+
+    /// Registers `region` for local reads only, so the peer gains no access to it.
+    ///
+    /// Each link has its own protection domain, which keeps one peer out of another's regions. A region is
+    /// therefore registered once per link. Its pages are pinned once, but every registration counts toward
+    /// RLIMIT_MEMLOCK. Under a finite limit, a source could take what a later link needs, so none is registered.
+    pub(super) fn register_source(&self, region: &Arc<Region>) -> Result<(), LinkError> {
+        let (is_known, domain) =
+            self.with_queue(|queue| Ok((queue.has_source(region.words()), queue.domain())))?;
+        if is_known {
+            return Ok(());
+        }
+        if let limit @ Some(_) = getrlimit(Resource::Memlock).current
+            && !is_exempt_from_memlock()
+        {
+            let source = Arc::new(io::Error::other("sending in place requires unlimited locked memory"));
+            return Err(LinkError::Locked { bytes: size_of_val(region.words()), limit, source });
+        }
+        let source = Registration::new(&domain, region.clone(), Right::Source)
+            .map_err(LinkError::io("register memory with the RDMA device"))?;
+        self.with_queue(|queue| {
+            queue.add_source(source);
+            Ok(())
+        })
+    }
+
+    /// Checks `post` against what the peer has exported.
+    fn operation<'a>(&self, post: Post<'a>) -> Result<Operation<'a>, LinkError> {
+        match post {
+            Post::Write { region, at_word, words } => {
+                let (_, remote) = self.region(region)?;
+                remote.extent.allows_write(at_word, words.len())?;
+                Ok(Operation::Write { to: remote.place.plus(at_word), words })
+            }
+            Post::Ring { region } => {
+                let (index, remote) = self.region(region)?;
+                remote.extent.allows_ring()?;
+                Ok(Operation::Ring { index })
+            }
+        }
+    }
+}
+
+/// Whether this process has CAP_IPC_LOCK in the initial user namespace, where alone it lifts the limit.
+fn is_exempt_from_memlock() -> bool {
+    let maps_all_users = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
+    capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK))
+        && std::fs::read_to_string("/proc/self/uid_map").is_ok_and(maps_all_users)
+}

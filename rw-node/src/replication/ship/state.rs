@@ -1,0 +1,152 @@
+//! One step of shipping to one RO: reads its progress, then writes log bytes and control words.
+
+use std::sync::atomic::{Ordering, fence};
+use std::time::{Duration, Instant};
+
+use headwater_node::lease_clock_us;
+use headwater_protocol::Lsn;
+use headwater_protocol::regions::{log, progress, region, state};
+use headwater_rdma::Post;
+
+use super::feed::Feed;
+use super::lease_relay::LeaseRelay;
+use super::{ShipError, Shipper};
+use crate::lease::quorum::echo_us;
+
+/// Indexes into the control words.
+const AWAITED: usize = log::AWAITED - log::EPOCH;
+const STATE: usize = log::STATE - log::EPOCH;
+
+/// When the next step is due.
+pub(super) enum Step {
+    /// At once.
+    Busy,
+    /// When the RO's progress doorbell rings, or after this time.
+    Idle(Duration),
+}
+
+/// All mutable state of shipping to one RO.
+pub(super) struct ShipState {
+    feed: Feed,
+    read_lease: LeaseRelay,
+    /// The RO's positions and clock, as last read.
+    positions: [Lsn; progress::POSITIONS],
+    clock: u64,
+    /// The control words, as last written.
+    written: [u64; log::CONTROL_WORDS],
+    /// When the clocks were last written, and the highest echo of the RO's clock.
+    beat: Option<Instant>,
+    echoed: u64,
+}
+
+impl ShipState {
+    pub(super) fn new(start: Lsn) -> ShipState {
+        ShipState {
+            feed: Feed::new(start),
+            read_lease: LeaseRelay::default(),
+            positions: [Lsn::ZERO; progress::POSITIONS],
+            clock: 0,
+            written: [0; log::CONTROL_WORDS],
+            beat: None,
+            echoed: 0,
+        }
+    }
+
+    /// Processes the RO's progress and posts at most one shipment. May block on the link.
+    pub(super) fn step(&mut self, shipper: &Shipper) -> Result<Step, ShipError> {
+        let link = &shipper.replica.link;
+        if link.closed() {
+            // The call returns the reason.
+            link.ring(region::LOG)?;
+        }
+        self.read_progress(shipper);
+        self.read_lease.send(&shipper.replica)?;
+        self.send(shipper)
+    }
+
+    /// Commits what the RO's progress allows. It precedes `send`, which then writes the new commit LSN.
+    fn read_progress(&mut self, shipper: &Shipper) {
+        let Shipper { replica, commit, members, .. } = shipper;
+        let clock = replica.word(progress::CLOCK);
+        if clock != self.clock {
+            if self.clock == 0 && replica.keeps_log && members.learnt(replica.node, replica.welcomed) {
+                commit.moved();
+            }
+            self.clock = clock;
+            *replica.heard.lock() = Instant::now();
+        }
+        let positions = replica.positions();
+        let has_moved = std::mem::replace(&mut self.positions, positions) != positions;
+        if self.read_lease.needs_update(replica, commit, has_moved) {
+            commit.advance();
+        } else if has_moved {
+            commit.moved();
+        }
+    }
+
+    /// Posts the next chunk of the log, if any, and the control words, if they changed or a heartbeat is due.
+    fn send(&mut self, shipper: &Shipper) -> Result<Step, ShipError> {
+        let Shipper { replica, wal, commit, heartbeat, .. } = shipper;
+        let began = Instant::now();
+        let [received, ..] = self.positions;
+        let chunk = self.feed.next_chunk(wal, replica, received)?;
+        let (has_chunk, tail) = (chunk.is_some(), self.feed.tail_after(chunk.as_ref()));
+
+        let closing = shipper.closing.is_stopped();
+        let mut due = self.beat.is_none_or(|beat| beat.elapsed() >= *heartbeat);
+        let now = (due || self.echoed == 0).then(lease_clock_us);
+        // A commit LSN that goes with a clock covers everything that a client has seen before.
+        let flushed = if now.is_some() { commit.published_as_shown() } else { commit.published() };
+        let stopping = closing && tail == flushed;
+        let state = if stopping { state::STOPPING } else { state::RUNNING };
+        // Read after the log, because a record's condition is noted before it is appended.
+        let awaited = commit.awaited();
+        let control = [wal.epoch().get(), tail.get(), flushed.get(), state, awaited];
+        let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, flushed), now]);
+        // The first echo is sent at once, because the RO serves no strong read without it.
+        due |= clocks[0] != 0 && self.echoed == 0;
+
+        // A newly awaited position goes with its record's tail. One that is no longer awaited can wait.
+        if has_chunk || due || control[..AWAITED] != self.written[..AWAITED] {
+            let write = |at_word, words| Post::Write { region: region::LOG, at_word, words };
+            // An RO that sees STOPPING must also see the final tail, so that is a later write.
+            let (positions, state) = control.split_at(if stopping { STATE } else { control.len() });
+            let posts = [
+                write(log::EPOCH, positions),
+                write(log::STATE, state),
+                // Likewise, an RO that sees its clock must also see a commit LSN from after it.
+                write(log::CLOCK_ECHO, if due { &clocks[..] } else { &[] }),
+                Post::Ring { region: region::LOG },
+            ];
+            match chunk {
+                Some(chunk) => {
+                    self.feed.post(wal, replica, chunk, posts)?;
+                    commit.stages.ship.record_since(began);
+                }
+                None => replica.link.post(&posts)?,
+            }
+            self.written = control;
+            if due {
+                self.echoed = self.echoed.max(clocks[0]);
+                self.beat = Some(Instant::now());
+            }
+            // Pairs with the fence in `Commit::carry`: either the check below sees a newer commit LSN, or the word
+            // written there follows the older one written here.
+            fence(Ordering::SeqCst);
+        }
+
+        if has_chunk || commit.published() != flushed {
+            return Ok(Step::Busy);
+        }
+        Ok(Step::Idle(self.beat.map_or(Duration::ZERO, |beat| heartbeat.saturating_sub(beat.elapsed()))))
+    }
+
+    /// The echo of the RO's clock that renews its epoch lease, or 0 (E3).
+    fn echo_us(&self, shipper: &Shipper, now: u64, flushed: Lsn) -> u64 {
+        // Checked after `now` was read, so the lease starts at a moment when no other node could be the RW.
+        let is_primary = !shipper.stop.is_stopped() && shipper.holds.as_ref().is_none_or(|holds| holds());
+        // A commit LSN that does not cover the recovered log proves no freshness.
+        let renews = is_primary && flushed >= shipper.wal.recovered();
+        echo_us(self.clock, now, if renews { shipper.commit.quorum_lease.as_of_us() } else { 0 })
+    }
+}
