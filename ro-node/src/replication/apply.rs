@@ -18,7 +18,7 @@ use crate::replication::quota::{Quota, TooSmall};
 /// Records taken from the ring in one go before what is flushed of them is applied.
 const BATCH: usize = 1024;
 /// The most log bytes per step, give or take a record. Entries then reuse the memory that earlier steps freed.
-const BATCH_BYTES: u64 = 512 << 10;
+const BATCH_BYTES: u64 = 4 << 20;
 /// How long bytes below the tail may fail to verify before they are fetched again.
 const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 

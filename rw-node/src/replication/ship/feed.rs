@@ -10,15 +10,17 @@ use std::sync::atomic::Ordering;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, region};
-use headwater_rdma::{LinkError, Post, Source, Transfer, TransferId};
+use headwater_rdma::{LinkError, Post, Source, Transfer, TransferId, Transport};
 use headwater_wal::{SegmentReader, Wal};
 use tracing::warn;
 
 use super::{LOG_TARGET, ShipError};
 use crate::replication::replicas::Replica;
 
-/// The largest shipment. It amortizes the system calls, and lets the RO start before it has everything.
+/// The largest shipment over shm and verbs. With its control words, it fits into one chain of work requests.
 const CHUNK_BYTES: u64 = 256 << 10;
+/// The largest shipment over tcp, where each one costs system calls and a short packet.
+const TCP_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The payload of one shipment.
 pub(super) struct Chunk<'a> {
@@ -70,7 +72,11 @@ impl Feed {
         self.validate(wal, replica, received)?;
         let (ring, from) = (wal.ring(), wal.history().next_start(self.next));
         let log_end = wal.history().end_of_epoch_at(from).unwrap_or_else(|| wal.appended());
-        let mut words = chunk_words(from, log_end, received.min(self.tail.max(from)), ring.bytes());
+        let bytes_max =
+            if replica.link.transport() == Transport::Tcp { TCP_CHUNK_BYTES } else { CHUNK_BYTES };
+        let end = log_end.min(from.advance(bytes_max));
+        // The RO cannot have received more than it was sent.
+        let mut words = chunk_words(from, end, received.min(self.tail.max(from)), ring.bytes());
         if words == 0 {
             self.segments.close();
             return Ok(None);
@@ -162,9 +168,9 @@ impl Feed {
     }
 }
 
-/// The length of the chunk at `from`. It ends no later than the log of its epoch, the RO's free space (S4) and the
+/// The length of the chunk at `from`. It ends no later than `end`, the RO's free space (S4) and the
 /// ring buffer's last word.
-fn chunk_words(from: Lsn, log_end: Lsn, received: Lsn, ring_bytes: u64) -> usize {
-    let window = log_end.min(received.advance(ring_bytes)).since(from);
-    (window.min(ring_bytes - from.get() % ring_bytes).min(CHUNK_BYTES) / 8) as usize
+fn chunk_words(from: Lsn, end: Lsn, received: Lsn, ring_bytes: u64) -> usize {
+    let window = end.min(received.advance(ring_bytes)).since(from);
+    (window.min(ring_bytes - from.get() % ring_bytes) / 8) as usize
 }
