@@ -42,6 +42,7 @@ async fn lap_a_stopped_ro(transport: &str, ring_bytes: usize) -> Cluster {
 async fn s5_a_shipment_that_is_overwritten_during_its_send_is_resent() {
     let cluster = lap_a_stopped_ro("tcp", RING_BYTES).await;
     cluster.rw.logged("ring buffer overwritten during a shipment; resending").await;
+    assert_eq!(cluster.rw.log().matches("RO attached").count(), 1, "the resend keeps the link");
 }
 
 #[tokio::test(flavor = "multi_thread")]
