@@ -15,7 +15,7 @@ use crate::checkpoint;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::record::{Record, RecordV2};
-use crate::recovered::Recovered;
+use crate::recovered::{Recovered, replay_each};
 
 /// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
 pub type RecoveredState = (ShardLog, Recovered<RecordV2>, Lsn);
@@ -116,15 +116,18 @@ impl DataDir {
     }
 
     fn recover_state(&self, cluster: &str, budget: &Budget<'_>) -> Result<Option<RecoveredState>, OpenError> {
-        let (log, checkpoint) = self.load_checkpoint_within(budget)?;
+        let (mut log, checkpoint) = self.load_checkpoint_within(budget)?;
         let (origin, whole) = checkpoint.unzip();
         // Kept apart from the callback's errors, which mean that the log is corrupt.
         let mut fits = Ok(());
-        let recovered = self.recover_v2(cluster, origin.as_ref(), &mut |mut record, lsn| {
-            budget.drop_needless_data(&mut record);
-            record.replay(&log, lsn).map_err(|violation| violation.to_string())?;
-            fits = budget.check(log.memory_bytes(), self.path());
-            fits.as_ref().copied().map_err(ToString::to_string)
+        let recovered = self.recover_as(cluster, origin.as_ref(), Ok, |batch| {
+            log.prefetch(batch.iter().flat_map(|received| received.record.shards()));
+            replay_each(batch, |mut record, lsn| {
+                budget.drop_needless_data(&mut record);
+                record.replay(&log, lsn).map_err(|violation| violation.to_string())?;
+                fits = budget.check(log.memory_bytes(), self.path());
+                fits.as_ref().copied().map_err(ToString::to_string)
+            })
         });
         fits?;
         let Some(recovered) = recovered? else { return Ok(None) };

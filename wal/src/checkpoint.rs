@@ -72,6 +72,7 @@ use uuid::Uuid;
 use crate::data_dir::DAMAGED;
 use crate::error::{FileError, OpenError};
 
+mod blocks;
 mod keeper;
 mod layout;
 mod load;

@@ -10,6 +10,7 @@ use crate::record::{HEADER_WORDS, Header, Record, RecordV2};
 /// A place between two records of a log with a known history.
 ///
 /// - `end` is the end of a verified record (or the log's beginning), `chain` the chained checksum there.
+#[derive(Clone)]
 pub(crate) struct Cursor {
     history: History,
     end: Lsn,
@@ -50,8 +51,18 @@ impl Cursor {
 
     /// Checks the body that belongs to a header from [`Cursor::header`] and steps past the record.
     pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<RecordV2, Flaw> {
+        self.accept(header, header.record_v2(body)?)
+    }
+
+    /// Whether a header that another cursor has checked is that of this cursor's next record.
+    pub(crate) fn precedes(&self, header: &Header) -> bool {
+        header.continues(self.chain)
+    }
+
+    /// Checks the next record against the history, and steps past it. Its checksums must be verified.
+    #[inline]
+    pub(crate) fn accept(&mut self, header: &Header, record: RecordV2) -> Result<RecordV2, Flaw> {
         let start = self.next_start();
-        let record = header.record_v2(body)?;
         let begins = self.history.epoch_at(start).filter(|epoch| epoch.start == start);
         let said = match &record {
             RecordV2::V1(Record::EpochStart(said, ..)) => Some(said),
@@ -62,9 +73,14 @@ impl Cursor {
         {
             return Err(Flaw::History);
         }
+        self.skip(header);
+        Ok(record)
+    }
+
+    /// Steps past the record of a header from [`Cursor::header`], without checking its contents.
+    pub(crate) fn skip(&mut self, header: &Header) {
         debug_assert!(header.lsn > self.end, "{} > {}", header.lsn, self.end);
         self.end = header.lsn;
         self.chain = header.chain;
-        Ok(record)
     }
 }

@@ -27,6 +27,7 @@ mod bounded;
 mod wal;
 mod append;
 mod flush;
+mod read_ahead;
 mod recover;
 mod receive;
 mod reader;

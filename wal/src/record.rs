@@ -349,16 +349,27 @@ impl Header {
     /// Verifies the body and reads what it says. The data is a copy of exactly its own size.
     #[inline]
     pub(crate) fn record_v2(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
+        self.verify(body)?;
+        self.decode_body(body)
+    }
+
+    /// Like [`Header::record_v2`], for a body that has passed [`Header::verify`].
+    #[inline]
+    pub(crate) fn decode_body(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
+        let bytes = &bytemuck::cast_slice(body)[..self.body_bytes];
         match self.kind {
-            Some(_) => self.record(body).map(RecordV2::V1),
-            None => commit::decode(self.verify(body)?).map(RecordV2::Commit).ok_or(Flaw::Content),
+            Some(kind) => self.decode_v1(kind, body, bytes).map(RecordV2::V1),
+            None => commit::decode(bytes).map(RecordV2::Commit).ok_or(Flaw::Content),
         }
     }
 
     /// Like [`Header::record_v2`], for a record of format 1.
     pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
         let kind = self.kind.ok_or(Flaw::Kind(COMMIT_KIND))?;
-        let bytes = self.verify(body)?;
+        self.decode_v1(kind, body, self.verify(body)?)
+    }
+
+    fn decode_v1(&self, kind: Kind, body: &[u64], bytes: &[u8]) -> Result<Record, Flaw> {
         match kind {
             Kind::Close => Ok(Record::Close),
             Kind::EpochStart => {

@@ -9,6 +9,8 @@
 //!   disk; an RO's copy uses its marker file instead (`copy.rs`).
 //! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
 
+mod verified;
+
 use std::path::{Path, PathBuf};
 
 use headwater_protocol::{EpochStart, History, LastRecord, Lsn};
@@ -26,6 +28,7 @@ use crate::record::{
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
 use crate::segment::{self, Layout, SegmentFile, remove_if_there};
+use verified::Verified;
 
 /// Words that are read from disk at a time.
 const CHUNK_WORDS: usize = (1 << 20) / WORD_BYTES;
@@ -302,6 +305,11 @@ impl Found {
         self.epochs.last().map_or(self.origin.lsn, EpochFiles::end)
     }
 
+    /// The end of the LSN space that a record at `start` can occupy.
+    fn limit(&self, start: Lsn) -> Lsn {
+        self.history.end_of_epoch_at(start).unwrap_or(self.files_end())
+    }
+
     fn damaged(&self, lsn: Lsn, what: Flaw) -> OpenError {
         let (file, offset) = (self.layout.path(lsn), self.layout.offset(lsn));
         OpenError::Damaged(Box::new(Damage { file, offset, lsn, what }))
@@ -312,14 +320,29 @@ impl Found {
         &self,
         visit: &mut dyn FnMut(RecordInfoV2, RecordV2) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
-        let mut cursor = Cursor::new(self.history.clone(), self.origin.lsn, self.origin.chain);
+        let cursor = Cursor::new(self.history.clone(), self.origin.lsn, self.origin.chain);
+        Verified::read_ahead(self, cursor.clone(), |verified| self.walk_from(cursor, verified, visit))
+    }
+
+    fn walk_from(
+        &self,
+        mut cursor: Cursor,
+        mut verified: Verified,
+        visit: &mut dyn FnMut(RecordInfoV2, RecordV2) -> Result<(), OpenError>,
+    ) -> Result<Report, OpenError> {
         let mut window = Window { layout: &self.layout, begin: Lsn::ZERO, words: Vec::new() };
         let (mut records, mut bytes, mut flushed, mut closed) = (0, 0, self.origin.lsn, false);
         let mut read_again = None;
         let torn = loop {
             let start = cursor.next_start();
-            let limit = self.history.end_of_epoch_at(start).unwrap_or(self.files_end());
-            match window.next(&mut cursor, limit)? {
+            let next = match verified.next(&cursor) {
+                Some((header, body)) => {
+                    let record = header.decode_body(body).and_then(|record| cursor.accept(header, record));
+                    record.map(|record| (header.info(), record))
+                }
+                None => window.next(&mut cursor, self.limit(start))?,
+            };
+            match next {
                 Ok((info, record)) => {
                     records += 1;
                     bytes += info.end.since(info.start);
@@ -366,7 +389,9 @@ impl Found {
         while at < files_end {
             words.resize(CHUNK_WORDS.min(files_end.since(at) as usize / WORD_BYTES), 0);
             self.layout.read(at, &mut words)?;
-            for (i, word) in words.iter().enumerate().filter(|(_, word)| **word != 0) {
+            // Most chunks are reserved space, and this test is vectorized.
+            let searched = if words.iter().fold(0, |any, word| any | word) == 0 { &[] } else { &words[..] };
+            for (i, word) in searched.iter().enumerate().filter(|(_, word)| **word != 0) {
                 let place = at.advance((i * WORD_BYTES) as u64);
                 last_byte =
                     place.advance((word.to_le_bytes().iter().rposition(|b| *b != 0).unwrap_or(0) + 1) as u64);

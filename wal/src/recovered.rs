@@ -19,6 +19,10 @@ use crate::record::{Record, RecordV2};
 use crate::recover::{Found, later_format};
 use crate::segment::{self, Layout, remove_if_there, sync_dir};
 
+/// The most records, and about the most log, that are replayed together. Their shards must fit into the CPU's cache.
+const BATCH_RECORDS: usize = 128;
+const BATCH_BYTES: u64 = 256 << 10;
+
 /// A log's identity, the same on every node that has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogIdentity {
@@ -179,9 +183,11 @@ impl DataDir {
         replay: &mut dyn FnMut(Change, Lsn) -> Result<(), String>,
     ) -> Result<Option<Recovered>, OpenError> {
         let convert = |record: RecordV2| record.into_v1().ok_or_else(|| later_format(self.path()));
-        self.recover_as(cluster, origin, convert, |record, lsn| match record {
-            Record::Change(change) => replay(change, lsn),
-            Record::EpochStart(..) | Record::Close => Ok(()),
+        self.recover_as(cluster, origin, convert, |batch| {
+            replay_each(batch, |record, lsn| match record {
+                Record::Change(change) => replay(change, lsn),
+                Record::EpochStart(..) | Record::Close => Ok(()),
+            })
         })
     }
 
@@ -192,15 +198,16 @@ impl DataDir {
         origin: Option<&About>,
         replay: &mut dyn FnMut(RecordV2, Lsn) -> Result<(), String>,
     ) -> Result<Option<Recovered<RecordV2>>, OpenError> {
-        self.recover_as(cluster, origin, Ok, replay)
+        self.recover_as(cluster, origin, Ok, |batch| replay_each(batch, &mut *replay))
     }
 
-    fn recover_as<R>(
+    /// Calls `replay` with batches of committed records, and `replay` empties them.
+    pub(crate) fn recover_as<R>(
         &self,
         cluster: &str,
         origin: Option<&About>,
         convert: impl Fn(RecordV2) -> Result<R, OpenError>,
-        mut replay: impl FnMut(R, Lsn) -> Result<(), String>,
+        mut replay: impl FnMut(&mut Vec<Received<R>>) -> Result<(), OpenError>,
     ) -> Result<Option<Recovered<R>>, OpenError> {
         let Some(found) = Found::read(self.path(), origin)? else { return Ok(None) };
         if found.cluster != cluster {
@@ -211,6 +218,7 @@ impl DataDir {
         let mut applied = found.origin;
         let mut tail = VecDeque::<Received<R>>::new();
         let mut largest = (0, Lsn::ZERO);
+        let mut batch = Vec::new();
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
             tail.push_back(Received::new(convert(record)?, &info));
@@ -218,11 +226,16 @@ impl DataDir {
                 && let Some(received) = tail.pop_front()
             {
                 applied = received.last_record();
-                let lsn = received.end;
-                replay(received.record, lsn).map_err(|what| OpenError::Replay { lsn, what })?;
+                batch.push(received);
+                if batch.len() == BATCH_RECORDS || applied.lsn.since(batch[0].start) >= BATCH_BYTES {
+                    replay(&mut batch)?;
+                }
             }
             Ok(())
-        })?;
+        });
+        // These records precede whatever ended the walk, and so does their error.
+        replay(&mut batch)?;
+        let report = report?;
         match &report.torn {
             Some(torn) => tracing::warn!(
                 file = %torn.file.display(), offset = torn.offset, lsn = %torn.lsn, bytes = torn.bytes, what = %torn.what,
@@ -237,4 +250,14 @@ impl DataDir {
         let end = tail.back().map_or(applied, Received::last_record);
         Ok(Some(Recovered { identity: found.identity(), applied, tail, end, largest }))
     }
+}
+
+/// Replays a batch in order, up to the first error. The batch is empty afterwards in any case.
+pub(crate) fn replay_each<R>(
+    batch: &mut Vec<Received<R>>,
+    mut replay: impl FnMut(R, Lsn) -> Result<(), String>,
+) -> Result<(), OpenError> {
+    batch.drain(..).try_for_each(|Received { record, end: lsn, .. }| {
+        replay(record, lsn).map_err(|what| OpenError::Replay { lsn, what })
+    })
 }

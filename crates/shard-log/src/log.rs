@@ -1,4 +1,5 @@
 mod commit;
+mod prefetch;
 mod snapshot;
 
 use std::collections::VecDeque;

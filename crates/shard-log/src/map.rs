@@ -37,6 +37,12 @@ impl Map {
         self.place(hash, name).map(|place| &mut self.shards[place].1)
     }
 
+    /// The first shard whose hash resembles `hash`. It reads neither the shard nor its name.
+    #[inline]
+    pub(crate) fn likely(&self, hash: u64) -> Option<&(ShardName, Shard)> {
+        self.places.find(hash, |_| true).map(|place| &self.shards[*place as usize])
+    }
+
     /// Adds a shard that is not there.
     pub(crate) fn insert(&mut self, hash: u64, name: ShardName, shard: Shard) {
         debug_assert!(

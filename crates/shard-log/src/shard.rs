@@ -141,6 +141,12 @@ impl Shard {
         self.older.bytes()
     }
 
+    /// The entries at both ends of the queue below the head; the head if there are none.
+    #[inline]
+    pub(crate) fn ends(&self) -> (&Bytes, &Bytes) {
+        self.older.ends().unwrap_or((&self.newest, &self.newest))
+    }
+
     pub(crate) fn head_data(&self) -> &Bytes {
         &self.newest
     }

@@ -4,7 +4,7 @@
 //! format 1 functions fail at the first commit record.
 
 use headwater_protocol::Lsn;
-use headwater_shard_log::{ShardLog, Step, Violation};
+use headwater_shard_log::{Change, ShardLog, Step, Violation};
 
 use super::{Kind, Record, RecordInfo};
 
@@ -44,6 +44,18 @@ impl RecordV2 {
             RecordV2::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
             RecordV2::Commit(steps) => log.replay_commit(steps, lsn),
         }
+    }
+
+    /// The shards that it changes.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &str> {
+        let (one, steps) = match self {
+            RecordV2::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
+                (Some(shard), &[][..])
+            }
+            RecordV2::V1(Record::EpochStart(..) | Record::Close) => (None, &[][..]),
+            RecordV2::Commit(steps) => (None, &steps[..]),
+        };
+        one.into_iter().chain(steps.iter().map(|step| &step.shard)).map(|shard| shard.as_str())
     }
 
     pub(crate) fn into_v1(self) -> Option<Record> {

@@ -4,6 +4,7 @@ mod beside;
 mod by_hand;
 mod commits;
 mod damage;
+mod read_ahead;
 
 use std::fs;
 use std::path::Path;

@@ -12,5 +12,6 @@ mod checkpoint;
 mod damage;
 mod in_place;
 mod inline_flush;
+mod read_ahead;
 mod receive;
 mod reopen;

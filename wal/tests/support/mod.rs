@@ -13,6 +13,7 @@ use headwater_wal::{
     Appender, DataDir, Flusher, LogIdentity, OpenError, Prepared, Record, ReignOptions, Wal, Words,
     spawn_flusher,
 };
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 pub(crate) const SEGMENT_BYTES: u64 = 64 << 10;
 pub(crate) const RING_BYTES: u64 = 4096;
@@ -151,4 +152,21 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
         assert!(started.elapsed() < DEADLINE, "waited too long until {what}");
         std::thread::yield_now();
     }
+}
+
+/// Runs `work` on a thread that may use one CPU, so that it reads without a read-ahead thread.
+pub(crate) fn on_one_cpu<R: Send>(work: impl FnOnce() -> R + Send) -> R {
+    let pinned = || {
+        let mut cpus = CpuSet::new();
+        cpus.set(sched_getcpu());
+        sched_setaffinity(None, &cpus).unwrap();
+        assert_eq!(std::thread::available_parallelism().unwrap().get(), 1);
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(pinned).join().unwrap())
+}
+
+/// The `index`th number of a fixed pseudo-random sequence.
+pub(crate) fn random(seed: u64, index: u64) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(&index.to_le_bytes(), seed)
 }

@@ -45,6 +45,11 @@ impl Older {
         self.0.as_ref().map_or(0, |queue| queue.entries.capacity())
     }
 
+    #[inline]
+    pub(super) fn ends(&self) -> Option<(&Bytes, &Bytes)> {
+        self.0.as_ref().and_then(|queue| queue.entries.front().zip(queue.entries.back()))
+    }
+
     /// The entries from index `first` on.
     pub(super) fn from(&self, first: usize) -> vec_deque::Iter<'_, Bytes> {
         self.0.as_ref().map(|queue| queue.entries.range(first.min(queue.entries.len())..)).unwrap_or_default()
