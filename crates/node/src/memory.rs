@@ -9,6 +9,7 @@ mod buffers;
 mod cgroup;
 mod growth;
 mod limits;
+mod loading;
 mod plan;
 mod reclaim;
 
@@ -25,6 +26,7 @@ pub use admission::{Demand, Frees};
 pub use allocator::configure_allocator;
 pub use buffers::BufferCharge;
 pub use limits::Limits;
+pub use loading::Loading;
 pub use plan::{Needs, Plan, Quota};
 use reclaim::Reclaimer;
 pub(crate) use reclaim::Resident;

@@ -19,7 +19,7 @@ use std::time::Instant;
 
 use headwater_archive::Archive;
 use headwater_node::config::{ConfigError, Fsync};
-use headwater_node::memory::{Limits, configure_allocator};
+use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{Epoch, EpochStart, LastRecord};
 use headwater_ro_node::{Beginning, Ended, Kept, RoError};
@@ -128,7 +128,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let id = dir.as_ref().map_or_else(Uuid::new_v4, |dir| dir.node());
     let coordination = Coordination::of(&config, &host, id)?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
-    let node = Node { program, config, host, dir, coordination, archive };
+    let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
     let lived = node.live(server);
     node.host.stop.stop();
     doors.end(&node.host);
@@ -139,6 +139,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
 struct Node {
     program: Program,
     config: Config,
+    limits: Limits,
     host: Host,
     dir: Option<Arc<DataDir>>,
     coordination: Option<Arc<Coordination>>,
@@ -328,11 +329,12 @@ impl Node {
         let memory = self.host.memory();
         // The previous role's state is gone.
         memory.observe(0);
+        let loading = Loading::new(memory, &self.limits);
         dir.recover_within(
             &self.config.common.cluster,
             memory.plan().lean_recovery_above(),
             memory.plan().startup_max,
-            &|used| memory.observe(used),
+            &|used| loading.observe(used),
         )
     }
 

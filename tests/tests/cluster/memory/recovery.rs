@@ -51,3 +51,21 @@ async fn memory_freed_after_a_restart_can_be_filled_again() {
     truncate(&rw, "before", count).await;
     assert!(fill(&rw, "after", 100_000, 2000).await >= count - 2);
 }
+
+/// Without an rlimit, recovery grows the heap in steps of 64 MiB and with huge pages.
+#[tokio::test]
+async fn a_large_recovery_keeps_no_unused_memory() {
+    const COUNT: u64 = 1760;
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    rw.start().await;
+    let empty = rw.memory_bytes();
+    assert_eq!(fill(&rw, "a", 64 << 10, COUNT).await, COUNT);
+    rw.kill();
+    rw.start().await;
+    let (data, full) = (rw.status().await.data_bytes, rw.memory_bytes());
+    assert_eq!(data, 110 * MIB);
+    assert!(full - empty < data + data / 5, "{} MiB more than when empty", (full - empty) / MIB);
+    truncate(&rw, "a", COUNT).await;
+    shrinks(&rw, empty, full).await;
+}
