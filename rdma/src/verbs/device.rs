@@ -142,10 +142,12 @@ impl AsyncEvents {
         let kind = unsafe { &raw const (*event).event_type };
         // SAFETY: a C enum. It is read as a number, because a newer kernel may report a value that Rust's lacks.
         let kind = unsafe { kind.cast::<u32>().read() };
+        // SAFETY: `event` points to a whole struct, which nothing writes meanwhile.
+        let element = unsafe { &(*event).element };
         // SAFETY: the union is initialized, and any bits are a valid number or pointer.
-        let port = unsafe { (*event).element.port_num } as u32;
+        let port = unsafe { element.port_num } as u32;
         // SAFETY: the same.
-        let pair = unsafe { (*event).element.qp };
+        let pair = unsafe { element.qp };
         // SAFETY: called only for the events of a queue pair, which is not freed before they are acknowledged.
         let failed = |why| QueuePairFailed(unsafe { (*pair).qp_num }, why);
         let is = |known: ibv_event_type| kind == known as u32;
