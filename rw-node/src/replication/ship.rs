@@ -14,7 +14,7 @@ use std::time::Duration;
 use headwater_node::Stop;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
-use headwater_rdma::{LinkError, Region};
+use headwater_rdma::{LinkError, Region, Transport};
 use headwater_wal::Wal;
 use tracing::{info, warn};
 
@@ -88,10 +88,15 @@ impl Shipper {
     /// Runs until the link or the log fails.
     fn ship(&self, start: Lsn) -> Result<Infallible, ShipError> {
         let Replica { link, progress, name, .. } = &*self.replica;
-        match link.register_source(&self.log_region) {
+        let is_timely = can_register(self.wal.ring().bytes(), self.heartbeat);
+        match if is_timely { link.register_source(&self.log_region) } else { Ok(()) } {
             Err(error @ LinkError::Closed { .. }) => return Err(error.into()),
             Err(error) => {
                 warn!(target: LOG_TARGET, ro = %name, %error, "ring buffer not registered; shipping copies");
+            }
+            Ok(()) if !is_timely && link.transport() == Transport::Verbs => {
+                let error = "ring_bytes exceeds 4 MiB per ms of the lease";
+                warn!(target: LOG_TARGET, ro = %name, error, "ring buffer not registered; shipping copies");
             }
             Ok(()) => {}
         }
@@ -104,6 +109,12 @@ impl Shipper {
             }
         }
     }
+}
+
+/// Whether a ring buffer is small enough to be registered before the first heartbeat. An RO leaves after six silent
+/// leases, so this assumes that the NIC registers at least 0.7 GB/s.
+fn can_register(ring_bytes: u64, heartbeat: Duration) -> bool {
+    u128::from(ring_bytes) <= heartbeat.as_millis() * (16 << 20)
 }
 
 /// Why shipping ended.
@@ -123,5 +134,17 @@ impl ShipError {
 impl From<LinkError> for ShipError {
     fn from(error: LinkError) -> ShipError {
         ShipError::Link(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_ring_buffer_needs_a_long_lease_to_be_registered() {
+        let registers = |mib: u64, lease_ms| can_register(mib << 20, Duration::from_millis(lease_ms) / 4);
+        assert!(registers(64, 20) && registers(1024, 500) && registers(16 << 10, 5000));
+        assert!(!registers(128, 20) && !registers(2048, 500));
     }
 }
