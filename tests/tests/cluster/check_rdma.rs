@@ -62,7 +62,7 @@ fn all_checks_pass_over_tcp_after_other_connections_were_rejected() {
 
     let client = command(&format!("{} --transport tcp --duration 10ms", listener.address)).output().unwrap();
     let text = String::from_utf8(client.stdout).unwrap();
-    assert!(client.status.success() && text.ends_with("\n22 passed, 0 failed\n"), "{text}");
+    assert!(client.status.success() && text.ends_with("\n24 passed, 0 failed\n"), "{text}");
 
     let address = listener.address.clone();
     let (code, report) = listener.finish();

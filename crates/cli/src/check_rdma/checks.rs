@@ -30,6 +30,8 @@ pub(super) struct Measured {
     pub(super) p50_us: Option<f64>,
     pub(super) p99_us: Option<f64>,
     pub(super) mb_per_s: Option<f64>,
+    /// Whether the locked memory limit forced a zero-copy check through a staging copy.
+    pub(super) staged: bool,
 }
 
 impl Measured {
@@ -38,9 +40,10 @@ impl Measured {
     }
 }
 
-const GUARANTEES: [&Check; 8] = [
+const GUARANTEES: [&Check; 9] = [
     &order::SEPARATE,
     &order::CHAINED,
+    &order::ZERO_COPY,
     &atomicity::WRITES,
     &atomicity::READS,
     &freshness::CHECK,

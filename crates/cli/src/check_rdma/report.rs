@@ -143,6 +143,12 @@ fn describe(measured: &Measured) -> String {
     match *measured {
         Measured { p50_us: Some(p50), p99_us: Some(p99), .. } => format!("p50 {p50:.1} µs, p99 {p99:.1} µs"),
         Measured { mb_per_s: Some(rate), .. } => format!("{rate:.1} MB/s"),
+        Measured { rounds, staged: true, .. } => {
+            format!(
+                "{}, through a staging copy: zero-copy needs `ulimit -l unlimited`",
+                units::of(rounds, "round", "rounds")
+            )
+        }
         Measured { rounds, .. } => units::of(rounds, "round", "rounds"),
     }
 }

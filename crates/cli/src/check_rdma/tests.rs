@@ -61,6 +61,7 @@ fn wrong_data_is_detected() {
     for (check, defect, expected) in [
         ("write order", Defect::LateTail, "word 139999 of 140000 was missing"),
         ("chained write order", Defect::LateChainTail, "word 139999 of 140000 was missing"),
+        ("zero-copy write order", Defect::LateChainTail, "word 139999 of 140000 was missing"),
         ("write atomicity", Defect::TornWrites, "torn word 0x00000000"),
         ("read atomicity", Defect::TornReads, "torn word 0x00000000"),
         ("read freshness", Defect::CachedReads, "read 0 after the owner had stored 1"),

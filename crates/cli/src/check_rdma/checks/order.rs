@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use headwater_rdma::Post;
+use headwater_rdma::{LinkError, Post, Region, Source, Transfer};
 
 use super::{Check, Measured, pattern};
 use crate::check_rdma::side::{DATA, Fault, LOG, LOG_DATA_WORDS, SIGNAL, Side};
@@ -13,6 +13,7 @@ const ADVICE: &str =
 pub(super) const SEPARATE: Check =
     Check { name: "write order", initiator: write_separately, owner: verify, links: 1, advice: ADVICE };
 pub(super) const CHAINED: Check = Check { name: "chained write order", initiator: post_chains, ..SEPARATE };
+pub(super) const ZERO_COPY: Check = Check { name: "zero-copy write order", initiator: transfer, ..SEPARATE };
 
 /// Sizes in words: inline, within one packet, several packets, and several work requests.
 const SIZES: [usize; 8] = [1, 7, 8, 33, 127, 513, 8193, LOG_DATA_WORDS];
@@ -22,7 +23,10 @@ fn size(round: u64) -> usize {
 }
 
 /// Runs rounds in which `send` writes the round's data, and then signals the round.
-fn send_rounds(side: &Side, send: impl Fn(&[u64], u64) -> Result<(), Fault>) -> Result<Measured, Fault> {
+fn send_rounds(
+    side: &Side,
+    mut send: impl FnMut(&[u64], u64) -> Result<(), Fault>,
+) -> Result<Measured, Fault> {
     let mut data = Vec::with_capacity(LOG_DATA_WORDS);
     let rounds = side.repeat(|round| {
         data.clear();
@@ -52,6 +56,27 @@ fn post_chains(side: &Side) -> Result<Measured, Fault> {
             Post::Ring { region: LOG },
         ])?)
     })
+}
+
+/// Sends from registered memory, as the RW ships its ring buffer.
+fn transfer(side: &Side) -> Result<Measured, Fault> {
+    let source = Region::create("check-source", LOG_DATA_WORDS).map_err(|e| Fault::Link(e.to_string()))?;
+    let staged = match side.link.register_source(&source) {
+        // The RW would use a staging copy too.
+        Err(LinkError::Locked { .. }) => true,
+        registered => registered.map(|()| false)?,
+    };
+    let mut buffer = Vec::new();
+    let measured = send_rounds(side, |data, round| {
+        let words = &source.words()[..data.len()];
+        words.iter().zip(data).for_each(|(word, value)| word.store(*value, Ordering::Release));
+        let then =
+            [Post::Write { region: LOG, at_word: SIGNAL, words: &[round] }, Post::Ring { region: LOG }];
+        // The next round overwrites the source only after the owner has acknowledged all of it.
+        side.link.transfer(Transfer::new(Source::Memory(words), LOG, DATA), &then, &mut buffer)?;
+        Ok(())
+    })?;
+    Ok(Measured { staged, ..measured })
 }
 
 fn verify(side: &Side) -> Result<(), Fault> {
