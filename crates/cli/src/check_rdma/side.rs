@@ -144,6 +144,7 @@ impl Side<'_> {
         let started = Instant::now();
         let mut rounds = 1;
         while !round(rounds)? || started.elapsed() < self.limits.duration {
+            self.ensure_open()?;
             rounds += 1;
         }
         self.signal(DONE)?;

@@ -75,6 +75,11 @@ fn wrong_data_is_detected() {
 }
 
 #[test]
+fn write_atomicity_does_not_pass_without_observed_writes() {
+    assert_eq!(run("write atomicity", Defect::LostData, SHORT / 4), Outcome::Failed(Fault::TimedOut));
+}
+
+#[test]
 fn a_lost_doorbell_is_detected() {
     assert_violation(run("doorbell", Defect::LostDoorbells, SHORT), "doorbell 1 did not wake");
 }

@@ -15,8 +15,7 @@ pub(super) const WRITES: Check =
 pub(super) const READS: Check =
     Check { name: "read atomicity", initiator: read, owner: store, links: 1, advice: ADVICE };
 
-const WRITES_MIN: u64 = 100;
-/// How often a read must find a new value, which shows that the owner was storing meanwhile.
+/// How often the reading side must find a new value, which shows that the other was writing meanwhile.
 const CHANGES_MIN: u64 = 8;
 
 /// A word of eight equal bytes. A mix of two such words has different bytes.
@@ -36,16 +35,24 @@ fn write(side: &Side) -> Result<Measured, Fault> {
     let rounds = side.repeat(|round| {
         let words = if round.is_multiple_of(2) { 8 } else { 1 };
         side.link.write(LOG, DATA, &[uniform(round); 8][..words])?;
-        Ok(round >= WRITES_MIN)
+        Ok(side.received() != 0)
     });
     rounds.map(Measured::rounds)
 }
 
+/// Signals once it has seen enough changes. The initiator writes until then.
 fn load(side: &Side) -> Result<(), Fault> {
+    let (mut previous, mut changes) = (0, 0);
     side.poll(|| {
-        let is_done = side.received() == DONE;
-        side.log_data()[..8].iter().try_for_each(|word| ensure_untorn(word.load(Ordering::Relaxed)))?;
-        Ok(is_done)
+        let words: [u64; 8] = std::array::from_fn(|index| side.log_data()[index].load(Ordering::Relaxed));
+        words.into_iter().try_for_each(ensure_untorn)?;
+        if std::mem::replace(&mut previous, words[0]) != words[0] {
+            changes += 1;
+            if changes == CHANGES_MIN {
+                side.signal(1)?;
+            }
+        }
+        Ok(side.received() == DONE)
     })
 }
 

@@ -58,7 +58,7 @@ fn post_chains(side: &Side) -> Result<Measured, Fault> {
     })
 }
 
-/// Sends from registered memory, as the RW ships its ring buffer.
+/// Sends from registered memory, as the RW ships its ring buffer, and reuses it once the transfer is complete.
 fn transfer(side: &Side) -> Result<Measured, Fault> {
     let source = Region::create("check-source", LOG_DATA_WORDS).map_err(|e| Fault::Link(e.to_string()))?;
     let staged = match side.link.register_source(&source) {
@@ -72,8 +72,10 @@ fn transfer(side: &Side) -> Result<Measured, Fault> {
         words.iter().zip(data).for_each(|(word, value)| word.store(*value, Ordering::Release));
         let then =
             [Post::Write { region: LOG, at_word: SIGNAL, words: &[round] }, Post::Ring { region: LOG }];
-        // The next round overwrites the source only after the owner has acknowledged all of it.
-        side.link.transfer(Transfer::new(Source::Memory(words), LOG, DATA), &then, &mut buffer)?;
+        let id = side.link.transfer(Transfer::new(Source::Memory(words), LOG, DATA), &then, &mut buffer)?;
+        side.poll(|| Ok(side.link.is_complete(id)?))?;
+        // If the link still reads the source, the owner finds these zeros.
+        words.iter().rev().for_each(|word| word.store(0, Ordering::Relaxed));
         Ok(())
     })?;
     Ok(Measured { staged, ..measured })

@@ -17,6 +17,7 @@ pub(super) enum Defect {
     /// The same, for the large piece of a chain.
     LateChainTail,
     TornWrites,
+    LostData,
     TornReads,
     /// A read returns the previous read's value.
     CachedReads,
@@ -62,8 +63,10 @@ impl Link for Faulty {
             Defect::CorruptData if at_word >= DATA => {
                 write(&Vec::from_iter(words.iter().map(|word| word ^ 4)))
             }
+            Defect::LostData if at_word == DATA => Ok(()),
             Defect::LateSignals if at_word == SIGNAL => {
-                self.held_signal.lock().replace(words[0]).map_or(Ok(()), |held| write(&[held]))
+                // The first write is empty, and still reports a closed link.
+                write(self.held_signal.lock().replace(words[0]).as_slice())
             }
             Defect::AcceptsForbiddenWrites if region != LOG => Ok(()),
             Defect::PartlyRejects if at_word >= DATA && region == LOG => write(&words[..1]).and(write(words)),
