@@ -57,7 +57,7 @@ fn a_write_that_cannot_open_the_next_file_continues_there() {
     assert_eq!(writer.write_with(at, end, numbered).unwrap_err().op, "open");
     add_segment(&layout, 1);
     let mut asked = Vec::new();
-    let fill = |from, out: &mut [u64]| {
+    let fill = |from: Lsn, out: &mut [u64]| {
         asked.push(from.get());
         numbered(from, out);
     };
