@@ -309,11 +309,11 @@ async fn progress_that_no_commit_awaits_reaches_the_rw_promptly() {
     ro.set("data-dir", "none").start().await;
     ro.attached().await;
     let client = rw.client(PATIENCE).await;
-    for round in 0..10 {
-        let mut lsn = Lsn::ZERO;
-        for n in 0..4 {
-            lsn = write(&client, "s", 4 * round + n).await.unwrap();
-        }
+    let names = ["a", "b", "c"];
+    for round in 0..100 {
+        // Concurrent writes commit in batches that follow each other closely.
+        let writes = names.map(|name| write(&client, name, round));
+        let lsn = futures_util::future::try_join_all(writes).await.unwrap().into_iter().max().unwrap();
         let reported = rw.until("the RO's report", |status| status.replicas[0].applied >= lsn);
         tokio::time::timeout(PROMPT, reported).await.expect("the report does not wait for a heartbeat");
     }
