@@ -12,7 +12,7 @@ use headwater_rdma::{Access, BELL_WORDS, Export, Link, LinkError, Region, Why};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::common::{DEADLINE, tcp_sockets, verbs_addresses};
-use crate::verbs::needs_devices::Cut;
+use crate::verbs::failures::Cut;
 
 const LOG: u32 = 1;
 

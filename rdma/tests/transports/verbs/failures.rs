@@ -1,0 +1,206 @@
+//! Links whose access is refused or revoked, or whose network is cut.
+
+use super::*;
+
+/// Links with a peer that is told more than was exported: `forge` changes what the owner announces on its way.
+fn forged(table: Export, forge: fn(&mut [u64])) -> (Arc<dyn Link>, Arc<dyn Link>) {
+    const WORDS: usize = 34;
+    let [near, far] = verbs_addresses();
+    let ((owner_end, mut from_owner), (mut to_peer, peer_end)) = (tcp_sockets(), tcp_sockets());
+    let listener = Listener::bind((far, 0).into()).unwrap();
+    let address = listener.address().unwrap();
+    let between = thread::spawn(move || {
+        let mut bytes = [0; 8 * WORDS];
+        from_owner.read_exact(&mut bytes).unwrap();
+        let mut words: Vec<u64> =
+            bytes.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap())).collect();
+        forge(&mut words);
+        to_peer.write_all(&words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>()).unwrap();
+        to_peer.read_exact(&mut bytes).unwrap();
+        from_owner.write_all(&bytes).unwrap();
+        // Both stay open as long as the test runs.
+        (from_owner, to_peer)
+    });
+    let owner = thread::spawn(move || {
+        let request = listener.accept().unwrap().unwrap();
+        verbs::link(Side::Accepting(request), owner_end, vec![table], DEADLINE).unwrap()
+    });
+    let route = verbs::route(address, Some(near), DEADLINE).unwrap();
+    let peer = verbs::link(Side::Connecting(route, TOKEN), peer_end, vec![], DEADLINE).unwrap();
+    std::mem::forget(between.join().unwrap());
+    (owner.join().unwrap(), peer)
+}
+
+/// The device said so, or the owner, whose device told it first, was quicker to hang up.
+fn refused_by_device(why: &Why) {
+    assert!(matches!(why, Why::AccessRefused | Why::PeerGone), "{why}");
+}
+
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn the_device_refuses_what_was_not_exported() {
+    // But for its bell, which the owner rings itself when the link ends.
+    let untouched =
+        |export: &Export| export.region.words()[DATA..].iter().all(|word| word.load(Ordering::SeqCst) == 0);
+    // Told that it may write what is only to be read.
+    let table = export(TABLE, 512, Access::Read);
+    let (_owner, peer) = forged(table.clone(), |words| words[2] = u64::from(TABLE) | 1 << 32);
+    peer.write(TABLE, DATA, &[1; 100]).unwrap();
+    wait_for("the refusal", || peer.closed());
+    refused_by_device(&why(&*peer));
+    assert!(untouched(&table));
+
+    // Told that it may read what is only to be written.
+    let log = export(LOG, 512, Access::Write);
+    let (_owner, peer) = forged(log, |words| words[2] = u64::from(LOG) | 2 << 32);
+    assert!(value(peer.read(LOG, DATA)).is_err());
+    refused_by_device(&why(&*peer));
+
+    // Told that there is more than there is.
+    let log = export(LOG, 512, Access::Write);
+    let (_owner, peer) = forged(log.clone(), |words| words[3] = 4_096);
+    peer.write(LOG, 511, &[1; 100]).unwrap();
+    wait_for("the refusal", || peer.closed());
+    refused_by_device(&why(&*peer));
+    assert!(untouched(&log));
+}
+
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn after_close_no_byte_lands() {
+    for _ in 0..20 {
+        let log = export(LOG, 2_048, Access::Write);
+        let (owner, writer) = crate::common::verbs(vec![log.clone()], vec![]);
+        let started = Arc::new(AtomicU64::new(0));
+        let writing = {
+            let started = started.clone();
+            thread::spawn(move || {
+                for n in 1.. {
+                    started.store(n, Ordering::SeqCst);
+                    if let Err(error) = writer.write(LOG, DATA, &[n; 1_000]) {
+                        return (n, error);
+                    }
+                }
+                unreachable!()
+            })
+        };
+        wait_for("writes arrive", || word(&log.region, DATA) > 20);
+        owner.close();
+        let at_close: Vec<u64> = (DATA..DATA + 1_000).map(|i| word(&log.region, i)).collect();
+        let (_, error) = writing.join().unwrap();
+        assert!(matches!(error, LinkError::Closed { .. }), "{error}");
+        let later: Vec<u64> = (DATA..DATA + 1_000).map(|i| word(&log.region, i)).collect();
+        assert_eq!(at_close, later);
+    }
+}
+
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn a_network_that_is_cut_is_noticed_within_a_second() {
+    // However often there is something to write: soft-RoCE itself does not notice while there is.
+    for every_ms in [1, 20, 250] {
+        at_best(Duration::from_secs(1), || {
+            let log = export(LOG, 64, Access::Write);
+            let (owner, writer) = crate::common::verbs(vec![log], vec![]);
+            let [near, far] = verbs_addresses();
+            let cut = Cut::new(&[(near, far), (far, near)]);
+            let start = Instant::now();
+            let error = loop {
+                match writer.write(LOG, DATA, &[1]) {
+                    Ok(()) => thread::park_timeout(Duration::from_millis(every_ms)),
+                    Err(error) => break error,
+                }
+            };
+            let took = start.elapsed();
+            println!("writing every {every_ms} ms, a network that is cut was noticed after {took:?}");
+            assert!(matches!(error, LinkError::Closed { why: Why::NoAnswer }), "{error}");
+            drop(cut);
+            // The TCP connection, which does not go that way, tells the other side.
+            wait_for("the other side hears of it", || owner.closed());
+            took
+        });
+    }
+}
+
+/// A network on which nothing arrives, until this is dropped: one device, or each, has a wrong hardware address of the other's. (An interface
+/// that is down would do as well, but that soft-RoCE's connection manager does not survive it.)
+pub(crate) struct Cut(Vec<Vec<String>>);
+
+impl Cut {
+    pub(crate) fn new(ways: &[(IpAddr, IpAddr)]) -> Cut {
+        let cut = |(from, to): &(IpAddr, IpAddr)| {
+            let way = vec![to.to_string(), "dev".into(), interface(*from)];
+            neighbours("replace", &way, &["lladdr", "02:00:00:00:00:77", "nud", "permanent"]);
+            way
+        };
+        Cut(ways.iter().map(cut).collect())
+    }
+}
+
+impl Drop for Cut {
+    fn drop(&mut self) {
+        for way in &self.0 {
+            neighbours("del", way, &[]);
+        }
+    }
+}
+
+fn neighbours(change: &str, way: &[String], to: &[&str]) {
+    let done = Command::new("ip").args(["neigh", change]).args(way).args(to).status().unwrap();
+    assert!(done.success(), "these tests need to be root");
+}
+
+/// The network interface of the device that has this address.
+fn interface(address: IpAddr) -> String {
+    let devices = verbs::devices().unwrap();
+    let has = |device: &&verbs::Device| device.ports[0].gids.iter().any(|gid| gid.ip() == Some(address));
+    let device = &devices.iter().find(has).unwrap().name;
+    let path = format!("/sys/class/infiniband/{device}/ports/1/gid_attrs/ndevs/0");
+    std::fs::read_to_string(path).unwrap().trim().into()
+}
+
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn writers_wait_for_room_and_lose_nothing() {
+    wait_for("the network is whole again in time", fill_up_the_queue);
+}
+
+/// False if the network was cut for so long that the NIC gave up.
+fn fill_up_the_queue() -> bool {
+    let log = export(LOG, 4_096, Access::Write);
+    let (_owner, writer) = crate::common::verbs(vec![log.clone()], vec![]);
+    // The NIC acknowledges nothing for a while, so that the queue fills up.
+    let [near, far] = verbs_addresses();
+    let cut = Cut::new(&[(far, near)]);
+    let posted = Arc::new(AtomicU64::new(0));
+    let threads: Vec<_> = (0..4u64)
+        .map(|t| {
+            let (writer, posted) = (writer.clone(), posted.clone());
+            thread::spawn(move || {
+                for n in 1..=400u64 {
+                    let at = DATA + 1_000 * t as usize;
+                    writer.write(LOG, at, &vec![n; if n.is_multiple_of(7) { 1_000 } else { 3 }])?;
+                    posted.fetch_add(1, Ordering::SeqCst);
+                }
+                writer.write(LOG, DATA + 1_000 * t as usize, &[t + 1_000])
+            })
+        })
+        .collect();
+    // As many as a send queue takes of them; the rest must wait.
+    wait_for("the queue to fill up", || posted.load(Ordering::SeqCst) >= 190 || writer.closed());
+    thread::park_timeout(Duration::from_millis(50));
+    assert!(posted.load(Ordering::SeqCst) < 256, "the send queue is overrun");
+    drop(cut);
+    let written: Vec<_> = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
+    if written.iter().any(|done| matches!(done, Err(LinkError::Closed { why: Why::NoAnswer }))) {
+        return false;
+    }
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    for t in 0..4u64 {
+        let at = DATA + 1_000 * t as usize;
+        wait_for("the last write", || word(&log.region, at) == t + 1_000);
+        assert_eq!(word(&log.region, at + 1), 400);
+        assert_eq!(word(&log.region, at + 999), 399);
+    }
+    true
+}
