@@ -209,12 +209,20 @@ impl Shared {
         if queue.sleepers > 0 && queue.has_room() {
             self.room.notify_all();
         }
-        drop(queue);
+        let result = match result {
+            Ok(value) => {
+                drop(queue);
+                Ok(value)
+            }
+            // Without releasing the lock: a failed request is followed by flush errors, and another thread that
+            // polled those would close the link with them as the cause.
+            Err(why) => Err(self.close_locked(why, queue)),
+        };
         for (answer, value) in answered {
-            // Who asked may have lost interest.
+            // The caller may have dropped its future.
             let _ = answer.send(Ok(value));
         }
-        result.map_err(|why| self.close(why))
+        result
     }
 
     /// Waits until a write may find room.
@@ -252,8 +260,13 @@ impl Shared {
 
     /// Closes the link, unless it is closed already: takes the peer's access back before anything else, then fails what waits here.
     fn close(&self, why: Why) -> LinkError {
+        self.close_locked(why, self.queue.lock())
+    }
+
+    fn close_locked(&self, why: Why, mut queue: MutexGuard<'_, Queue>) -> LinkError {
         let mut error = None;
-        let unanswered = self.queue.lock().end(|| error = Some(self.closing.close(why)));
+        let unanswered = queue.end(|| error = Some(self.closing.close(why)));
+        drop(queue);
         let error = error.unwrap_or(LinkError::Closed { why: Why::Here });
         self.room.notify_all();
         self.id.disconnect();
@@ -290,22 +303,25 @@ fn watch(shared: &Shared) -> Why {
             return Why::io(error);
         }
         match shared.id.event() {
-            Ok(Some(Event::Disconnected)) => return Why::PeerGone,
+            Ok(Some(Event::Disconnected)) => return peer_gone(shared),
             Ok(Some(Event::DeviceRemoved)) => return Why::DeviceRemoved,
             Ok(_) => {}
             Err(error) => return Why::io(error),
         }
         match (&shared.stream).read(&mut [0]) {
-            Ok(0) => {
-                // A failure that both sides noticed comes this way too. What it was is the reason, and is there by now.
-                let _ = shared.with_queue(Queue::progress);
-                return Why::PeerGone;
-            }
+            Ok(0) => return peer_gone(shared),
             Ok(_) => return Violation::Unasked.into(),
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(e) => return Why::of_io(e, Why::PeerGone),
+            Err(e) => return Why::of_io(e, peer_gone(shared)),
         }
     }
+}
+
+/// The peer also disconnects after a failure that both devices saw. Its completion has arrived by now, and closes
+/// the link with the more precise cause.
+fn peer_gone(shared: &Shared) -> Why {
+    let _ = shared.with_queue(Queue::progress);
+    Why::PeerGone
 }
 
 impl Link for VerbsLink {

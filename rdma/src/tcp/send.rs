@@ -171,8 +171,9 @@ impl Shared {
                     let rest = &mut bytemuck::cast_slice_mut(buffer)[..left];
                     if let Err(error) = file.read_exact_at(rest, offset) {
                         // The frame cannot be completed.
-                        self.close(Why::Here);
-                        return Err(unreadable(error));
+                        let (kind, error) = (error.kind(), unreadable(error));
+                        self.close(Why::Io(io::Error::new(kind, error.clone()).into()));
+                        return Err(error);
                     }
                     self.count_staged(left);
                     return self.send_bytes([rest]);

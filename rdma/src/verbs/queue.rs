@@ -215,8 +215,10 @@ impl Queue {
     /// Takes what has completed, and posts what waited for it.
     pub(super) fn progress(&mut self) -> Result<(), Why> {
         loop {
+            // Read first, so that a stall of this thread after the poll does not count against the peer.
+            let polled = (!self.signaled.is_empty()).then(Instant::now);
             self.take_completions()?;
-            self.look_for_overdue()?;
+            polled.map_or(Ok(()), |polled| self.look_for_overdue(polled))?;
             self.post_due()?;
             if !self.due() || self.events_wanted {
                 return Ok(());
@@ -322,13 +324,13 @@ impl Queue {
         }
     }
 
-    /// Fails if the oldest signaled request is not answered for too long.
-    fn look_for_overdue(&mut self) -> Result<(), Why> {
+    /// Fails if the oldest signaled request had been unacknowledged for too long when the completions were `polled`.
+    fn look_for_overdue(&mut self, polled: Instant) -> Result<(), Why> {
         let Some(oldest) = self.signaled.front() else { return Ok(()) };
         match self.overdue {
-            _ if oldest.posted.elapsed() < self.overdue_after => {}
+            _ if polled - oldest.posted < self.overdue_after => {}
             Some((number, found)) if number == oldest.number => {
-                if found.elapsed() >= self.overdue_after {
+                if polled - found >= self.overdue_after {
                     return Err(Why::NoAnswer);
                 }
             }

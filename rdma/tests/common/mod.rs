@@ -14,6 +14,9 @@ use headwater_rdma::{Export, Link, LinkError, shm, tcp};
 /// Longer than anything here takes, unless it is broken.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
+/// The nodes' default, so that a verbs link has the same timeout as theirs.
+const LEASE: Duration = Duration::from_millis(500);
+
 /// Makes a link between a side that exports the first and a side that exports the second.
 pub(crate) type Connect = fn(Vec<Export>, Vec<Export>) -> (Arc<dyn Link>, Arc<dyn Link>);
 
@@ -79,6 +82,18 @@ pub(crate) fn verbs_between(
     left: Vec<Export>,
     right: Vec<Export>,
 ) -> (Arc<dyn Link>, Arc<dyn Link>) {
+    verbs_with_lease(near, far, left, right, LEASE)
+}
+
+/// Like [`verbs_between`], with the link timeout that follows from `lease`.
+#[cfg(feature = "verbs")]
+pub(crate) fn verbs_with_lease(
+    near: std::net::IpAddr,
+    far: std::net::IpAddr,
+    left: Vec<Export>,
+    right: Vec<Export>,
+    lease: Duration,
+) -> (Arc<dyn Link>, Arc<dyn Link>) {
     use headwater_rdma::verbs;
     let (stream, accepted) = tcp_sockets();
     let listener = verbs::Listener::bind((far, 0).into()).unwrap();
@@ -86,11 +101,11 @@ pub(crate) fn verbs_between(
     let right = thread::spawn(move || {
         let request = listener.accept().unwrap().unwrap();
         assert_eq!(request.token, [7; verbs::TOKEN_BYTES]);
-        verbs::link(verbs::Side::Accepting(request), accepted, right, DEADLINE).unwrap()
+        verbs::link_with_lease(verbs::Side::Accepting(request), accepted, right, DEADLINE, lease).unwrap()
     });
     let route = verbs::route(address, Some(near), DEADLINE).unwrap();
-    let left =
-        verbs::link(verbs::Side::Connecting(route, [7; verbs::TOKEN_BYTES]), stream, left, DEADLINE).unwrap();
+    let side = verbs::Side::Connecting(route, [7; verbs::TOKEN_BYTES]);
+    let left = verbs::link_with_lease(side, stream, left, DEADLINE, lease).unwrap();
     (left, right.join().unwrap())
 }
 

@@ -174,7 +174,9 @@ fn a_short_file_is_an_error_and_is_not_announced(connect: Connect) {
     let error = pair.ship(Source::File { file: &file, offset: 0, words: 10_001 }, 0, 1).unwrap_err();
     assert!(error.to_string().starts_with("cannot read the source file: "), "{error}");
     // Whichever happens follows everything that the transfer has posted.
-    let _ = pair.link.write(LOG, TAIL + 1, &[1]);
+    if let Err(closed) = pair.link.write(LOG, TAIL + 1, &[1]) {
+        assert!(closed.to_string().contains("cannot read the source file: "), "{closed}");
+    }
     let marker = &pair.destination.words()[TAIL + 1];
     wait_for("the link's end or a later write", || {
         pair.owner.closed() || marker.load(Ordering::Acquire) == 1

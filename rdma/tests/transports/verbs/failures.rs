@@ -1,5 +1,10 @@
 //! Links whose access is refused or revoked, or whose network is cut.
 
+use std::process::Stdio;
+use std::sync::Barrier;
+
+use headwater_rdma::Post;
+
 use super::*;
 
 /// Links with a peer that is told more than was exported: `forge` changes what the owner announces on its way.
@@ -65,6 +70,32 @@ fn the_device_refuses_what_was_not_exported() {
     assert!(untouched(&log));
 }
 
+/// A failed request is followed by a flush error for each later one, and any thread may poll those.
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn every_thread_reports_the_first_failure() {
+    for _ in 0..20 {
+        let table = export(TABLE, 512, Access::Read);
+        let (_owner, peer) = forged(table, |words| words[2] = u64::from(TABLE) | 1 << 32);
+        let writes = [Post::Write { region: TABLE, at_word: DATA, words: &[1] }; 100];
+        let polling = Barrier::new(4);
+        thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    polling.wait();
+                    // An empty list of posts only takes completions.
+                    wait_for("the refusal", || peer.post(&[]).is_err());
+                });
+            }
+            polling.wait();
+            if let Err(error) = peer.post(&writes) {
+                assert!(matches!(error, LinkError::Closed { .. }), "{error}");
+            }
+        });
+        refused_by_device(&why(&*peer));
+    }
+}
+
 #[test]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 fn after_close_no_byte_lands() {
@@ -101,8 +132,10 @@ fn a_network_that_is_cut_is_noticed_within_a_second() {
     for every_ms in [1, 20, 250] {
         at_best(Duration::from_secs(1), || {
             let log = export(LOG, 64, Access::Write);
-            let (owner, writer) = crate::common::verbs(vec![log], vec![]);
             let [near, far] = verbs_addresses();
+            // The shortest link timeout.
+            let (owner, writer) =
+                crate::common::verbs_with_lease(near, far, vec![log], vec![], Duration::ZERO);
             let cut = Cut::new(&[(near, far), (far, near)]);
             let start = Instant::now();
             let error = loop {
@@ -124,30 +157,36 @@ fn a_network_that_is_cut_is_noticed_within_a_second() {
 
 /// A network on which nothing arrives, until this is dropped: one device, or each, has a wrong hardware address of the other's. (An interface
 /// that is down would do as well, but that soft-RoCE's connection manager does not survive it.)
-pub(crate) struct Cut(Vec<Vec<String>>);
+pub(crate) struct Cut {
+    /// An `ip` that waits for its commands. Under emulation, starting one can outlast a link's retransmissions.
+    restorer: Child,
+    restore: String,
+}
 
 impl Cut {
     pub(crate) fn new(ways: &[(IpAddr, IpAddr)]) -> Cut {
-        let cut = |(from, to): &(IpAddr, IpAddr)| {
-            let way = vec![to.to_string(), "dev".into(), interface(*from)];
-            neighbours("replace", &way, &["lladdr", "02:00:00:00:00:77", "nud", "permanent"]);
-            way
+        let ip = || Command::new("ip").args(["-batch", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+        let commands = |change: &str, options: &str| -> String {
+            let command = |(from, to): &(IpAddr, IpAddr)| {
+                format!("neigh {change} {to} dev {} {options}\n", interface(*from))
+            };
+            ways.iter().map(command).collect()
         };
-        Cut(ways.iter().map(cut).collect())
+        let restorer = ip();
+        run(&mut ip(), &commands("replace", "lladdr 02:00:00:00:00:77 nud permanent"));
+        Cut { restorer, restore: commands("del", "") }
     }
 }
 
 impl Drop for Cut {
     fn drop(&mut self) {
-        for way in &self.0 {
-            neighbours("del", way, &[]);
-        }
+        run(&mut self.restorer, &self.restore);
     }
 }
 
-fn neighbours(change: &str, way: &[String], to: &[&str]) {
-    let done = Command::new("ip").args(["neigh", change]).args(way).args(to).status().unwrap();
-    assert!(done.success(), "these tests need to be root");
+fn run(ip: &mut Child, commands: &str) {
+    ip.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
+    assert!(ip.wait().unwrap().success(), "these tests need to be root");
 }
 
 /// The network interface of the device that has this address.
@@ -187,7 +226,11 @@ fn fill_up_the_queue() -> bool {
         })
         .collect();
     // As many as a send queue takes of them; the rest must wait.
-    wait_for("the queue to fill up", || posted.load(Ordering::SeqCst) >= 190 || writer.closed());
+    wait_for("the queue to fill up", || {
+        // Polling would take a CPU from the writers, and prolong the outage.
+        thread::park_timeout(Duration::from_millis(5));
+        posted.load(Ordering::SeqCst) >= 190 || writer.closed()
+    });
     thread::park_timeout(Duration::from_millis(50));
     assert!(posted.load(Ordering::SeqCst) < 256, "the send queue is overrun");
     drop(cut);
