@@ -41,7 +41,7 @@ fn writes_become_visible_in_the_order_posted(connect: Connect) {
     const WRITES: u64 = 100_000;
     let (counter, data) = (BELL_WORDS, 64);
     let log = log(128);
-    let (_owner, writer) = connect(vec![log.clone()], vec![]);
+    let (owner, writer) = connect(vec![log.clone()], vec![]);
     let writing = thread::spawn(move || {
         for i in 1..=WRITES {
             writer.write(LOG, data, &[i; 4]).unwrap();
@@ -52,6 +52,7 @@ fn writes_become_visible_in_the_order_posted(connect: Connect) {
     let words = log.region.words();
     let mut seen = 0;
     while seen < WRITES {
+        assert!(!owner.closed(), "the link closed after {seen} writes");
         seen = words[counter].load(Ordering::Acquire);
         for word in &words[data..data + 4] {
             let found = word.load(Ordering::Relaxed);
@@ -101,6 +102,7 @@ fn what_is_posted_together_is_done_in_that_order(connect: Connect) {
     let mut seen = 0;
     while seen < ROUNDS {
         let rings = log.region.rings();
+        assert!(!owner.closed(), "the link closed after {seen} rounds");
         seen = words[BELL_WORDS].load(Ordering::Acquire);
         let size = sizes[seen as usize % sizes.len()];
         for word in &words[16..16 + if seen == 0 { 0 } else { size }] {
@@ -121,12 +123,15 @@ fn what_is_posted_together_is_done_in_that_order(connect: Connect) {
 fn a_write_now_is_a_write_and_a_ring_or_nothing(connect: Connect) {
     let log = log(64);
     let (_owner, writer) = connect(vec![log.clone()], vec![]);
-    let mut done = 0;
-    for i in 1..=1_000 {
-        if writer.write_now(LOG, 8, &[i]).unwrap() {
-            done = i;
+    let (mut calls, mut done) = (0, 0);
+    // A call may decline for as long as the link's thread holds its lock.
+    wait_for("a write that need not wait", || {
+        calls += 1;
+        if writer.write_now(LOG, 8, &[calls]).unwrap() {
+            done = calls;
         }
-    }
+        calls >= 1_000 && (done > 0 || writer.transport() == Transport::Tcp)
+    });
     assert_eq!(done == 0, writer.transport() == Transport::Tcp, "tcp never can, others can at times");
     wait_for("the last write", || log.region.words()[8].load(Ordering::Acquire) == done);
     wait_for("a ring", || (log.region.rings() > 0) == (done > 0));
@@ -389,12 +394,9 @@ fn the_last_handle_may_go_where_a_read_is_answered(connect: Connect) {
     let table = table(64);
     let (_owner, reader) = connect(vec![table], vec![]);
     let mut read = std::pin::pin!(reader.read(TABLE, 8));
-    let last = Arc::new(LastHandle(Mutex::new(None), AtomicUsize::new(0)));
-    // Locked, so that a thread of the link's that is quick to wake us waits until the handle is there.
-    let mut held = last.0.lock().unwrap();
+    let last = Arc::new(LastHandle(Mutex::new(Some(reader)), AtomicUsize::new(0)));
+    // The poll itself may take the completion and call the waker, so no lock is held across it.
     let pending = read.as_mut().poll(&mut Context::from_waker(&Waker::from(last.clone()))).is_pending();
-    *held = Some(reader);
-    drop(held);
     if pending {
         wait_for("the waker", || last.1.load(Ordering::SeqCst) == 1);
         assert!(matches!(read.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(0))));

@@ -5,7 +5,7 @@
 mod fabric;
 
 use std::process::{Child, Command};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_client::Cas;
@@ -179,6 +179,10 @@ async fn three_hosts() {
         let mut ro = Node::ro(dir.path(), "ro", &rw_address, "verbs");
         ro.set("rdma", &ips[host]).listen_at(&ro_address(host));
         ro.start().await;
+        // The RW's host bounds each step of its workload, and the VM's timeout bounds this wait.
+        while !ro.log().contains("link to the RW closed") {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
         ro.logged("the RW shut down gracefully").await;
         return;
     }

@@ -79,7 +79,8 @@ impl Links {
             ),
             Rdma::Accept(listener) => Side::Accepting(self.request(listener, &first, limits.timeout)?),
         };
-        Ok(verbs::link(side, first, exports, limits.timeout)?)
+        // The longest lease lets the device use all its retransmissions, so a check fails on no link that nodes can use.
+        Ok(verbs::link_with_lease(side, first, exports, limits.timeout, Duration::MAX)?)
     }
 
     fn stream(&self, timeout: Duration) -> io::Result<TcpStream> {

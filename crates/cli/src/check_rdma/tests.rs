@@ -31,7 +31,9 @@ fn run(name: &str, defect: Defect, timeout: Duration) -> Outcome {
     let host = |stream, links: Links| {
         let mut control = Control::new(stream, 2 * TIMEOUT).unwrap();
         let limits = Limits { duration: Duration::from_millis(1), timeout };
-        let open = |exports| Ok(Faulty::wrap(links.open(Transport::Tcp, exports, limits)?, defect));
+        // A short timeout is for the check alone.
+        let setup = Limits { timeout: TIMEOUT, ..limits };
+        let open = |exports| Ok(Faulty::wrap(links.open(Transport::Tcp, exports, setup)?, defect));
         Runner { control: &mut control, host: links.host(), limits }.run(check, Host::Client, open).unwrap()
     };
     thread::scope(|scope| {
