@@ -25,7 +25,7 @@ use crate::replication::apply::{Applier, ApplyError, Held};
 use crate::replication::pipeline::ApplyPipeline;
 use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
 use crate::replication::storage::{identity_of, report_failed_fetch, wait_for_room};
-use crate::replication::stream::{BETTER, LogStream, Lost, SILENT, TransportProber};
+use crate::replication::stream::{BETTER, LogStream, Lost, SHUT_DOWN, SILENT, TransportProber};
 use crate::replication::upstream::Upstream;
 use crate::state::{About, State};
 
@@ -401,12 +401,17 @@ impl FollowerTask {
             LogStream::new(&self.state, &upstream, &log_region, stand, welcome.ring_bytes, lease);
         let mut ended = stream.run(&shared.stop, TransportProber::new(peer, better, better_retry));
         stream.release_read_lease();
-        if matches!(ended, Err(Lost::Link(_)) | Ok(SILENT))
-            && let Err(error) = stream.drain()
-        {
+        if matches!(ended, Err(Lost::Link(_)) | Ok(SILENT)) {
+            match stream.drain() {
+                Err(error) => ended = Err(Lost::Apply(error)),
+                Ok(()) if stream.is_complete() => ended = Ok(SHUT_DOWN),
+                Ok(()) => {}
+            }
+        }
+        let (held, copy, failed) = upstream.pipeline.close();
+        if let Some(error) = failed {
             ended = Err(Lost::Apply(error));
         }
-        let (held, copy) = upstream.pipeline.close();
         *shared.region.lock() = None;
         let (why, result) = match ended {
             Ok(end) => (end.to_owned(), Ok(end)),

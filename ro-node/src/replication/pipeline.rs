@@ -22,6 +22,8 @@ const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress:
 ///
 /// - What a step finds is applied under the lock, so that records enter the state in order whoever takes the step.
 /// - After [`ApplyPipeline::close`] nothing enters the state by this link any more: the next one goes on from there.
+/// - Nor does anything after a failed step, which may have consumed a record without applying it. The follower gets the
+///   error exactly once, from [`ApplyPipeline::step`] or else from [`ApplyPipeline::close`].
 pub(crate) struct ApplyPipeline {
     region: Arc<Region>,
     epoch: Epoch,
@@ -30,6 +32,7 @@ pub(crate) struct ApplyPipeline {
 
 struct Inner {
     applier: Applier,
+    /// Set by `close`, and once the follower has an error.
     closed: bool,
     /// What a reader's step ran into; the follower's next step ends the link by it.
     failed: Option<ApplyError>,
@@ -63,10 +66,12 @@ impl ApplyPipeline {
     /// One look at the control words and the ring.
     pub(crate) fn step(&self, shards: &ShardLog, positions: &Positions) -> Result<Stepped, ApplyError> {
         let mut inner = self.inner.lock();
-        match inner.failed.take() {
+        let stepped = match inner.failed.take() {
             Some(error) => Err(error),
             None => self.locked_step(&mut inner, shards, positions),
-        }
+        };
+        inner.closed |= stepped.is_err();
+        stepped
     }
 
     /// A step by a reader, unless somebody is at it already.
@@ -80,11 +85,13 @@ impl ApplyPipeline {
         }
     }
 
-    /// Ends it, and gives what is held, which is on disk once the copy is dropped; that may take as long as there is no room for it.
-    pub(crate) fn close(&self) -> (Held, Option<LogCopy>) {
+    /// Stops applying. Returns what is held, the log copy, and the error of a reader's step that the follower has not
+    /// seen. What is held is on disk once the copy is dropped, which waits while the disk is full.
+    pub(crate) fn close(&self) -> (Held, Option<LogCopy>, Option<ApplyError>) {
         let mut inner = self.inner.lock();
         inner.closed = true;
-        inner.applier.close()
+        let (held, copy) = inner.applier.close();
+        (held, copy, inner.failed.take())
     }
 
     /// The last record in the state, and the end of what is on this node's disk. What is applied later ends after it.

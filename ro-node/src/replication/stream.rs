@@ -33,6 +33,8 @@ const CLOCK_ECHO: usize = progress::CLOCK_ECHO - progress::RECEIVED;
 pub(crate) const BETTER: &str = "a faster transport is available";
 /// Why it leaves one that stands still.
 pub(crate) const SILENT: &str = "the RW stopped responding";
+/// Why it leaves an RW whose log is complete.
+pub(crate) const SHUT_DOWN: &str = "the RW shut down gracefully";
 
 /// What ended a link against the RO's will.
 pub(crate) enum Lost {
@@ -149,10 +151,9 @@ impl<'a> LogStream<'a> {
                 looks = LOOKS;
                 continue;
             }
-            let stopping = self.word(log::STATE) == state::STOPPING;
-            if stopping && self.applied.get() >= self.word(log::TAIL) {
+            if self.is_complete() {
                 self.report()?;
-                return Ok("the RW shut down gracefully");
+                return Ok(SHUT_DOWN);
             }
             if prober.has_found() {
                 return Ok(BETTER);
@@ -170,6 +171,11 @@ impl<'a> LogStream<'a> {
                 self.region.sleep(seen, self.until_next_report().max(Duration::from_millis(1)));
             }
         }
+    }
+
+    /// Whether the RW has announced its shutdown, and all of its log is applied.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.word(log::STATE) == state::STOPPING && self.applied.get() >= self.word(log::TAIL)
     }
 
     /// The time until a heartbeat or a read lease request is due.
@@ -227,10 +233,11 @@ impl<'a> LogStream<'a> {
     }
 
     /// Takes what had come before the link ended: its writers may have been answered.
-    pub(crate) fn drain(&self) -> Result<(), ApplyError> {
+    pub(crate) fn drain(&mut self) -> Result<(), ApplyError> {
         let mut moved_at = Instant::now();
         while moved_at.elapsed() < DRAIN_MAX {
             let stepped = self.upstream.pipeline.step(&self.state.log, &self.state.positions)?;
+            self.applied = stepped.applied;
             if stepped.moved {
                 moved_at = Instant::now();
             } else if stepped.has_room {

@@ -292,3 +292,17 @@ async fn a_read_that_waits_is_refused_when_its_node_stops() {
         assert!(node.exited().await.success());
     }
 }
+
+/// Over tcp, the end of the log would be lost with the connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_was_stalled_during_the_shutdown_reports_it_as_graceful() {
+    let mut cluster = Cluster::start(&[("lease", "30s")], &["shm"; 3]).await;
+    cluster.ros.iter().for_each(Node::pause);
+    cluster.rw.terminate();
+    assert!(cluster.rw.exited().await.success());
+    for ro in &cluster.ros {
+        ro.resume();
+        ro.logged("link to the RW closed").await;
+        assert!(ro.log().contains("the RW shut down gracefully"), "{}", ro.log());
+    }
+}

@@ -2,11 +2,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use headwater_protocol::regions::log;
 use headwater_protocol::{History, Seqno, ShardName};
+use headwater_rdma::Region;
 use headwater_shard_log::Change;
 use headwater_wal::{Appender, Flusher, Prepared, Wal, Words, spawn_flusher};
 
 use super::*;
+use crate::positions::Positions;
+use crate::replication::pipeline::ApplyPipeline;
 
 const RING_BYTES: u64 = 64 << 10;
 
@@ -152,4 +156,34 @@ fn l8_the_table_covers_received_and_inherited_records_and_the_checkpoint() {
 
     let mut rebuilt = Applier { whole: end, ..rw.applier(rw.wal.history()) };
     assert_eq!(slot(&rebuilt.track_received(layout)), end);
+}
+
+/// A pipeline whose second record skips a seqno, and whose third would apply.
+fn pipeline_with_a_violation() -> (ApplyPipeline, ShardLog, Positions) {
+    let mut rw = Rw::new();
+    let [_, _, end] = [0, 5, 1].map(|seqno| rw.append(seqno));
+    let (region, epoch) = (Region::create("test", log::RING).unwrap(), rw.wal.history().0[0].epoch);
+    for (word, value) in [(log::EPOCH, epoch.get()), (log::FLUSHED, end.get()), (log::TAIL, end.get())] {
+        region.words()[word].store(value, Ordering::SeqCst);
+    }
+    let pipeline = ApplyPipeline::new(region, epoch, rw.applier(rw.wal.history()));
+    (pipeline, ShardLog::new(), Positions::new(Lsn::ZERO, Lsn::ZERO, Lsn::ZERO))
+}
+
+#[test]
+fn a_reader_applies_nothing_after_the_followers_step_has_failed() {
+    let (pipeline, shards, positions) = pipeline_with_a_violation();
+    assert!(matches!(pipeline.step(&shards, &positions), Err(ApplyError::Violation { .. })));
+    pipeline.help(&shards, &positions);
+    assert_eq!(shards.head("a").unwrap().0.seqno, Seqno::ZERO);
+}
+
+#[test]
+fn closing_returns_the_error_of_a_readers_step() {
+    let (pipeline, shards, positions) = pipeline_with_a_violation();
+    for _ in 0..2 {
+        pipeline.help(&shards, &positions);
+    }
+    assert_eq!(shards.head("a").unwrap().0.seqno, Seqno::ZERO);
+    assert!(matches!(pipeline.close(), (_, _, Some(ApplyError::Violation { .. }))));
 }
