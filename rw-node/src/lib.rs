@@ -53,7 +53,7 @@ pub use crate::lease::leader::{Holds, Mandate};
 use crate::membership::members::Members;
 use crate::membership::reconciler;
 use crate::replication::attach::{self, Attacher, Joining, Second};
-use crate::replication::rdma_listener::{Rdma, RdmaListener, check_tos};
+use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
 use crate::write::commit::{Commit, Rules};
@@ -143,6 +143,7 @@ pub fn reign(
         closing: closing.clone(),
         joining,
         verbs,
+        rdma_tos: host.rdma_tos(),
         members,
         pledged: Default::default(),
         refused_history: Default::default(),
@@ -349,9 +350,8 @@ fn welcome(
 
 /// Accepts RDMA connections and passes each to the handshake that expects its token.
 fn start_rdma_listener(host: &Host, joining: &Joining) -> Result<RdmaListener, ReignError> {
-    let (joining, tos) = (joining.clone(), host.rdma_tos());
+    let joining = joining.clone();
     let came = move |request: Request| {
-        check_tos(&request, tos);
         if let Err(error) = joining.came(Uuid::from_bytes(request.token), Second::Verbs(request)) {
             warn!(%error, "RDMA connection rejected");
         }

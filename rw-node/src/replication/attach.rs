@@ -30,7 +30,7 @@ use uuid::Uuid;
 use crate::lease::leader::Holds;
 use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
-use crate::replication::rdma_listener::RdmaListener;
+use crate::replication::rdma_listener::{RdmaListener, check_tos};
 use crate::replication::replicas::Replica;
 use crate::replication::ship::Shipper;
 use crate::write::commit::Commit;
@@ -94,6 +94,8 @@ pub(crate) struct Attacher {
     /// Links that wait for their second connection.
     pub(crate) joining: Joining,
     pub(crate) verbs: RdmaListener,
+    /// The type of service that ROs are expected to choose.
+    pub(crate) rdma_tos: Option<u8>,
     pub(crate) members: Arc<Members>,
     /// The latest epoch that an RO has said it has pledged itself to.
     pub(crate) pledged: AtomicU64,
@@ -284,7 +286,7 @@ impl Attacher {
             Export { id: region::PROGRESS, region: progress_region.clone(), access: Access::Write },
         ];
         let silence_max = self.welcome.lease() * SILENT_LEASES;
-        let link = self.link(stream, attach.transport, keeps, exports, silence_max)?;
+        let link = self.link(stream, attach.transport, keeps, exports, silence_max, self.rdma_tos)?;
         let shipper = self.shipper(hello.clone(), welcomed, attach, start, link, progress_region);
         self.commit.replicas.add(shipper.replica.clone(), move || {
             shipper.run(start);
@@ -314,6 +316,7 @@ impl Attacher {
         keeps: bool,
         exports: Vec<Export>,
         silence_max: Duration,
+        expected_tos: Option<u8>,
     ) -> Result<Arc<dyn Link>, AttachError> {
         let token = Uuid::new_v4();
         let second = self.joining.expect(token);
@@ -332,6 +335,7 @@ impl Attacher {
                     },
                     (Transport::Verbs, Stream::Tcp(stream)) => match second()? {
                         Second::Verbs(request) => {
+                            check_tos(&request, expected_tos);
                             let side = verbs::Side::Accepting(request);
                             Ok(verbs::link_with_lease(
                                 side,
@@ -386,7 +390,8 @@ impl Attacher {
     fn probe(&self, stream: Stream, transport: Transport) -> Result<(), AttachError> {
         let words = Region::create("headwater-probe", PROBE_WORDS)?;
         let export = Export { id: region::PROBE, region: words.clone(), access: Access::Read };
-        let link = self.link(stream, transport, false, vec![export], STEP_MAX)?;
+        // `headwater doctor` probes with the system's type of service.
+        let link = self.link(stream, transport, false, vec![export], STEP_MAX, None)?;
         let until = Instant::now() + STEP_MAX;
         loop {
             let seen = words.rings();
