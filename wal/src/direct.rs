@@ -3,13 +3,15 @@
 //! The log is flushed as soon as it is written and is seldom read, so caching it costs a copy and a fresh page for
 //! every 4 KiB. Direct writes still need `fdatasync`. Readers use the page cache.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use memmap2::{Advice, MmapMut};
 use rustix::fs::OFlags;
+use tracing::{info, warn};
 
 use crate::cow::file_system;
 use crate::durable::flushing_is_off;
@@ -42,9 +44,7 @@ impl DirectFile {
     pub(crate) fn new(file: File) -> DirectFile {
         // Without flushes, a direct write would be the only call that waits for the disk.
         let is_wanted = !OFF.load(Ordering::Relaxed) && !flushing_is_off();
-        let is_direct = is_wanted
-            && file_system(&file).is_ok_and(|found| COHERENT.contains(&found))
-            && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        let is_direct = is_wanted && enable(&file).inspect_err(report_buffered).is_ok();
         DirectFile { file, is_direct }
     }
 
@@ -60,11 +60,35 @@ impl DirectFile {
             Err(error) if self.is_direct && error.kind() == io::ErrorKind::InvalidInput => {
                 rustix::fs::fcntl_setfl(&self.file, OFlags::empty())?;
                 self.is_direct = false;
+                report_buffered(&io::Error::other("the disk rejects writes that are aligned to 4 KiB"));
                 self.file.write_at(bytes, offset)
             }
             written => written,
         }
     }
+}
+
+fn enable(file: &File) -> io::Result<()> {
+    if !COHERENT.contains(&file_system(file)?) {
+        return Err(io::Error::other("the file system is neither ext4 nor XFS"));
+    }
+    Ok(rustix::fs::fcntl_setfl(file, OFlags::DIRECT)?)
+}
+
+/// Logs once per process, because every segment meets the same cause.
+fn report_buffered(why: &io::Error) {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| info!(%why, "direct I/O unavailable; writing the WAL through the page cache"));
+}
+
+/// Whether `madvise` can yield a huge page. It also succeeds where they are disabled for the host or the process.
+fn huge_pages_are_enabled() -> bool {
+    let host = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+    allows_huge_pages(&host, &fs::read_to_string("/proc/self/status").unwrap_or_default())
+}
+
+fn allows_huge_pages(host: &str, process: &str) -> bool {
+    !host.contains("[never]") && !process.contains("THP_enabled:\t0")
 }
 
 /// A reusable buffer of up to [`BUFFER_BYTES`] that is aligned for direct writes.
@@ -82,6 +106,14 @@ impl AlignedBuffer {
         if file.is_direct && self.mapping.is_none() {
             let mapping = MmapMut::map_anon(2 * BUFFER_BYTES).ok();
             self.mapping = mapping.filter(|mapping| mapping.advise(Advice::HugePage).is_ok());
+            static CHECKED: Once = Once::new();
+            CHECKED.call_once(|| {
+                if self.mapping.is_none() || !huge_pages_are_enabled() {
+                    warn!(
+                        "no huge page for direct I/O; enable transparent huge pages, or turn `direct_io` off"
+                    );
+                }
+            });
         }
     }
 
@@ -97,5 +129,19 @@ impl AlignedBuffer {
         };
         let address = words.as_ptr().addr();
         &mut words[(address.next_multiple_of(align) - address) / WORD_BYTES..][..count]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_or_the_process_can_disable_huge_pages() {
+        let status = |enabled| format!("CoreDumping:\t0\nTHP_enabled:\t{enabled}\nThreads:\t1\n");
+        assert!(allows_huge_pages("[always] madvise never\n", &status(1)));
+        assert!(allows_huge_pages("always [madvise] never\n", &status(1)));
+        assert!(!allows_huge_pages("always madvise [never]\n", &status(1)));
+        assert!(!allows_huge_pages("always [madvise] never\n", &status(0)));
     }
 }

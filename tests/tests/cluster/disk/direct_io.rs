@@ -50,3 +50,30 @@ async fn both_roles_follow_the_setting_and_continue_a_log_that_was_written_the_o
         [[5; 10_000].as_slice(); 6]
     );
 }
+
+/// The log of an RW in `parent` that has filled several segments.
+async fn log_after_writes(parent: &Path, direct_io: &str) -> String {
+    let dir = tempfile::tempdir_in(parent).unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    rw.set("direct-io", direct_io).set("segment-bytes", "64KiB");
+    rw.start().await;
+    let (connection, mut head) = (rw.connect().await, None);
+    for _ in 0..20 {
+        let Cas::Committed(seqno, _) = append(&connection, head).await.unwrap() else {
+            panic!("the head is not {head:?}")
+        };
+        head = Some(seqno);
+    }
+    rw.terminate();
+    assert!(rw.exited().await.success());
+    rw.log()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fallback_to_the_page_cache_is_logged_once() {
+    for (direct_io, expected) in [("on", 1), ("off", 0)] {
+        let log = log_after_writes(Path::new("/dev/shm"), direct_io).await;
+        assert_eq!(log.matches("direct I/O unavailable").count(), expected, "{log}");
+        assert_eq!(log.matches("neither ext4 nor XFS").count(), expected, "{log}");
+    }
+}
