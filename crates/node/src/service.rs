@@ -55,6 +55,7 @@ pub enum Answer {
     /// An immediate response.
     Now(Response),
     /// Continues after the other ready tasks have run, so that requests that arrive meanwhile can share work.
+    /// The built-in roles do not return it; it remains for other implementations of [`Service`].
     AfterTurn(Next),
     /// A response that arrives by the request's deadline.
     Later(BoxFuture<'static, Response>),
