@@ -67,9 +67,17 @@ impl Config {
         Setting(
             "ring_bytes",
             "SIZE",
-            "Size of the ring buffer on the RW and every RO: a power of two from 64KiB to 16GiB",
+            "Size of the ring buffer on the RW and every RO: a power of two from 64KiB to 16GiB\n\n\
+             ROs adopt the RW's size. It bounds the unflushed log, and how far an RO can lag before the \
+             RW ships from segment files. It may change between starts, but must hold the largest \
+             record in the log.",
         ),
-        Setting("entry_bytes_max", "SIZE", "Maximum size of an entry"),
+        Setting(
+            "entry_bytes_max",
+            "SIZE",
+            "Maximum size of an entry\n\n\
+             At most 64MiB, and at most a quarter of `ring_bytes`.",
+        ),
         Setting(
             "in_flight_max",
             "N",
@@ -78,19 +86,30 @@ impl Config {
         Setting(
             "shard_slots",
             "N",
-            "Slots for the shards' modification timestamps; with more, fewer reads wait",
+            "Slots for the shards' modification timestamps; with more, fewer reads wait\n\n\
+             Any number from 1 to 16777216 gives correct results, because a collision only makes a read \
+             wait.",
         ),
         Setting(
             "page_slots",
             "N",
-            "Slots for the pages' modification timestamps; with more, fewer reads wait",
+            "Slots for the pages' modification timestamps; with more, fewer reads wait\n\n\
+             Any number from 1 to 16777216 gives correct results, because a collision only makes a read \
+             wait.",
         ),
         Setting("page_entries", "N", "Consecutive seqnos that share one page timestamp"),
-        Setting("lease", "TIME", "How long an RO may serve strong reads without contact with the RW"),
+        Setting(
+            "lease",
+            "TIME",
+            "How long an RO may serve strong reads without contact with the RW\n\n\
+             From 20ms to 60s. A restarted or promoted RW waits 1.25 leases before it serves.",
+        ),
         Setting(
             "commit",
             "MODE",
-            "Default commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs",
+            "Default commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs\n\n\
+             Set the same mode on all nodes. Change N only while all are up, because writes wait until \
+             every member knows it.",
         ),
         Setting(
             "commit_when_short",

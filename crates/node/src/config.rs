@@ -26,4 +26,5 @@ impl From<SettingError> for ConfigError {
 /// A setting's TOML key, the placeholder for its value in `--help`, and its help text.
 ///
 /// The key `data_dir` has the flag `--data-dir` and the variable `HEADWATER_DATA_DIR`.
+/// `-h` shows only the first paragraph of the help text; `--help` and the man page show all of it.
 pub struct Setting(pub &'static str, pub &'static str, pub &'static str);

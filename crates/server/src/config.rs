@@ -95,20 +95,63 @@ impl Config {
         Setting(
             "memory_quota",
             "SIZE|auto|off",
-            "Memory for shards and entries; beyond it the RW rejects appends and an RO stops replicating. auto derives it from the cgroup, rlimits and RAM",
+            "Memory for shards and entries; beyond it the RW rejects appends and an RO stops \
+             replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
+             A size must be at least 64KiB. Give all nodes the same quota. An entry counts as its data \
+             plus 112 bytes. A shard counts as its name plus 320 bytes, or plus 112 once it is deleted. \
+             The RW adds its uncommitted writes. `headwater status` shows the usage.\n\n\
+             At the quota, the RW rejects appends as overloaded; reads, truncates and deletes still \
+             work. Commits that both append and remove entries may use a reserve of 1/32 of the quota \
+             (64KiB to 64MiB), or half of it if they add more than they free. At 1/8 above the quota \
+             (with auto, at least 1/3), an RO stops replicating and serving strong reads. A node exits \
+             during recovery only if its data exceeds the limits of the process; a lower quota never \
+             prevents a start. off removes all of these bounds.\n\n\
+             auto reads the limits once, at start-up, and takes the one that leaves the least room \
+             after the node's fixed needs. Under a cgroup limit, these are 40MiB and twice \
+             `ring_bytes`; on an RO, set `ring_bytes` to the RW's. At least 1/16 of the room is for \
+             large requests and open SQL transactions; a request that does not fit there fails as \
+             overloaded. The quota is 3/4 of the rest, and is logged as `memory quota`. With the \
+             default settings, a cgroup of 512MiB gives 207MiB, one of 8GiB gives 5.5GiB, and 16GiB of \
+             RAM gives 9.7GiB.\n\n\
+             Set a size if the node shares its host or cgroup with other large processes, or has \
+             thousands of busy connections: auto does not count their buffers, prepared statements and \
+             pending responses.\n\n\
+             With glibc, freed memory returns to the system within seconds, except for pages that still \
+             hold part of an entry. If this fragmentation brings the process near its limit, the RW \
+             rejects appends early and says so. A restart compacts the heap.",
         ),
         Setting(
             "etcd",
             "HOST[:PORT],...",
-            "etcd endpoints, each HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT; enables automatic failover",
+            "etcd endpoints, each HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT; enables \
+             automatic failover\n\n\
+             A URL without a port means port 80 or 443. A single HOST without a port, TLS or \
+             credentials is also tried on port 80.\n\n\
+             Credentials in one URL apply to all endpoints. In them, write a comma as %2C and a percent \
+             sign as %25. Logs show only HOST:PORT. Prefer `etcd_password_file`, because other local \
+             users can read a command line.",
         ),
         Setting(
             "etcd_ttl",
             "TIME",
             "TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it",
         ),
-        Setting("etcd_user", "NAME", "etcd user, unless a URL in `etcd` names it"),
-        Setting("etcd_password_file", "FILE", "File with the etcd user's password"),
+        Setting(
+            "etcd_user",
+            "NAME",
+            "etcd user, unless a URL in `etcd` names it\n\n\
+             The user needs readwrite on the prefix /headwater/CLUSTER/. The node authenticates again \
+             when etcd rejects its token.\n\n\
+             While etcd has authentication disabled, the node logs a warning and connects anonymously. \
+             Configure the nodes first, then run `etcdctl auth enable`.",
+        ),
+        Setting(
+            "etcd_password_file",
+            "FILE",
+            "File with the etcd user's password\n\n\
+             The node rereads this file and the three TLS files for etcd at each new connection, so \
+             rotating them needs no restart.",
+        ),
         Setting(
             "etcd_tls_ca",
             "FILE",

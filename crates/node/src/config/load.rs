@@ -23,6 +23,23 @@ const AFTER_HELP: &str = "The RW is the primary; an RO is a read replica. Write 
     Each setting is also a variable (HEADWATER_DATA_DIR) and a key in the TOML file (data_dir). \
     Flags override variables, and variables override the file.";
 
+/// Follows [`AFTER_HELP`] in `--help` and the man page.
+const SYNTAX: &str = "\
+    A SIZE is 4096, 64MiB, 64Mi or 1.5 GB; units without an i are powers of 1000. A TIME needs a unit: \
+    500ms, 1h 30m. A switch is on, true, yes or 1, or else off, false, no or 0. Commas or spaces \
+    separate the items of a list. In TOML, integers and booleans may be quoted, and a list may be an \
+    array.\n\n\
+    Keywords and units ignore letter case, except that 1M is a month and 1m a minute. 1H 30M is refused \
+    as ambiguous.\n\n\
+    Like `off` and `none`, `false` and `no` disable an optional path or address. If the working \
+    directory has a file or non-empty directory of that name, the node uses it and logs a warning. \
+    `none` always disables a directory, and ./off is always a path.\n\n\
+    A relative path starts at the working directory, also in a TOML file. ~ is not expanded. \
+    Configuration, users, secret and certificate files can have up to 64MiB.\n\n\
+    An empty variable counts as unset, with two exceptions: HEADWATER_ETCD= disables etcd, and \
+    HEADWATER_NAME= keeps the empty name if the data directory `headwater-` exists. The node ignores \
+    the variables that Kubernetes injects for services, such as HEADWATER_READ_SERVICE_HOST.";
+
 /// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, the environment and `args`.
 ///
 /// Exits the process on `--help` or an unknown flag.
@@ -87,11 +104,13 @@ fn read(path: &Path) -> io::Result<String> {
 
 fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Command {
     let flags = settings.iter().copied().flatten().map(|&Setting(key, value_name, help)| {
-        let help = match de::optional_text(&defaults[key]) {
-            Ok(Some(default)) => format!("{help} [default: {default}]"),
-            _ => help.into(),
+        let (summary, details) = help.split_at(help.find("\n\n").unwrap_or(help.len()));
+        let summary = match de::optional_text(&defaults[key]) {
+            Ok(Some(default)) => format!("{summary} [default: {default}]"),
+            _ => summary.into(),
         };
-        Arg::new(key).long(key.replace('_', "-")).value_name(value_name).help(help)
+        let flag = Arg::new(key).long(key.replace('_', "-")).value_name(value_name);
+        flag.long_help(format!("{summary}{details}")).help(summary)
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
     command
@@ -100,4 +119,26 @@ fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Co
         .arg(Arg::new(MAN).long(MAN).hide(true).action(ArgAction::SetTrue).help("Print the man page"))
         .args(flags)
         .after_help(AFTER_HELP)
+        .after_long_help(format!("{AFTER_HELP}\n\n{SYNTAX}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_are_only_in_the_long_help_and_the_man_page() {
+        let settings = [Setting("size", "N", "Summary\n\nDetails")];
+        let mut command = with_flags(Command::new("node"), &[&settings], &serde_json::json!({ "size": 7 }));
+        let mut man = Vec::new();
+        clap_mangen::Man::new(command.clone()).render(&mut man).unwrap();
+        for (text, is_long) in [
+            (command.render_help().to_string(), false),
+            (command.render_long_help().to_string(), true),
+            (String::from_utf8(man).unwrap(), true),
+        ] {
+            assert!(text.contains("Summary [default: 7]"), "{text}");
+            assert_eq!([text.contains("Details"), text.contains("Kubernetes")], [is_long; 2], "{text}");
+        }
+    }
 }
