@@ -1,4 +1,7 @@
 //! Readiness: an RW accepts writes, and an RO serves strong reads. Other problems do not affect it.
+//!
+//! The check is a real strong read. The conditions for serving are thus implemented once, and the read's
+//! error is the reported reason.
 
 use std::time::Duration;
 
@@ -27,7 +30,7 @@ async fn lacks(node: &Node) -> Option<String> {
     let Some(status) = node.status().await else {
         return Some("the node is recovering, changing role or shutting down".into());
     };
-    // A read of all names is as fresh as all of the log: it says whether the node is attached, may read strongly and is not far behind.
+    // A listing covers the whole log, so it needs a link, a valid lease and a small lag.
     let read = Request::Shards {
         prefix: String::new(),
         after: String::new(),

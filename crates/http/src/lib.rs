@@ -1,6 +1,18 @@
-//! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, and the status page at `/`.
+//! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, and the status page
+//! at `/`.
 //!
-//! It stays open across role changes, and queries the node like any client.
+//! It stays open across role changes, queries the node through [`Current`] like any client, and keeps no
+//! counters of its own. It polls other nodes only while the status page has a viewer. Text from nodes is
+//! never rendered as markup.
+//!
+//! # Access
+//!
+//! With authentication, every path except the probes requires a user of any role, and an unauthenticated
+//! connection gets one response. With a certificate, plain HTTP is served only to the node's own host.
+//!
+//! A connection is closed if its TLS handshake, or the wait for a request, takes 5 seconds. At most 256 are
+//! open, and a new one evicts the oldest, so idle connections cannot block probes. They count toward
+//! `connections_max`, with 32 more permits reserved for this listener.
 
 mod connection;
 mod health;
@@ -28,9 +40,9 @@ use crate::connection::{Connections, LEAVE};
 use crate::lookout::Lookout;
 use crate::visitors::Visitors;
 
-/// Connections at once: strangers come by this door, and are not to have the places of all clients.
+/// Keeps unauthenticated clients of this listener from taking all connection permits.
 const CONNECTIONS_MAX: usize = 256;
-/// Places that no client takes: a node that has too many is alive all the same, and says so.
+/// Reserved permits, so that a node at `connections_max` still responds to probes.
 const PLACES_KEPT: usize = 32;
 /// How long the node may take to say how it does.
 const STATUS_MAX: Duration = Duration::from_secs(1);

@@ -1,5 +1,9 @@
 //! Renders the node's status in the Prometheus text format. Only the count of dropped log lines, which
 //! belongs to the process, is not in the status.
+//!
+//! `headwater status`, the status page and Prometheus therefore agree, a departed RO disappears from all
+//! three, and simulated nodes in one process stay separate. Of the `metrics` crates, only the exporter's
+//! formatting is used: their recorder is process-wide, and keeps every sample until it is collected.
 
 mod health;
 mod read_leases;

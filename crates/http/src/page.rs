@@ -1,4 +1,8 @@
 //! The status page, and the server-sent events that update it.
+//!
+//! The page is one file without a framework, and its node polls the others. It therefore needs no build step,
+//! no external host, one reachable node and only the viewer's own secret. The browser keeps the charts'
+//! history, five minutes from when the page opens. History on the nodes would cost memory even when unused.
 
 use std::convert::Infallible;
 use std::sync::Arc;

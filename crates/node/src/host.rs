@@ -29,6 +29,8 @@ pub(crate) const STACK_BYTES: usize = 8 << 20;
 const END_MAX: Duration = Duration::from_secs(1);
 
 /// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
+/// The price is that a two-core node that only serves reads uses one core. There is no setting, for lack of a
+/// known need. The threads share one runtime: a runtime per thread makes the slowest reads much slower.
 pub(crate) fn session_threads() -> usize {
     (std::thread::available_parallelism().map_or(1, NonZero::get) - 1).max(1)
 }
@@ -66,6 +68,7 @@ impl Host {
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
     pub fn start(mut common: Common) -> Result<(Host, Server, Doors), ServerError> {
+        // Installing an RDMA device must not disable encryption.
         if common.rdma == "auto" && (common.tls_cert.is_some() || common.tls_ca.is_some()) {
             info!("RDMA disabled because it bypasses TLS; set `rdma` to a device to enable it");
             common.rdma = "off".into();

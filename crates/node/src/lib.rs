@@ -3,6 +3,21 @@
 //!
 //! Each role implements [`Service`], which handles requests. This crate has everything between the socket and
 //! that trait.
+//!
+//! - A session is a task, not a thread, and its pending output is bounded.
+//! - A graceful shutdown still responds to the requests in flight.
+//! - All listeners share one budget of connections ([`Places`]). Further permits are reserved for ROs, probes
+//!   and admins.
+//!
+//! # Threads
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `sessions` (cores - 1, at least 1) | clients, fetches, position waits, read lease expiry | Tokio |
+//! | `prefault`, during recovery | has the growing heap's pages allocated | its queue |
+//! | `reclaim`, on demand | returns freed memory to the system | a timer; it ends when done |
+//! | `log-writer` | writes to standard error, unless that is a regular file | its queue |
+//! | `traces`, with the feature `otlp` | exports spans | its queue |
 
 mod host;
 mod door;

@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::Current;
 
-/// Open files that are left to the log, the regions, the ROs and their links, and to the places that doors keep for themselves.
+/// File descriptors reserved for the log, shared memory, the ROs' links and the listeners' reserved permits.
 const FILES_KEPT: u64 = 256;
 
 /// The connection permits that all listeners share. Each connection uses a file descriptor.

@@ -2,6 +2,37 @@
 //!
 //! Usage is [`ShardLog::memory_bytes`](headwater_shard_log::ShardLog::memory_bytes), which is the same on every node
 //! at the same LSN. [`Plan`] has the bounds that apply to it.
+//!
+//! # The default quota
+//!
+//! ```text
+//! room     = limit - fixed needs, at least limit / 8; of the limit that leaves the least
+//! buffers  = room / 16, at least 4 * (entry_bytes_max + 1 MiB), at most 2/5 of the room
+//! capacity = room - buffers
+//! quota    = 3/4 of the capacity
+//! ```
+//!
+//! | Limit | Fixed needs, plus 32 MiB with an archive |
+//! | --- | --- |
+//! | cgroup, with its ancestors | 40 MiB and twice `ring_bytes` |
+//! | RAM, without swap | the same, and 1/8 of the RAM |
+//! | `RLIMIT_DATA` | 56 MiB, and 8 MiB of stack per core (at least two) |
+//! | `RLIMIT_AS` | as for `RLIMIT_DATA`, plus the program and three times `ring_bytes` |
+//!
+//! A cgroup's limit is its `memory.max`, `memory.high` or `memory.limit_in_bytes`.
+//!
+//! The buffers hold large requests, which need up to four times their size, and the writes of open SQL
+//! transactions. A connection that stalls for a minute within a large request is closed. The last quarter of
+//! the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
+//!
+//! # Bounds beyond the quota
+//!
+//! ```text
+//! reserve      = quota / 32, from 64 KiB to 64 MiB
+//! recovery_max = capacity + buffers / 4
+//! replica_max  = quota + max(quota / 8, 2 * reserve); with `auto`, at least recovery_max
+//! startup_max  = the lowest of: an rlimit's room; a cgroup limit or the RAM, less max(ring_bytes, 16 MiB)
+//! ```
 
 mod admission;
 mod allocator;

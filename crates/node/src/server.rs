@@ -27,7 +27,7 @@ use crate::config::{Common, ConfigError};
 use crate::session::{self, Limits};
 use crate::{Answer, AnswerV2, Call, Counters, Place, Places, Service, Stop, accept};
 
-/// How long a stranger may take to say which protocol it speaks.
+/// The timeout of the connection handshake, including TLS and authentication.
 const OPENING_MAX: Duration = Duration::from_secs(5);
 /// Places that no client takes: for ROs that attach, and whoever has not said yet what it is.
 const PLACES_KEPT: usize = 64;

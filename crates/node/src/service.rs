@@ -177,7 +177,8 @@ pub trait Service: Send + Sync + 'static {
     /// Ends a batch of calls, so that work such as a flush is done once for all of them.
     ///
     /// Must not block unless `may_block` is set, which means that at most one request waits for the caller.
-    /// It may then block the caller's task, but not the other tasks of its thread.
+    /// It may then block the caller's task, but not the other tasks of its thread. A flush on the caller's
+    /// task saves thread wake-ups, and a hung disk still blocks only that connection.
     fn settle(&self, _may_block: bool) {}
 
     /// Takes over a replication connection. The stream is blocking, and the connection handshake is complete.

@@ -1,4 +1,7 @@
 //! A client session: one task that serves many concurrent requests on one connection.
+//!
+//! One `select` loop reads, executes and responds, with a bounded send buffer. An RPC framework would hide
+//! the arrival time that strong reads need (R1), and would queue requests that W6 requires to be rejected.
 
 mod in_flight;
 mod input;

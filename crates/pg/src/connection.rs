@@ -1,4 +1,8 @@
 //! The message loop of one connection, and the simple query protocol. It responds in request order.
+//!
+//! `pgwire` provides the messages and TLS negotiation. Its own loop would accept 1 GiB messages from any
+//! client, allow a minute to authenticate, drop cancelled writes, flush after every response, and have no
+//! graceful shutdown. Wrapping the socket fixes little of that.
 
 mod copy;
 mod extended;

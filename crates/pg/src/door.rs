@@ -19,9 +19,9 @@ use crate::node::{Shared, UpdateQueues};
 use crate::startup::{Arrival, StartupContext, welcome};
 use crate::wire::{FAREWELL_MAX, Wire};
 
-/// How long a client may take to say who he is; meanwhile he gets [`GREETING_BYTES_MAX`].
+/// The timeout of TLS negotiation and authentication.
 const GREETING_MAX: Duration = Duration::from_secs(5);
-/// Bytes of a message from somebody who has not said it.
+/// The size limit of a message from an unauthenticated client.
 const GREETING_BYTES_MAX: usize = 10_000;
 /// Bytes of a statement beside an entry's data.
 const STATEMENT_BYTES: usize = 1 << 20;

@@ -1,7 +1,62 @@
 //! The PostgreSQL endpoint: the wire protocol, and the subset of SQL that a shard log can execute.
 //!
-//! A statement is parsed (`parse`), matched to a supported form (`statement`), and executed (`execute`) in a
-//! `transaction`, which buffers its writes for one atomic commit. `docs/postgres.md` describes the results.
+//! There is no planner. A statement is parsed (`parse`), matched to a supported form (`statement`), and
+//! executed (`execute`) in a `transaction`, which buffers its writes for one atomic commit.
+//! `docs/postgres.md` describes the results. The crate calls the node through [`headwater_node::Current`],
+//! and knows neither the log nor the role.
+//!
+//! # Invariants
+//!
+//! - An unsupported clause is rejected, never ignored.
+//! - A write that may have committed is never reported as a mismatch or as rolled back. Its error is 40003
+//!   (*statement completion unknown*), because the class of 08007 implies a broken connection.
+//! - Input takes memory only once it has arrived.
+//!
+//! # Minor differences from PostgreSQL
+//!
+//! `docs/postgres.md` lists the major ones.
+//!
+//! - A first write stores no marker row, and warns, during an upgrade or if the marker would exceed the size
+//!   limit of a name or a commit.
+//! - In a table definition, `integer` means `bigint` and `varchar` means `text`. The primary key is always
+//!   named `TABLE_pkey`.
+//! - Objects have no owner, so `AUTHORIZATION` only names a schema, and `$user` in `search_path` matches
+//!   none.
+//! - A parameter without a declared type is `bigint` where PostgreSQL infers `integer`.
+//! - `SHOW` returns a duration or a date style as it was set. Settings for dates, floats, XML, functions,
+//!   JIT, row security and locks are stored, but no supported statement uses them.
+//! - `synchronous_commit = off` waits for the RW's flush. The remote levels wait for an RO even if there is
+//!   none.
+//! - For up to a second after `DROP TABLE public.consensus`, a session on an RO can still read new native
+//!   shards there.
+//! - A first query that fails before it runs takes no snapshot; after `ROLLBACK TO`, the next one does.
+//! - Both of two concurrent `CREATE ... IF NOT EXISTS` can commit. The second skips, without a notice.
+//! - `COPY` reports a table in a missing schema as 42P01, not 3F000.
+//!
+//! # Session limits
+//!
+//! | Limit | Value | Error |
+//! | --- | --- | --- |
+//! | A message; a session's prepared statements in total | twice `entry_bytes_max` plus 1 MiB | 54000 |
+//! | A session's portals in total | 32 MiB more | 54000 |
+//! | Savepoints in a transaction | 10,000 | 54000 |
+//! | Tokens in a statement, counting only the longest row of `VALUES` | 200 | 54001 |
+//! | A message before authentication | 10,000 bytes | the connection is closed |
+//! | Time to authenticate | 5 seconds | the connection is closed |
+//!
+//! # Introspection
+//!
+//! There are no system catalogs, but these clients' catalog queries are recognized:
+//!
+//! - psql 15 and 18: `\d`, `\dt`, `\di` and `\dn`, also with `+` and name patterns, and `\l`.
+//! - SQLAlchemy 2.0 with psycopg2 or psycopg 3: connecting, `create_all`, `drop_all`, `has_table`,
+//!   `has_schema`, `get_table_names` and `get_schema_names`.
+//!
+//! Other catalog queries fail with 0A000, including those of SQLAlchemy's column reflection and of `pg_dump`.
+//!
+//! The listings show the session's database as its transaction sees it, without the `headwater_` views.
+//! Owners, privileges, descriptions, sizes and access methods are NULL. Every column is `not null`, and each
+//! primary key appears as a btree index. `\l` lists the shared database under the cluster's name.
 
 mod error;
 mod decimal;

@@ -1,4 +1,18 @@
-//! A table's definition, and how its rows map to shards. `docs/formats.md` specifies the names.
+//! A table's definition, and how its rows map to shards.
+//!
+//! A table is a shard name prefix. Numeric table ids would be opaque in native tools. Names that start with
+//! `@pg/` are reserved, and `public.consensus` has all other shards.
+//!
+//! | Name | Contents |
+//! | --- | --- |
+//! | `@pg/tables` | the catalog, in its head |
+//! | `@pg/SCHEMA.TABLE/SHARD` | a shard of a standard table (shared database, default columns) |
+//! | `@pg/SCHEMA.TABLE.ID/SHARD` | of any other table there, or one that replaces a table with tombstones |
+//! | `@pg/DATABASE/SCHEMA.TABLE.ID/SHARD` | of a table in a created database |
+//! | `@pg/.markers/NAME` | one empty entry, while the shard with the full name `NAME` has a marker row |
+//!
+//! `ID` is eight random hexadecimal digits. A shard of an oracle table has one entry: two decimal integers
+//! with a space between them.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! Sessions at the door of a node whose shards are in memory and nowhere else. What whole clusters do with PostgreSQL's clients is tried in the package
-//! `headwater-tests`.
+//! Sessions on a node that keeps its shards only in memory. The package `headwater-tests` tests PostgreSQL
+//! clients against real clusters.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 

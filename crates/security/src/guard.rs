@@ -100,6 +100,9 @@ pub fn is_of_this_host(socket: &TcpStream, peer: SocketAddr) -> bool {
 }
 
 /// Accepts a connection: over TLS if `tls` is set and the client starts a handshake, otherwise in plaintext.
+///
+/// TLS shares the port with plaintext, because a second port invites firewall mistakes. It runs in user
+/// space, because many hosts and containers lack the kernel's TLS module.
 pub async fn take(stream: TcpStream, tls: Option<&TlsAcceptor>) -> io::Result<Stream<TcpStream>> {
     let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
     let mut first = [0];

@@ -75,7 +75,7 @@ impl Identity {
         let roots = self.roots.insert(Arc::new(roots)).clone();
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
-            .expect("the provider has what the default versions of TLS need")
+            .expect("the crypto provider supports the default TLS versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
         self.tls = Some(Arc::new(config));

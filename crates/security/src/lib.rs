@@ -1,9 +1,19 @@
 //! Authentication, authorization and TLS.
 //!
-//! A client holds its credentials and trusted CAs in an [`Identity`], and performs the connection handshake with [`greet`].
+//! A client holds its credentials and trusted CAs in an [`Identity`], and performs the connection handshake
+//! with [`greet`].
 //!
-//! The `server` feature adds the node side. All listeners of a node share one set of [`Users`], for whom it stores only SCRAM-SHA-256
-//! verifiers (RFC 7677). Nodes authenticate to each other with the cluster secret.
+//! The `server` feature adds the node side, which also authorizes requests. All listeners of a node share one
+//! set of [`Users`], for whom it stores only SCRAM-SHA-256 verifiers (RFC 7677).
+//!
+//! Nodes authenticate to each other with the cluster secret. It is one file, and works with or without TLS.
+//! Mutual TLS would also need a list of the certificates that belong to nodes.
+//!
+//! # Invariants
+//!
+//! - An unauthenticated peer receives nothing beyond the handshake. It costs a socket and small buffers: an
+//!   authentication message that declares more than 1 KiB is rejected before anything is allocated.
+//! - No secret appears in a log, an error or a status.
 
 mod file;
 mod greeting;

@@ -64,7 +64,7 @@ impl Certificate {
     pub fn acceptor(&self, protocols: &[&str]) -> TlsAcceptor {
         let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
-            .expect("the provider has what the default versions of TLS need")
+            .expect("the crypto provider supports the default TLS versions")
             .with_no_client_auth()
             .with_cert_resolver(self.0.clone());
         // Disable session resumption, so that every connection sees the current certificate.

@@ -1,6 +1,10 @@
-//! The node process. It chooses its first role from its data directory, and changes roles without restarting.
+//! The node process: the programs `rw-node` and `ro-node`, their start-up, and etcd elections.
 //!
-//! `rw-node` and `ro-node` differ only when the data directory is empty: the first bootstraps a cluster, the second joins one.
+//! The data directory and the start-up rules (F1 to F3) decide the first role. The programs differ only when
+//! that directory is empty: `rw-node` bootstraps a cluster, and `ro-node` joins one.
+//!
+//! A process runs one role at a time, at one address, and changes roles without restarting. A promoted RO
+//! keeps its state in memory. An RW that steps down recovers as after a crash.
 
 mod config;
 mod coordinate;

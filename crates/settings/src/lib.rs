@@ -3,6 +3,9 @@
 //! Each value parser takes text and can be used as a clap `value_parser`. Parsers ignore surrounding whitespace, and the
 //! letter case of keywords and units. With the feature `sources`, `Given` merges a program's file, variables and flags.
 //!
+//! `Given` keeps each value's flag, variable, or file and line, so that an error can name it. The crates
+//! `figment` and `config` report no line for a value.
+//!
 //! ```
 //! assert_eq!(headwater_settings::address(" ::1")?, "[::1]:7600");
 //! assert_eq!(headwater_settings::bytes("64 kib")?, 65_536);

@@ -1,7 +1,8 @@
 //! Writes to standard error without depending on its reader.
 //!
-//! A regular file is written directly. A pipe, socket or terminal can block for ever, so a thread writes to it from a bounded
-//! queue. Lines that do not fit, or whose write fails, are dropped and counted.
+//! A regular file is written directly. A pipe, socket or terminal can block for ever, so a thread writes to
+//! it from a bounded queue. Lines that do not fit, or whose write fails, are dropped and counted. Once the
+//! queue is half empty again, a warning reports their number.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;

@@ -2,6 +2,9 @@
 //!
 //! glibc extends a thread's heap by one page at a time, with a system call and a page fault for each. A temporary
 //! allocation extends it in one step, and one call then allocates all its pages.
+//!
+//! A large `M_TOP_PAD` would keep memory that a trim cannot return. All session threads would contend for a
+//! single arena. Other allocators have size classes that the memory quota does not model.
 
 use std::cell::Cell;
 

@@ -1,10 +1,4 @@
 //! Divides a process's memory between its fixed needs, requests and data, without I/O.
-//!
-//! ```text
-//! limit = fixed needs + buffers + capacity          default quota = 3/4 of the capacity
-//! ```
-//!
-//! The last quarter of the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
 
 use std::fmt;
 

@@ -1,4 +1,9 @@
-//! The catalog's JSON, as specified in `docs/formats.md`.
+//! The catalog's JSON, written in format 1 whenever that can express it.
+//!
+//! - Format 1 has `schemas` (names) and `tables` (pairs of schema and name). All its tables are standard.
+//! - Format 2 has `format` (2) and `databases`: objects nested by database, schema and table name. The shared
+//!   database's name is empty. A table has `shape` (`log` or `oracle`), `columns` (three names) and `prefix`
+//!   (of its shards). Writing it needs log format 2: see `transaction::commit`.
 //!
 //! Release 0.1.0 ignores unknown fields and drops them when it writes. Format 2 therefore has none of the fields
 //! that 0.1.0 requires: it fails to read such a catalog instead of misreading it.

@@ -34,7 +34,7 @@ impl Verifier {
             ScramSecret::Verifier { salt, iterations, stored_key, server_key } => {
                 Verifier { iterations, salt, stored_key, server_key }
             }
-            ScramSecret::SaltedPassword { .. } => unreachable!("a verifier was asked for"),
+            ScramSecret::SaltedPassword { .. } => unreachable!("the secret was created as a verifier"),
         }
     }
 
