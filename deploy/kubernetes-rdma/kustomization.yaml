@@ -3,7 +3,10 @@
 #
 #   kubectl apply -k deploy/kubernetes-rdma
 #
-# Needs an RDMA device plugin and Multus; see docs/deploy.md. It has not been run on a Kubernetes cluster.
+# The cluster needs an RDMA device plugin, Multus, and a network on the RDMA device. The overlay adds the plugin's
+# resource and a second interface to each pod, and runs the node as root with the single capability IPC_LOCK.
+#
+# It has only been rendered with `kubectl kustomize`. Neither it nor the image has been run with an RDMA device.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../kubernetes]

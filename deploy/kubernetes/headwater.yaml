@@ -159,7 +159,8 @@ metadata:
   name: headwater-etcd
   labels: {app.kubernetes.io/name: headwater-etcd}
 spec:
-  # This etcd has no authentication. If the network plugin does not enforce policies, enable it: see docs/etcd.md.
+  # This etcd has no authentication, so the policy admits only the nodes and etcd's own members. If the network plugin
+  # does not enforce policies, enable TLS and authentication in etcd: see the etcd settings in `rw-node --help`.
   podSelector:
     matchLabels: {app.kubernetes.io/name: headwater-etcd}
   ingress:
@@ -207,6 +208,8 @@ spec:
                 labelSelector:
                   matchLabels: {app.kubernetes.io/name: headwater-etcd}
       containers:
+        # Replace a member that loses its volume: run `etcdctl member remove` and `etcdctl member add`, then start it
+        # with --initial-cluster-state=existing.
         - name: etcd
           image: quay.io/coreos/etcd:v3.5.21
           env:
