@@ -1,15 +1,4 @@
-//! The message in which each side announces its exported regions, the same on every transport.
-//!
-//! It always has [`WORDS`] words:
-//!
-//! | word | |
-//! | --- | --- |
-//! | 0 | [`MAGIC`] |
-//! | 1 | number of regions |
-//! | 2 + 2i | region i: its number in the low half, its access (1 write, 2 read) in the high half |
-//! | 3 + 2i | region i: its size in words |
-//!
-//! Unused words are 0.
+//! The message in which each side announces its exported regions. The crate overview gives its format.
 
 use crate::bell::BELL_WORDS;
 use crate::error::Violation;

@@ -3,7 +3,8 @@
 //!
 //! An owner creates a [`Region`], sets the peer's access to it ([`Export`]), and connects over one of the
 //! [transports](Transport). Each side then holds a [`Link`], which accesses the *other* side's regions. This
-//! crate does not interpret the words.
+//! crate does not interpret the words. A failed link wakes its waiters and stays closed; the caller opens a
+//! new one.
 //!
 //! # Order
 //!
@@ -39,6 +40,51 @@
 //! reader must therefore load each word once, and trust only data that it has verified (S2). Over shm, a
 //! mapping cannot be revoked, so a superseded writer that resumes can still write. An owner therefore
 //! abandons its region when it changes peers, and creates a new one for each handshake (E3).
+//!
+//! # Wire format
+//!
+//! On every transport, each side first announces its regions in 18 words. Unused words are 0.
+//!
+//! | Word | Contents |
+//! | --- | --- |
+//! | 0 | the magic: the bytes `hwrdma`, 0, and the version, 1 |
+//! | 1 | the number of regions, at most 8 |
+//! | 2 + 2i | region i: its number in the low half, its access (1 write, 2 read) in the high half |
+//! | 3 + 2i | region i: its size in words |
+//!
+//! ## shm
+//!
+//! One memfd per region accompanies the announcement, in order (`SCM_RIGHTS`). Each is sealed against
+//! resizing, and a read-only one also against new writable mappings. Each side responds with the byte 1 once
+//! it has mapped them.
+//!
+//! Word 0 of a region counts notifications, and its low half is a futex. Word 1 counts sleeping threads. To
+//! ring the doorbell, increment word 0, issue a full fence, and wake the futex if word 1 is not 0.
+//!
+//! ## tcp
+//!
+//! A side sends its announcement on the connection that carries the peer's frames. A frame is a two-word
+//! header and a payload:
+//!
+//! | Word | Bits | Field |
+//! | --- | --- | --- |
+//! | 0 | 0-7 | operation: 1 write, 2 doorbell, 3 read |
+//! | 0 | 8-31 | payload length in words: up to 8,192 for a write, otherwise 0 |
+//! | 0 | 32-63 | region |
+//! | 1 | 0-63 | the first word to write, or the word to read; 0 for a doorbell |
+//!
+//! The response to a read is the bare word, in request order, on the same connection.
+//!
+//! ## verbs
+//!
+//! One side connects an RC queue pair through rdma_cm, in the TCP port space. The request's private data is
+//! the magic, the 16-byte token, and zeros up to 56 bytes. The announcement uses the TCP connection. It is
+//! followed by 16 words: the address and the remote key of each region, in order.
+//!
+//! A doorbell is an empty, solicited WRITE WITH IMMEDIATE. The immediate value, in network byte order, is the
+//! region's index in its owner's announcement. Each side posts 66 receives and starts with 64 credits, and a
+//! doorbell takes one credit. After reposting 32 or more of those receives, the owner returns their credits
+//! in the same kind of message: the value is their number, with the highest bit set.
 
 #![cfg_attr(headwater_loom, allow(dead_code, reason = "the network transports are not built for loom"))]
 

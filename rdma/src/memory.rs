@@ -1,7 +1,8 @@
 //! Memory that other processes read and write concurrently.
 //!
 //! - It is accessed only as atomics, never as `&[u8]` or `&mut`. To the compiler, another process is like
-//!   another thread, and atomics have no data races. System calls get raw pointers to it.
+//!   another thread, and atomics have no data races. System calls get raw pointers to it. There is no
+//!   cross-process lock, because a dead peer would never release it.
 //! - Its size cannot change while it is mapped: the file's seals are checked first, so no access raises
 //!   SIGBUS.
 #![allow(unsafe_code)]

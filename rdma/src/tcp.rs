@@ -2,7 +2,8 @@
 //! (its *agent*).
 //!
 //! A pair of nodes has two connections. Each carries one side's frames and their responses, so one side's
-//! bulk writes never delay the other's reads:
+//! bulk writes never delay the other's reads. Priorities on one connection could not reorder the kernel's
+//! buffer.
 //!
 //! ```text
 //!     this side                                            the peer

@@ -6,6 +6,9 @@
 //! that the peer's process is gone. Each link has one thread, which sleeps until a doorbell arrives, an
 //! awaited request completes, or the link closes.
 //!
+//! rdma_cm resolves the device and the path from an IP address; exchanging queue pair numbers directly would
+//! mean choosing GIDs, MTU and path. Its private data is short and unauthenticated, so it carries no keys.
+//!
 //! # Order
 //!
 //! - RC delivers a queue pair's requests exactly once and in the order posted, and the responder executes
@@ -27,6 +30,9 @@
 //! [`close`](crate::Link::close) moves the queue pair to the error state, and returns only when it executes
 //! nothing more. After that no write from the peer lands, however late the peer resumes (E3). Dropping the
 //! link destroys the queue pair.
+//!
+//! A new key for the same memory would be no fence, because a key has only 32 bits. Some NICs cannot change
+//! the access flags of a live queue pair.
 //!
 //! A failed host or network is detected when a posted request is not acknowledged within the link timeout
 //! ([`Timeouts`]), so each side must write regularly. A stopped peer is not detected, because its memory stays

@@ -28,8 +28,14 @@ const PAGE_SEED: u64 = 1;
 /// | [`BELL_WORDS`] | the transport's doorbell |
 /// | 1 | epoch |
 /// | 1 | global timestamp |
-/// | `shard_slots` | shard timestamps, by hash of the name |
-/// | `page_slots` | page timestamps, by hash of the name; a shard's pages are consecutive |
+/// | `shard_slots` | shard timestamps |
+/// | `page_slots` | page timestamps |
+///
+/// ```text
+/// shard slot = XXH3-64(name) mod shard_slots
+/// page       = seqno / page_entries
+/// page slot  = (XXH3-64(name, seed 1) mod page_slots + page mod page_slots) mod page_slots
+/// ```
 ///
 /// A timestamp is at least the LSN of the last change stamped into its word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -115,8 +121,10 @@ impl Layout {
     ///
     /// They are the pages of `[max(from, lo), min(max(from, lo) + limit, head + 1)]`. This range includes the
     /// scan's first entry, which any truncate that affects the result removes. It also includes the next
-    /// append, unless the limit ends the scan earlier. A scan from beyond the head stays empty until
-    /// `head + 1` is appended, so the range starts no later than that. Nothing follows [`Seqno::MAX`].
+    /// append, unless the limit ends the scan earlier. Nothing follows [`Seqno::MAX`].
+    ///
+    /// For a scan from beyond `head + 1` that interval is empty, and checking nothing could miss acknowledged
+    /// entries. The result stays empty until `head + 1` is appended, so the scan checks that page.
     pub fn scan_pages(&self, bounds: (Seqno, Seqno), from: Seqno, limit: u32) -> RangeInclusive<u64> {
         let (lo, head) = bounds;
         debug_assert!(lo <= head, "a shard's bounds are [{lo}, {head}]");

@@ -1,5 +1,5 @@
 //! Modification timestamps, by which a read replica (RO) knows that it has applied enough log for a strong
-//! read. No I/O and no clock.
+//! read. The crate has no I/O and no clock: the caller supplies the fetch and the time.
 //!
 //! Once a change is durable, and before it is visible, the primary (RW) stamps its LSN into the words of its
 //! pages, its shard and the whole log ([`Table`], W3). An RO serves a strong read that arrived at time `a` as

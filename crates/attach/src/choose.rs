@@ -62,6 +62,9 @@ pub struct Better {
 
 impl Better {
     /// Probes the transport. Takes at most a few seconds.
+    ///
+    /// The device's state would not show a network failure, and switching without a probe would interrupt
+    /// strong reads at every attempt.
     pub fn is_there(self, peer: &Peer) -> bool {
         // A node without a device need not contact the RW.
         if self.transport == Transport::Verbs && verbs::devices().is_err() {

@@ -3,6 +3,9 @@
 //!
 //! [`attach`] opens a link for replication. [`probe`] opens a test link, with which an RO detects that a
 //! better transport has become available, and an operator checks what works between two hosts.
+//!
+//! The crate validates what the RW offers, and exports fresh memory for each link (E3). It never substitutes
+//! another transport for an explicitly chosen one.
 
 mod conversation;
 mod error;

@@ -70,8 +70,9 @@ pub struct EpochStart {
     /// The epoch lease in ms: how long an RO may serve strong reads after the clock reading that the RW last
     /// echoed. The next epoch starts once all these leases have expired (E3, R6).
     pub lease_ms: u64,
-    /// The RW's node id. If two nodes start the same epoch at the same LSN, it makes their histories differ
-    /// from the first record on.
+    /// The RW's node id. A starting node thus learns from the log alone whether it was the last RW, and no
+    /// other file can contradict that. If two nodes start the same epoch at the same LSN, the id makes their
+    /// histories differ from the first record on.
     pub node: Uuid,
 }
 

@@ -1,5 +1,8 @@
 //! Framing: a connection's preamble, and the frames that follow.
 //!
+//! Clients and ROs share one port, and the preamble selects the protocol. A replication port would be one
+//! more address to advertise and to open in firewalls.
+//!
 //! ```text
 //! preamble, both ways   8 bytes  which protocol: CLIENT or REPLICATION
 //!                       u16      the newest supported version

@@ -5,6 +5,9 @@
 //! [`Seqno`], [`ShardName`]), the frames between a client and a node ([`request`], [`response`], [`frame`]),
 //! the handshake by which a read replica (RO) attaches to the primary (RW) ([`replication`]), and the layout
 //! of the memory that they share ([`regions`]).
+//!
+//! Each value has one encoding. Decoding never panics, and trusts no length before the bytes have arrived.
+//! Versions are negotiated, not translated.
 
 pub mod limits;
 mod lsn;

@@ -1,8 +1,11 @@
 //! The layout of the memory regions that the RW and its ROs share (S1, S4).
 //!
-//! A region is an array of little-endian 64-bit words, and the numbers here are word indexes. The first
-//! [`BELL_WORDS`] words are the transport's doorbell, which wakes the region's owner. The crate `timestamp`
-//! defines the layout of the timestamp table.
+//! A region is an array of little-endian 64-bit words, and the numbers here are word indexes. Each word is
+//! written by at most one side. The first [`BELL_WORDS`] words are the transport's doorbell, which wakes the
+//! region's owner. Clock values are µs of the node's own `CLOCK_BOOTTIME`.
+//!
+//! A link's writes become visible in order, but the words within one write do not. `headwater_rdma` specifies
+//! the links, and `headwater_timestamp::Layout` the timestamp table.
 
 /// The number of words reserved for the transport at the start of every region.
 pub const BELL_WORDS: usize = 8;
@@ -22,10 +25,19 @@ pub mod region {
     pub const PROBE: u32 = 4;
 }
 
-/// The log region: control words in the first page, then the ring buffer, with each record at `LSN mod size`.
+/// The log region: control words in the first page, then the ring buffer.
 ///
-/// Control words are written after the log bytes that they describe: five in one write, then the two clocks
-/// in another. The commit LSN is also written alone, as soon as it advances.
+/// The RW writes each shipment in this order:
+///
+/// 1. The log bytes, so an RO that sees a tail also sees the bytes before it.
+/// 2. The words from `EPOCH` to `AWAITED`, in one write. At shutdown, `STATE` and `AWAITED` follow in a
+///    second write, so an RO that sees `STOPPING` also sees the final tail.
+/// 3. `CLOCK_ECHO` and `CLOCK`, in one write, if they are due.
+/// 4. The doorbell.
+///
+/// Over shm and verbs, the RW also writes `FLUSHED` alone as soon as it advances, if that cannot block. Two
+/// threads then write the word, so it can briefly decrease. `GRANT` and `SUSPENDED_UNTIL` have their own
+/// write and doorbell.
 pub mod log {
     use super::BELL_WORDS;
 
@@ -38,9 +50,8 @@ pub mod log {
     pub const FLUSHED: usize = EPOCH + 2;
     /// One of the values of [`state`](super::state).
     pub const STATE: usize = EPOCH + 3;
-    /// The RO positions that the RW is waiting for: bit *n* stands for word *n* of the RO's progress. The RO
-    /// notifies the RW only when one of these advances. Written no later than the tail of the awaited
-    /// records.
+    /// The RO positions that the RW is waiting for: bit 0 received, bit 1 applied, bit 2 persisted. The RW
+    /// sets a bit no later than the awaited record's tail, and clears it with a later tail.
     pub const AWAITED: usize = EPOCH + 4;
     /// The number of control words in one write, starting at [`EPOCH`].
     pub const CONTROL_WORDS: usize = 5;
@@ -48,7 +59,8 @@ pub mod log {
     /// the elapsed part of the RW's quorum lease, and is 0 while the RW has none.
     ///
     /// It is written separately, after the control words. An RO that sees a reading here therefore also sees
-    /// a commit LSN that was published after it reported that reading.
+    /// a commit LSN that was published after it reported that reading. Otherwise `bounded` reads would
+    /// overestimate their freshness.
     pub const CLOCK_ECHO: usize = EPOCH + CONTROL_WORDS;
     /// The RW's clock in µs when it wrote the clocks, which it does at least every quarter of a lease. The RO
     /// echoes it at once, uninterpreted, to confirm that it follows this RW (E3).
@@ -59,7 +71,7 @@ pub mod log {
     pub const GRANT: usize = READ_LEASE_US + 1;
     /// When this changes, the RO releases its read lease. It requests none until its clock reaches this value, µs (L5).
     pub const SUSPENDED_UNTIL: usize = GRANT + 1;
-    /// The first word of the ring buffer.
+    /// The first word of the ring buffer. LSN *x* is at word `RING + (x mod ring_bytes) / 8`.
     pub const RING: usize = 512;
 
     const _: () = assert!(SUSPENDED_UNTIL < RING);
@@ -75,7 +87,21 @@ pub mod state {
     pub const STOPPING: u64 = 2;
 }
 
-/// The progress region of one RO: its positions and clocks in one write, its read lease words in another.
+/// The progress region of one RO.
+///
+/// The RO writes the words from `RECEIVED` to `CLOCK_ECHO` in one write, on these events:
+///
+/// | Event | Doorbell |
+/// | --- | --- |
+/// | The link's first report | yes |
+/// | A position in [`log::AWAITED`] advances | yes |
+/// | `RECEIVED` has advanced by a quarter of the ring buffer | yes |
+/// | A new [`log::CLOCK`] arrives | the first time |
+/// | `APPLIED` or `PERSISTED` advances; over tcp and verbs, at most every 2 ms | no |
+/// | Half a lease has passed | no |
+///
+/// `REQUEST` and `RELEASED` have their own write and doorbell. While `REQUEST` exceeds `RELEASED`, `RECEIVED`
+/// counts as awaited.
 pub mod progress {
     use super::BELL_WORDS;
 

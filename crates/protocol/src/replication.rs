@@ -1,24 +1,38 @@
-//! The replication handshake: length-prefixed JSON messages, exchanged once per connection before the link
-//! takes over.
+//! The replication handshake, exchanged once per connection before the link takes over.
 //!
 //! ```text
 //! RO                                   RW
 //! preamble (REPLICATION)       ->
 //!                              <-      preamble
-//! Hello                        ->
-//!                              <-      Welcome | Refused
-//! Attach                       ->
-//!                              <-      Attached | Refused
+//! hello                        ->
+//!                              <-      welcome | refused
+//! attach | probe | checkpoint  ->
+//!                              <-      attached | checkpoint | refused
 //! ```
 //!
-//! The next step depends on the transport:
+//! # Encoding
 //!
-//! - tcp: the RO opens a second connection and sends [`ToRw::Join`] on it.
-//! - shm: the two sides exchange their regions over the handshake's UNIX socket.
-//! - verbs: the RO connects to the RW's RDMA address with the token, and the two sides exchange their regions
-//!   over the handshake's TCP connection.
+//! After the [preamble and any login](crate::frame), each message is a little-endian u32 length and up to 64
+//! MiB of JSON. The handshake is small and runs once per link, so it uses JSON, which can gain fields.
 //!
-//! [`ToRw::Probe`] in place of Attach opens a test link in the same way.
+//! - A message is one object. Its field `say` is the variant of [`ToRw`] or [`ToRo`], in kebab-case. The
+//!   other fields are those of the variant or its struct. [`Refusal`] and [`Transport`] are kebab-case
+//!   strings.
+//! - `hello` and `welcome` also have the field [`formats`](crate::formats).
+//! - LSNs, epochs and checksums are 64-bit integers, so a parser must not read them as doubles.
+//! - Ids, addresses and the commit mode are strings. `None` is `null`.
+//!
+//! # Opening the link
+//!
+//! - shm: if the RW's `boot_id` is its own, the RO repeats the handshake on `shm_socket`, without the
+//!   preamble. After `attached`, the two sides exchange their regions on that socket.
+//! - tcp: after `attached`, the RO opens a second connection and sends the preamble and [`ToRw::Join`]. The
+//!   first connection then carries the RW's frames, and the second the RO's.
+//! - verbs: after `attached`, the RO connects with the token to an address in `verbs`. The two sides exchange
+//!   their regions over the handshake's TCP connection.
+//!
+//! `headwater_rdma` specifies the traffic from there on, and [`regions`](crate::regions) what each side
+//! exports. After `probe`, the RW exports only the probe region, and closes the link within [`STEP_MAX`].
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -32,7 +46,8 @@ use uuid::Uuid;
 use crate::limits::{CLUSTER_NAME_BYTES_MAX, SEGMENT_BYTES};
 use crate::{CommitMode, Epoch, EpochStart, History, LastRecord, Lsn};
 
-/// The timeout for each step of the handshake.
+/// The timeout for each step of the handshake. There are two exceptions: an RO waits 1 s for the connection
+/// and the preamble, and the RW waits 60 s after `welcome`, while the RO allocates its ring buffer.
 pub const STEP_MAX: Duration = Duration::from_secs(5);
 /// A link's peer is considered dead after this many leases of silence.
 pub const SILENT_LEASES: u32 = 6;
@@ -140,7 +155,7 @@ pub struct Stand {
 /// An RO's request to attach.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attach {
-    /// Its replication position.
+    /// Its replication position. In JSON, `applied` and `received` are fields of the message itself.
     #[serde(flatten)]
     pub stand: Stand,
     /// The chosen transport.
@@ -171,9 +186,11 @@ pub enum ToRo {
     Attached {
         /// Identifies the link on its second connection.
         token: Uuid,
-        /// Whether the RO may keep its received but unapplied records, because they are in the RW's log.
-        /// Shipping then resumes after them. Otherwise the RO drops them, and shipping resumes at its applied
-        /// LSN.
+        /// Whether the RO's last received record is in the RW's log. Shipping then resumes after it.
+        ///
+        /// Otherwise shipping resumes at the applied LSN, and the RO drops the unapplied records that are not
+        /// in [`Welcome::history`]. If any remain, it attaches again and offers those, because they may have
+        /// been acknowledged.
         keeps: bool,
     },
     /// The checkpoint file follows verbatim on the same connection.
@@ -230,7 +247,7 @@ pub struct Welcome {
     pub boot_id: String,
     /// The UNIX socket by which the RO reaches the RW on that host.
     pub shm_socket: Option<String>,
-    /// The RW's RDMA listener addresses, in the order to try. The ports belong to rdma_cm, not TCP.
+    /// The RW's RDMA listener addresses, in its order of preference. The ports belong to rdma_cm, not TCP.
     pub verbs: Vec<SocketAddr>,
     /// Why `verbs` is empty, if it is.
     pub no_verbs: String,
@@ -279,7 +296,8 @@ pub enum Refusal {
     OtherCluster,
     /// The RO's history is not a prefix of the RW's (E1).
     Diverged,
-    /// The message is invalid.
+    /// The message is invalid, the RW has no checkpoint to send, or the RO cannot read the log's format. The
+    /// RW checks the format at `hello` if the RO keeps a log, and otherwise at `attach` or `checkpoint`.
     Invalid,
     /// The RW is stopping.
     Stopping,

@@ -131,7 +131,7 @@ pub struct Doors {
     pub http: Option<String>,
 }
 
-/// Positions in the log. `docs/life-of-a-write.md` says which role has which.
+/// Positions in the log. Those of the other role are `None`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Positions {
     /// RW: copied into the ring.

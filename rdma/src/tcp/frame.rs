@@ -1,14 +1,4 @@
-//! The traffic after the announcement: frames one way and responses the other, all in 64-bit little-endian
-//! words.
-//!
-//! A frame is a two-word header and a payload. A response is only the word that was read.
-//!
-//! | word | bits | |
-//! | --- | --- | --- |
-//! | 0 | 0–7 | operation: 1 write, 2 ring, 3 read |
-//! | 0 | 8–31 | words of payload: of a write at most [`FRAME_WORDS_MAX`], else 0 |
-//! | 0 | 32–63 | region |
-//! | 1 | 0–63 | the first word to write, or the word to read; 0 for a ring |
+//! The frames that follow the announcement. The crate overview gives their format.
 
 use crate::error::Violation;
 use crate::export::RegionId;

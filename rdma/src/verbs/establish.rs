@@ -168,6 +168,9 @@ pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<
 /// The connection request carries the resolved path, and the listener's side sends on its reverse. So `tos`
 /// applies in both directions, and a listener has none of its own.
 ///
+/// On InfiniBand, `tos` is the QoS class that the subnet manager maps to a service level. It has no effect if
+/// `ibacm` supplies the path.
+///
 /// Errors: also [`LinkError::Io`] for a `tos` on InfiniBand with IPv6, which the kernel would ignore.
 pub fn route_with_tos(
     to: SocketAddr,

@@ -1,5 +1,4 @@
-//! The exchange on the control connection: the announcement, then each region's address and remote key, two
-//! words per region.
+//! The exchange of region addresses and keys on the control connection. The crate overview gives its format.
 
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;

@@ -98,8 +98,10 @@ impl Inventory {
     /// The [routes](super::route) to try, as destination and source, given the addresses that a peer offers.
     ///
     /// `local` is a device's name or one of its addresses; without it, the routing table selects the source.
-    /// `preferred` comes first, then the addresses on a local subnet, because each unreachable one costs a
-    /// timeout. An address is left out if no source has its IP version.
+    /// A device's source is its address on the destination's subnet, or else its first.
+    ///
+    /// `preferred` comes first, then the addresses on a local subnet, then the others, because each
+    /// unreachable one costs a timeout. An address is left out if no source has its IP version.
     ///
     /// Errors: those of [`addresses`](Inventory::addresses) and [`addresses_of`](Inventory::addresses_of).
     pub fn routes(

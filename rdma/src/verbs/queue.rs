@@ -12,6 +12,9 @@
 //!   returning credits wake this side's thread. So a stopped peer delays nothing else, a missing receive
 //!   never stalls the queue pair, and no wake-up is lost. Credit messages need no credit: each returns at
 //!   least half of [`RINGS_MAX`], so at most two are in flight, and they have their own receives.
+//!
+//! Without credits, a doorbell would need unlimited receiver-not-ready retries, and a frozen peer would block
+//! the writer. A doorbell over TCP could overtake the data.
 
 mod chain;
 

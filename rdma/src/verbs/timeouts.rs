@@ -33,8 +33,9 @@ pub struct Timeouts {
 impl Timeouts {
     /// The timeouts for a cluster's `lease`, on a device whose `local_ca_ack_delay` is `ack_delay`.
     ///
-    /// The link outlasts the device's retransmissions as far as the lease allows. A longer lease does not raise
-    /// the ACK timeout above the device's delay, because one lost packet stalls the link for that long.
+    /// The link timeout is 8 times the device's ACK delay, but at most 4 leases, and never less than 600 ms.
+    /// The ACK timeout is the device's delay, lowered until 7 attempts fit into that limit, but at least 67
+    /// ms. A longer lease does not raise it further, because one lost packet stalls the link for that long.
     pub fn new(lease: Duration, ack_delay: u8) -> Timeouts {
         let limit = lease.saturating_mul(LINK_LEASES_MAX).max(LINK_MIN);
         let attempts = u32::from(RETRIES) + 1;
