@@ -14,7 +14,7 @@
 //! | byte | size | header |
 //! | --- | --- | --- |
 //! | 0 | 8 | magic: `HEADCKP` and a zero |
-//! | 8 | 4 | format version: 1 |
+//! | 8 | 4 | format version: 1, or 2 once the log has had an atomic commit |
 //! | 12 | 4 | bytes of the cluster's name, 1 to 64 |
 //! | 16 | 16 | cluster id |
 //! | 32 | 8 | segment bytes of the log |
@@ -42,7 +42,7 @@
 //! | 0 | 8 | the shard's LSN |
 //! | 8 | 8 | the shard's head |
 //! | 16 | 8 | seqno of the run's first entry |
-//! | 24 | 4 | entries, 1 to 16,384 |
+//! | 24 | 4 | entries, 1 to 16,384; 0 for a tombstone (format 2) |
 //! | 28 | 2 | bytes of the shard's name; 0 in a run that continues the previous run's shard |
 //! | 30 | 2 | zeros |
 //! | 32 | ... | name; then for each entry u32 bytes of data, data |

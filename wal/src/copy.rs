@@ -5,7 +5,9 @@
 //! marker file records how much is durable on this one.
 //!
 //! Records that no commit waits for are batched before they are written and flushed, because nodes that share
-//! a disk wait for each other's flushes.
+//! a disk wait for each other's flushes. Writing them at once and flushing later would wake a thread per
+//! batch. Awaited records are written at once: otherwise a killed RO would lose records that it acknowledged
+//! as received.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -31,7 +33,7 @@ use crate::segment::{Layout, SegmentHeader, SegmentWriter};
 
 /// Bytes that wait to be written at most; one record may be longer.
 const WAITING_BYTES_MAX: usize = 16 << 20;
-/// How long records gather while nobody waits for them to be on disk; after so many bytes no longer.
+/// Records that no commit waits for are batched for this long, or up to this size.
 const GATHERING: Duration = Duration::from_millis(5);
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 /// The largest buffer that is kept for reuse.
@@ -252,9 +254,12 @@ impl Shared {
     }
 }
 
-/// What is beside a copy of the log: all of it before that LSN is durable here. Its records only say what was so on the RW's disk.
+/// The marker file `log.copied`: the log before its LSN is durable on this RO. Relying on the records' commit
+/// LSN instead would mistake a power failure's torn batch for corruption. Tolerating errors within one batch
+/// of the end would mistake corruption for a torn tail.
 ///
-/// It is written before each batch and never flushed: an older one says less, and nothing that is not so.
+/// Each batch's start is written to it before the batch. It needs no flush, because an older value is still
+/// true.
 struct Mark(File);
 
 impl Mark {

@@ -1,7 +1,7 @@
 //! Direct I/O (`O_DIRECT`): writes that go from an aligned buffer to the disk, past the page cache.
 //!
 //! The log is flushed as soon as it is written and is seldom read, so caching it costs a copy and a fresh page for
-//! every 4 KiB. Direct writes still need `fdatasync`. Readers use the page cache.
+//! every 4 KiB. Direct writes still need `fdatasync`; `O_DSYNC` is no faster. Readers use the page cache.
 
 use std::fs::{self, File};
 use std::io;
@@ -94,7 +94,8 @@ fn allows_huge_pages(host: &str, process: &str) -> bool {
 /// A reusable buffer of up to [`BUFFER_BYTES`] that is aligned for direct writes.
 #[derive(Default)]
 pub(crate) struct AlignedBuffer {
-    /// Contains a huge page, if the kernel grants one. The disk then gets one contiguous range, not one per 4 KiB.
+    /// Contains a huge page, if the kernel grants one. The disk then gets one contiguous range, not one per 4
+    /// KiB. From small pages, large direct writes are slower than buffered ones.
     mapping: Option<MmapMut>,
     /// Used without a mapping.
     heap: Vec<u64>,

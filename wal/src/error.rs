@@ -260,8 +260,8 @@ pub enum AppendError {
     Closed,
 }
 
-/// A write or flush failed, and this process flushes nothing more (W5). A restart may or may not recover the
-/// unflushed records.
+/// A write or flush failed, and this process flushes nothing more (W5): a second `fdatasync` would say
+/// nothing about what the first one lost. A restart may or may not recover the unflushed records.
 #[derive(Debug, Error)]
 #[error("the WAL is no longer writable: {0}")]
 pub struct FlushError(#[from] pub FileError);

@@ -1,5 +1,8 @@
 //! Group commit. One thread flushes appended records in batches; while it sleeps, a waiting writer can flush
 //! inline.
+//!
+//! A batch never waits for more writers: batches grow while the previous flush is in progress. Waiting would
+//! save flushes, but gains no throughput.
 
 use std::io;
 use std::sync::Arc;
@@ -268,9 +271,11 @@ impl Wal {
         }
     }
 
-    /// Space is reserved for a batch and a ring past the flushed LSN, and a segment more. A batch is flushed between two looks, and a ring
-    /// is in flight after it (W6): so where the next segment finds the disk full, the last one is still empty, and is left to the next
-    /// start; and an append is refused for space only then.
+    /// Whether less is reserved past the flushed LSN than the longest batch, one ring buffer and one segment.
+    ///
+    /// One batch is flushed between two checks, and at most one ring buffer is in flight after it (W6). So
+    /// every accepted append has space, and an append is rejected for space only after a reservation has
+    /// failed. The last segment is then still empty, and is left to the next start.
     fn wants_space(&self) -> bool {
         let ring = self.ring.bytes();
         let ahead = ring.min(LONGEST_BATCH_BYTES) + ring + self.layout.segment_bytes;

@@ -1,4 +1,5 @@
-//! The write-ahead log. It uses no network.
+//! The write-ahead log, checkpoints and recovery. The crate uses no network: the caller supplies the ring
+//! buffer's memory, and may share it. After a disk error it writes nothing more (W5).
 //!
 //! A change is encoded as a [`Prepared`] record. The [`Appender`] assigns its LSN and copies it into the
 //! [`Ring`], and the [`Flusher`] writes it to segment files. [`DataDir::recover`] and [`check`] read it back,

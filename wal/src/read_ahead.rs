@@ -3,6 +3,8 @@
 //! The thread only saves time. It stops at whatever it cannot verify, and the caller then reads on by itself. So
 //! results and errors are the same with and without it. The caller also makes every lasting allocation, which keeps
 //! the state in one heap.
+//!
+//! The log is read only after the checkpoint. Reading it meanwhile, or advising the kernel to, is slower.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;

@@ -28,6 +28,10 @@
 //! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
 //! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
 //! recovery how far the log was visible.
+//!
+//! The time makes a point-in-time restore unambiguous, because it never decreases, even across RWs.
+//! Consistency does not depend on it. Periodic time marks would be coarse, and times kept in memory would be
+//! lost with the RW.
 
 mod commit;
 mod v2;

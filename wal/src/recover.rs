@@ -8,6 +8,9 @@
 //! - A later record of the same epoch whose commit LSN is past that position. This holds only on the RW's
 //!   disk; an RO's copy uses its marker file instead (`copy.rs`).
 //! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
+//!
+//! Corruption in the last batch before a crash has no such proof, and is taken for a torn tail. A graceful
+//! shutdown covers that batch with a close record, unless writes were still waiting for ROs.
 
 mod verified;
 
@@ -433,10 +436,10 @@ impl Found {
         self.history.current().is_some_and(|epoch| Some(epoch.node) != self.node)
     }
 
-    /// Makes what was recovered durable before it is believed (W7).
+    /// Makes the recovered log durable before it is trusted (W7).
     ///
-    /// What was not known to be flushed is written again first: after a flush that failed, the system may hold those
-    /// bytes as clean although the disk never got them, so that flushing alone would do nothing.
+    /// Bytes that are not known to be flushed are rewritten first. After a failed flush, the kernel may mark
+    /// pages clean that never reached the disk, and flushing again would skip them.
     pub(crate) fn make_durable(&self, report: &Report) -> Result<(), FileError> {
         let flushed = if self.is_copy() { self.copied } else { report.flushed };
         self.layout.rewrite(flushed.max(self.newest_start()).max(self.origin.lsn), report.end)?;

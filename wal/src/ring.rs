@@ -144,7 +144,7 @@ impl Ring {
     /// The memory of `count` appended words at `from`, to be read in place and then validated with [`Ring::holds`].
     ///
     /// `None` if they wrap around, or are not in the newer half of the buffer. Half a buffer must thus be appended
-    /// before they are overwritten.
+    /// before they are overwritten. They are not pinned, because one stalled RO could then block all writes.
     pub fn recent(&self, from: Lsn, count: usize) -> Option<&[AtomicU64]> {
         let appended = self.appended();
         let age = appended.since(from);

@@ -21,6 +21,9 @@
 //! A file gets its name only once its header, its reserved space and, in an epoch's first segment, the
 //! epoch-start record are durable. A short segment or an invalid header is therefore corruption, never the
 //! result of a crash.
+//!
+//! Files are preallocated: that detects a full disk before a record is accepted, and a growing file flushes
+//! more slowly. They are never reused, because old data would have to be distinguished from corruption.
 
 mod writer;
 

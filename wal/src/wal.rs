@@ -181,7 +181,9 @@ impl Wal {
             epoch: next.max(options.epoch),
             start: match history.current() {
                 None => Lsn::ZERO,
-                // It had at most a ring in flight past what was flushed (W6), and nothing past the space it had reserved.
+                // The previous RW had at most one ring buffer in flight past its flushed LSN (W6), and
+                // nothing past its reserved space. The epoch starts at the first segment boundary that is
+                // past both.
                 Some(_) => {
                     let in_flight = end.lsn.advance(ring_bytes_before).max(options.handed_out);
                     layout.boundary(in_flight).max(layout.files_end()?)

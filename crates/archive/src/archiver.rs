@@ -24,7 +24,8 @@ const OBJECT_BYTES: u64 = 8 << 20;
 /// Bounds of the interval at which the archiver checks for new log and checkpoints.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// The longest interval between two checks that the archive is reachable. Each is one small request.
+/// The archiver checks that the archive is reachable once per upload interval, but at least this often. Each
+/// such probe is one small request.
 const PROBE_MAX: Duration = Duration::from_secs(60);
 /// After this many probes, the whole archive is listed again.
 const PROBES_PER_AUDIT: u32 = 60;
@@ -63,7 +64,8 @@ impl Keeper {
         *self.archived.borrow()
     }
 
-    /// The archive's lag and current failure, if any.
+    /// The archive's lag and current failure, if any. An RW that starts during an outage counts the lag from
+    /// its own start, and reports a gap only once it has deleted log of its own epoch.
     pub fn status(&self) -> ArchiveStatus {
         let mut status = self.health.lock().status(self.archived(), Instant::now());
         status.interval_ms = self.every.as_millis() as u64;

@@ -3,8 +3,17 @@
 //! The RW writes the archive ([`Keeper`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
 //! Operators [restore](Archive::restore), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
 //!
-//! Objects are immutable, and any checkpoint with the log after it is enough to restore. `docs/formats.md` describes
-//! the layout.
+//! Any checkpoint with the log after it is enough to restore, and only verified data from the log's history
+//! is restored. If an object that the latest state needs disappears, the RW uploads it again.
+//! `docs/formats.md` describes the layout.
+//!
+//! - The log is stored as ranges, not as segments, because a segment can take days to fill.
+//! - Objects are immutable, because a late upload could truncate a growing one.
+//! - Each RW writes under its own epoch and node id, and the latest epoch's history says how much of each
+//!   counts. RWs thus need no coordination. A shared manifest would need compare-and-swap, which some stores
+//!   lack and a stale RW could win.
+//! - There is no default location: on the data disk, an archive would grow without bound and be lost with the
+//!   data.
 
 mod archiver;
 mod contents;

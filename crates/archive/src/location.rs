@@ -1,4 +1,7 @@
 //! From the text of the setting `archive` to an object store.
+//!
+//! `object_store` keeps its default TLS (rustls on aws-lc), which needs only a C compiler. Its Google Cloud
+//! and Azure backends are disabled, because each adds request-signing code.
 
 use std::error::Error;
 use std::io;

@@ -68,8 +68,12 @@ struct Replay {
 impl Archive {
     /// Restores the state as of `until` into `dir`, which must hold no log, for the RW of a new cluster.
     ///
-    /// The cluster gets a new id, so the original's nodes cannot follow it. Every byte is verified, and the whole state
-    /// is held in memory. `progress` receives the bytes fetched and their total.
+    /// Every byte is verified, and the whole state is held in memory. `progress` receives the bytes fetched
+    /// and their total.
+    ///
+    /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
+    /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
+    /// original's ROs would quarantine their newer state.
     pub async fn restore(
         &self,
         dir: &Path,

@@ -1,7 +1,13 @@
 //! The shard log's state machine, shared by the primary (RW) and the read replicas (ROs).
 //!
 //! A [`ShardLog`] holds all shards in memory, with every [`Change`] and every commit of [`Step`]s up to some
-//! LSN applied. One thread applies them in log order, and any number of threads read. It uses no disk, network or clock.
+//! LSN applied. One thread applies them in log order, and any number of threads read. It uses no disk,
+//! network, clock or timestamps.
+//!
+//! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
+//!   replaces it with a [`Tombstone`].
+//! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
+//! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
 //! # Memory
 //!

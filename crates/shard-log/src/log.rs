@@ -35,7 +35,8 @@ const FREED_HERE: usize = 50_000;
 /// - `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
-/// hot shard must not starve the applying thread.
+/// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
+/// lock its map and `names` together.
 pub struct ShardLog {
     maps: Box<[RwLock<Map>]>,
     names: RwLock<Names>,

@@ -2,7 +2,8 @@
 //! the interleavings of a few threads, and the values that the memory model allows (`scripts/loom`).
 //!
 //! The log's ring buffer and flusher, the timestamps, and regions with their doorbells import them from here,
-//! so that the tests exercise the production code.
+//! so that the tests exercise the production code. The flag is not `--cfg loom`, because that disables
+//! tokio's networking and breaks the build.
 //!
 //! [loom]: https://docs.rs/loom
 

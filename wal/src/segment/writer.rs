@@ -18,7 +18,8 @@ const _: () = assert!(BLOCK_BYTES.is_multiple_of(ALIGN_BYTES));
 const ALIGN: u64 = ALIGN_BYTES as u64;
 
 /// A small write that reaches unwritten blocks adds this many zeros: the first flush of a preallocated block also has
-/// to update the file system's metadata.
+/// to update the file system's metadata. Zeroing whole segments in the background would write everything
+/// twice, and raises the tail latency.
 const ZEROS_BYTES: u64 = 256 << 10;
 /// Larger writes gain nothing from the zeros.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
