@@ -1,4 +1,9 @@
 //! The state an RO starts from: recovered from its data directory, or empty.
+//!
+//! A restarted RO applies its log up to the commit LSN in its last record, and reports the rest as received.
+//! That tail may hold acknowledged writes, or records that the RW has lost, and the RO cannot tell which.
+//! When it attaches, the RW looks up its last applied and last received records by epoch, LSN and chained
+//! checksum. The RO drops a tail that the RW lacks. A promoted RO keeps its tail (E4).
 
 use std::collections::VecDeque;
 use std::sync::Arc;

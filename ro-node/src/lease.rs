@@ -1,6 +1,9 @@
-//! The RO's read lease on one link. `docs/read-leases.md` states the rules.
+//! The RO's read lease on one link. `docs/read-leases.md` lists the rules.
 //!
 //! The apply pipeline fills the [`table`], the follower thread runs the [`requester`], and reads use both.
+//!
+//! The response to a read under the lease names the timestamp level that sufficed, so every client can decode
+//! it. Only the node's counters say `lease` (L13).
 
 pub(crate) mod requester;
 pub(crate) mod table;

@@ -1,19 +1,39 @@
 //! The read replica (RO): applies the log of the primary (RW) and serves reads, including linearizable ones.
 //!
-//! [`follow`] runs the role until the node shuts down, is promoted or must resynchronize.
+//! [`follow`] runs the role until the node shuts down, is promoted or must resynchronize. `headwater-server`
+//! decides what follows, `headwater-node` runs the client sessions, and `headwater-attach` opens the link.
 //!
 //! | Module | Job |
 //! | --- | --- |
 //! | `service` | Routes client requests and serves each read at its consistency level. |
-//! | `read` | Decides when the applied state is current enough for a strong read. |
+//! | `read` | Decides when the state is current for a strong read; queues and paces fetches. |
 //! | `lease` | Requests the read lease and tracks the received records for it. |
-//! | `replication` | Attaches to the RW, applies its log and executes failover commands. |
+//! | `replication` | Finds the RW, applies its log, rebuilds the state and executes control commands. |
 //! | `state`, `positions` | Hold the state shared by the follower thread and client sessions. |
 //!
 //! ```text
 //! log    RW -> ring buffer -> replication::pipeline -> shard log, and the local WAL
 //! read   service -> read::strong -> replication::upstream (timestamps, leases) -> shard log
 //! ```
+//!
+//! # Invariants
+//!
+//! - The follower thread or a reader applies records, in order, under one lock and never past the commit LSN
+//!   (S3). An RO therefore needs no undo.
+//! - Commit LSNs, timestamps and leases are valid only on the link that delivered them (R6).
+//! - An RO with a data directory writes the received log to it, and restarts from it.
+//! - Log targets are stable names (`LOG_TARGET`), and can differ from the module path.
+//!
+//! # Threads
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `follow` | Attaches, verifies, applies and reports progress. | The log doorbell |
+//! | `wal-copy` | Flushes the received log. | Its queue |
+//! | `transport-probe`, on demand | Probes for a better transport. | The network |
+//!
+//! A busy follower yields and polls a few more times before it sleeps. The overview of `headwater-rw-node`
+//! lists the threads that both roles have.
 
 mod config;
 mod initial_state;

@@ -1,4 +1,8 @@
 //! Replication progress, published by the apply pipeline and checked by reads.
+//!
+//! The log's tail and the known commit LSN are unordered. On a lagging RO the commit LSN leads; on a current
+//! one the tail leads during a flush. The applied LSN and a fetched timestamp are unordered too, which is why
+//! a strong read compares them. One timestamp slot implies nothing about another.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -122,7 +122,7 @@ impl Ro {
         }
         match consistency {
             Consistency::AtLeast(lsn) => self.at_least(query, lsn, deadline),
-            // A read that may be so old is a strong one that arrived so much earlier.
+            // A strong read that arrived `age` earlier, so both share one implementation and one proof.
             Consistency::Bounded(age) => {
                 let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
                 self.strong(query, Nanos(arrived.saturating_sub(age)), deadline)

@@ -1,19 +1,53 @@
 //! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! [`reign`] runs the role for one epoch, from start-up to graceful shutdown.
+//! [`reign`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
+//! a node takes the role, `headwater-node` runs its client sessions, and `headwater-wal` stores its log.
 //!
 //! | Module | Job |
 //! | --- | --- |
 //! | `service` | Routes client requests, serves reads and executes control commands. |
 //! | `write` | Orders, commits and acknowledges writes. |
-//! | `replication` | Attaches ROs and ships the log to them. |
-//! | `membership` | Maintains the member list that commit and promotion quorums depend on. |
+//! | `replication` | Attaches ROs, ships the log to them and tracks their positions. |
+//! | `membership` | Maintains the member list that quorums depend on, and fences stale RWs. |
 //! | `lease` | Keeps a superseded RW from returning stale results, and grants read leases. |
 //!
 //! ```text
 //! service -> write::writer -+-> WAL flush ---------+-> write::commit -> write::response
 //!                           +-> replication::ship -+
 //! ```
+//!
+//! # Invariants
+//!
+//! - Records commit in log order, and no client sees a record before it is stamped (W3).
+//! - No response depends on an uncommitted record (W4).
+//! - A slow RO delays a commit only if a commit mode or a read lease requires that RO (S5, L1).
+//! - Log targets are stable names (`LOG_TARGET`), and can differ from the module path.
+//!
+//! # Threads
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `wal-flush` | Flushes batches, then commits them. | A parker; no wake-up call while it is busy |
+//! | `attach`, per handshake | Runs the replication handshake. | The socket |
+//! | `ship`, per RO | Writes log bytes and control words to the RO. | The progress doorbell |
+//! | `rdma-listener` | Accepts RDMA connections. | `rdma_cm` events |
+//! | Unnamed | Accepts shared memory connections. | The socket `rw.sock` |
+//!
+//! Other crates start these threads in both roles. No thread spins while idle.
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits and timers. | Tokio |
+//! | `checkpoint` | Writes checkpoints. | A timer |
+//! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
+//! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |
+//! | `rdma-verbs`, per verbs link | Handles doorbells, fetches and a lost peer. | Socket and completions |
+//! | `rdma-events`, per RDMA device in use | Logs asynchronous events. | The device |
+//! | `read-ahead`, during recovery | Reads and verifies the checkpoint and the log. | Its buffers |
+//! | `prefault`, during recovery | Faults in the pages of the growing heap. | Its queue |
+//! | `free`, on demand | Frees the entries of a large truncation or deletion. | Nothing |
+//! | `reclaim`, on demand | Returns freed memory to the system. | A timer; it ends when done |
+//! | `log-writer`, `traces` | Write to stderr; export traces. | Their queues |
 
 mod config;
 mod write;

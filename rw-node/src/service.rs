@@ -106,11 +106,15 @@ impl Service for Rw {
         }
     }
 
+    /// Flushes inline if the session has no other work, the flusher is idle and the last flush was fast. That
+    /// saves two of a write's four thread wake-ups. A separate flush task would have to wake the session,
+    /// and lose most of the gain.
     fn settle(&self, may_block: bool) {
         if !may_block {
             self.wal.wake_flusher();
         } else if let Some(duty) = self.wal.take_duty() {
-            // The thread's other tasks go on elsewhere, however long the disk takes.
+            // Moving the thread's other tasks away costs a little latency, but a hung disk then blocks only
+            // this connection, and the node stays reachable.
             block_in_place(|| duty.flush());
         }
     }

@@ -1,4 +1,14 @@
 //! The RO's state machine for requesting and releasing a read lease (L4, L5, L7). The caller supplies the clock, in µs.
+//!
+//! With the lease duration *D*, the RO writes its clock to `REQUEST` every *D*/4. The lease is valid until
+//! its clock reaches `GRANT` + *D* (L9).
+//!
+//! To release, the RO stops using the grants of all its requests so far, and then writes the last request to
+//! `RELEASED`. It does so when it is suspended, stops or changes transport, and for 5 s once grants have
+//! taken over *D*/2 for a whole *D*. A promise to a new epoch closes the link at once, so that lease has to
+//! expire.
+//!
+//! While it requests a lease, the RO reports `RECEIVED` at once, but its own flushes stay batched (L12).
 
 /// How long an RO makes no request after it found the link too slow for a lease.
 const SLOW_LINK_PAUSE_US: u64 = 5_000_000;

@@ -1,6 +1,16 @@
 //! The task that sends timestamp fetches and runs the one timer of the read queue.
 //!
-//! No read owns a fetch, so a client that stalls or disconnects delays no other read.
+//! No read owns a fetch. A session that is blocked on a slow client polls nothing, and would stall the reads
+//! that share its fetch.
+//!
+//! A read can use only a fetch that was *sent* after it arrived (R1). One that merely completes later can be
+//! stale. For the same reason, a value and its send time are published together (R2).
+//!
+//! ```text
+//! fetch   sent | reads 50 on the RW |                                 | completes with 50
+//! RW                                | stamps and acknowledges 60 |
+//! read                                                           | arrives, and must see 60
+//! ```
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -78,7 +88,8 @@ impl State {
         Ok(())
     }
 
-    /// Fetches a word over shared memory, which needs no task.
+    /// Fetches a word over shared memory. That is a memory load, so each read does its own: batching would
+    /// add tail latency and no throughput.
     pub(super) fn load(&self, upstream: &Upstream, word: usize) -> Result<u64, LinkError> {
         let _span = debug_span!(target: FETCH_LOG_TARGET, "fetch").entered();
         self.counters.fetches.fetch_add(1, Ordering::Relaxed);

@@ -2,6 +2,17 @@
 //!
 //! The timestamps may come from a fetch or from a lease holder's own table. Any that is valid for the read is
 //! sufficient, so the read keeps the smallest and never chases later writes.
+//!
+//! # Why pages are checked again
+//!
+//! An append stamps its own page, and a truncate stamps the pages that it removes entries from. A truncate
+//! can also move a scan to other pages. Suppose that pages have 64 entries, and an RO at LSN 90 holds
+//! `[0, 129]`. The RW has acknowledged a truncate below 128 (LSN 100) and the append of 130 (LSN 120). A
+//! client scans 10 entries from 0:
+//!
+//! 1. The scan can touch `[0, 10]`. That is page 0, stamped 100, so it waits for LSN 100.
+//! 2. The shard now holds `[128, 129]`. Responding here would omit the acknowledged entry 130.
+//! 3. With these bounds, the scan can touch `[128, 130]`. That is page 2, stamped 120, so it waits again.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +23,8 @@ use headwater_timestamp::{Layout, Position};
 
 use crate::ablations;
 
-/// A scan that can touch more pages than this is not tracked by page: so many timestamps cost more than a wait.
+/// A scan that can touch more pages skips the page level: so many timestamps cost more than waiting for the
+/// shard.
 const PAGES_MAX: u64 = 16;
 
 /// The state is current for the read.

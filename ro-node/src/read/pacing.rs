@@ -3,6 +3,10 @@
 //! With one fetch in flight, a read waits for up to two round trips. With one fetch per read, the RW's load grows
 //! with the RO's. In between, each fetch takes an equal share of the concurrent reads. That spreads the fetches
 //! over a round trip of any length without a timer.
+//!
+//! Up to four fetches are in flight, so the RW serves at most four per round trip and RO. Another starts when
+//! a quarter of the concurrent reads wait for it, or when one completes. A typical read then takes one round
+//! trip. Unlimited fetches would lower the tail latency on a slow link, at the cost of many more fetches.
 
 use std::collections::VecDeque;
 

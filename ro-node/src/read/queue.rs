@@ -110,7 +110,8 @@ impl ReadQueue {
         (!inner.closed).then(|| Work { is_fetch_due: inner.pacing.is_due(), timer: inner.timer })
     }
 
-    /// Lets reads that have already arrived on other connections join the next fetch.
+    /// Lets reads that have already arrived on other connections join the next fetch, by yielding while more
+    /// arrive. A batching timer would delay reads on an idle node.
     pub(super) async fn collect(&self) {
         let mut before = 0;
         for _ in 0..COLLECT_ROUNDS_MAX {

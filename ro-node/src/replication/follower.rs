@@ -34,8 +34,8 @@ const LOG_TARGET: &str = "headwater_ro_node::follow";
 
 /// Between attempts to attach: doubled each time, from the first to the second, less what [`jitter`] takes.
 const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// How often an RO tries whether a better transport has come to be possible: doubled each time it left for one in vain, from the first to the
-/// second.
+/// The shortest and longest interval between probes for a better transport. It doubles whenever a probe
+/// succeeds but the switch fails.
 const BETTER_RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(320));
 /// How long a node that has pledged itself waits to be told whom to follow before it asks around.
 const TOLD_MAX: Duration = Duration::from_secs(3);

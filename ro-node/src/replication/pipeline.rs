@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use crate::positions::Positions;
 use crate::replication::apply::{Applier, ApplyError, Held};
 
-/// What waits for an RO to have received the log rests on its outliving the RO's process, and so on the disk, too.
+/// The awaited positions for which records go to disk at once. `RECEIVED` is one, or a killed RO would lose
+/// the batch that it had acknowledged. Other records are batched, because their commits depend only on the
+/// RW's disk. Writing those at once and flushing later would wake a thread per batch.
 const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress::PERSISTED);
 
 /// The RO's own region on one link, and what reads it.

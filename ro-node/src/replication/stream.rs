@@ -48,7 +48,10 @@ impl From<LinkError> for Lost {
     }
 }
 
-/// Tries out better transports now and then, beside the link that there is.
+/// Periodically probes better transports with a trial link, beside the current link.
+///
+/// Device state alone would miss network failures, and switching without a probe would interrupt strong
+/// reads each time.
 pub(crate) struct TransportProber {
     peer: Peer,
     better: Vec<Better>,
@@ -75,7 +78,7 @@ impl TransportProber {
             let look = move || better.into_iter().any(|better| better.is_there(&peer));
             // It ends by itself, in bounded time, also when nobody waits for it any more.
             self.at = Instant::now() + self.retry;
-            self.trying = std::thread::Builder::new().name("lookout".into()).spawn(look).ok();
+            self.trying = std::thread::Builder::new().name("transport-probe".into()).spawn(look).ok();
         }
         false
     }

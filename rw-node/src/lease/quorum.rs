@@ -16,6 +16,13 @@
 //! The RW checks the lease *after* reading the state, because it could be paused between the two steps.
 //!
 //! Only ROs that keep a log count. The others cannot be promoted and are not asked for a promise.
+//!
+//! Without the lease, the RW returns `ReplicaBehind` for every result that must reflect the latest state:
+//! strong reads, mismatches and commit conflicts, rejected and no-op truncates, `NotEmpty`, and writes to
+//! a deleted shard. A bounded read fails once the lease has been expired for longer than its bound.
+//!
+//! Confirming each strong read with the ROs would cost a round trip. Counting the attached ROs would be
+//! unsafe, because a paused RW has a stale count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

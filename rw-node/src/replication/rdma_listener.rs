@@ -82,7 +82,7 @@ impl RdmaListener {
                 listener = kept.listen(&rdma);
             }
         };
-        let keeper = std::thread::Builder::new().name("verbs-door".into()).spawn(keep)?;
+        let keeper = std::thread::Builder::new().name("rdma-listener".into()).spawn(keep)?;
         Ok(RdmaListener { state, keeper: Mutex::new(Some(keeper)) })
     }
 

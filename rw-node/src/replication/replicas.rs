@@ -174,8 +174,11 @@ impl Replicas {
         needed.checked_sub(1).and_then(|at| clocks.get(at)).copied().unwrap_or(0)
     }
 
-    /// Tells every RO that what ends at `published` is visible (S1). Whoever cannot be told without the risk of a wait is told
-    /// by its shipper, which is woken for it.
+    /// Writes the commit LSN to every RO (S1), or wakes the RO's shipper if that write could block.
+    ///
+    /// Between stamping and applying a batch, strong reads need a second timestamp and may wait. On a busy
+    /// host that window is mostly scheduling delay, so the committing thread writes the word itself over shm,
+    /// and over verbs if the queue has room. Over tcp, a stalled peer would block all commits.
     pub(crate) fn publish(&self, published: Lsn) {
         // Not under the lock: who is told may turn out to be gone, and then is parted with.
         let attached = self.attached.lock().clone();

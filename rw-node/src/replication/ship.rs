@@ -1,6 +1,11 @@
 //! Ships the log into one RO's ring buffer (S1, S4).
 //!
-//! Each RO has its own thread, so a slow RO does not block shipping to the others.
+//! Each RO has its own thread, so a slow RO does not block shipping to the others. ROs are few, and a single
+//! thread would need bounded buffers and an eviction policy.
+//!
+//! Shipping and flushing are unordered: either can lead (W2). A commit that needs both costs the slower one,
+//! not their sum, and an RO usually has a record by the time it commits. One RO's position implies nothing
+//! about another's.
 
 mod feed;
 mod lease_relay;

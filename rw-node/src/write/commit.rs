@@ -7,9 +7,16 @@
 //! 4 acknowledge   the writers              the writers know the outcome
 //! ```
 //!
-//! If 1 followed any other step, a client could learn of a write and then read from an RO that fetches an
-//! older timestamp: a stale strong read. If 2 followed 3, a read on an RO could see what the next read on the
-//! RW does not. If 4 preceded 2, a client could miss its own write on the RW.
+//! No client sees a write before it is stamped, so any fetch sent afterwards covers it. Other orders allow
+//! stale strong reads. Suppose that the write has LSN 60 and an RO has applied 50:
+//!
+//! | Wrong order | First | Then |
+//! | --- | --- | --- |
+//! | stamp after apply | a client reads 60 on the RW | the RO fetches 50 and serves stale data |
+//! | stamp after publish | a client reads 60 on another RO | the same |
+//! | stamp after acknowledge | the writer learns that 60 committed | the same |
+//! | apply after publish | a client reads 60 on an RO | the RW serves 50 |
+//! | apply after acknowledge | the writer learns that 60 committed | the RW serves 50 |
 //!
 //! A record commits once it is flushed locally, its commit condition is met, every read lease holder has
 //! received it (L1) and all earlier records have committed. Four events advance the commit LSN: a flush, RO
@@ -61,8 +68,9 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// What that waits for which the RW found in its log when it started: it may have been visible to nobody, and is lost if the cluster goes
-    /// on without this RW (W8).
+    /// The commit condition of the recovered log. A restarted RW keeps its whole log, including records that
+    /// were waiting for ROs (W8). A failover could still lose those, so until the default mode is met for
+    /// them the RW serves no read and commits no later write, in any mode.
     fn recovered(&self) -> CommitCondition {
         CommitCondition { mode: self.default, fallback: None }
     }

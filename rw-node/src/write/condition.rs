@@ -13,8 +13,10 @@ use headwater_timestamp::Position;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CommitCondition {
     pub(crate) mode: CommitMode,
-    /// Only where a client chose the mode, and not the RW: from then on, the other mode will do as well. The client has been told
-    /// that the outcome is unknown, and a record must not hold up those behind it for longer than the RW is told to.
+    /// Set if the client chose the mode: from this instant on, the RW's default mode also suffices. The
+    /// client has been told by then that the outcome is unknown, and must not block all later writes by
+    /// requiring absent ROs. The default never lapses, because it is the operator's guarantee. The record
+    /// cannot be cancelled instead: it is in the log, and may be on ROs (W8).
     pub(crate) fallback: Option<(Instant, CommitMode)>,
 }
 
@@ -67,7 +69,10 @@ pub(crate) fn position_word(mode: CommitMode) -> Option<usize> {
     }
 }
 
-/// How far each attached RO that keeps a log has come, in the order of its progress words.
+/// The positions of the attached ROs that count toward the commit quorum, in the order of the progress words.
+///
+/// An RO contributes only what it has reported on its current link. A returning member counts from its first
+/// report; a new one must first join (F10).
 #[derive(Default)]
 pub(crate) struct ReplicaPositions(pub(crate) Vec<[Lsn; progress::POSITIONS]>);
 
@@ -83,8 +88,11 @@ impl ReplicaPositions {
     }
 }
 
-/// Which positions of ROs somebody waits for. Each is noted before the record is appended that is waited for: who finds the record in
-/// the ring finds the note.
+/// The RO positions that commits wait for. A record's are noted before it is appended, so a shipper that
+/// finds the record also finds the note, and sends it with the log's tail in the control word `AWAITED`.
+///
+/// ROs notify the RW at once only for these positions. Notifying for every record would wake a thread per
+/// write, reporting with heartbeats would delay commits, and polling would add a round trip on tcp.
 #[derive(Default)]
 pub(crate) struct Awaited {
     /// The last record that waits for ROs to receive it, and the last that waits for ROs to persist it; visible or not.

@@ -1,4 +1,9 @@
 //! Holds a write's response until the records it depends on commit or its deadline expires (W4, W8).
+//!
+//! If the deadline passes after the append, the response is `Unknown`. The record stays in the log, blocks
+//! later writes, and commits when its [`CommitCondition`] is met. A mismatch or a rejected truncate that
+//! times out logged nothing, and returns `Overloaded`. A full disk never leaves a write pending: the WAL
+//! reserves space ahead, and rejects the write with `DiskFull` before it enters the log (W5).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

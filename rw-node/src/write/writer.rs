@@ -122,13 +122,15 @@ impl Decided {
 
 /// Orders every write (W1).
 ///
-/// - A decision and its append happen under one lock, so that a shard's order is the log's. One lock serves all shards: records
-///   are chained by their checksums, so appends are one at a time whatever the locks, and what is done under it is two
-///   look-ups and a copy.
-/// - `tentative` holds exactly the shards that have a record in `in_flight`, or one that is being made visible.
-/// - `in_flight` is in the order of LSNs, and never longer than `in_flight_max` or, in bytes of the log, than the ring (W6).
+/// - A decision and its append happen under one lock, so that a shard's order is the log's. One lock serves
+///   all shards: chained checksums serialize appends anyway, and the lock covers only two lookups and a copy.
+/// - Writes are decided against the appended state, while readers see the committed state in `log`.
+///   `tentative` is the overlay: it holds exactly the shards that have a record in `in_flight`, or one that
+///   is being made visible. A second full state would double the memory, and deciding against the committed
+///   state would make each write wait for its shard's previous flush.
+/// - `in_flight` is in LSN order. It never exceeds `in_flight_max` records or the ring buffer's size (W6).
 ///
-/// Who has a write decided has it flushed afterwards: not under the lock.
+/// The caller starts the flush after the decision, outside the lock.
 pub(crate) struct Writer {
     /// What the records in flight wait for from ROs.
     pub(crate) awaited: Arc<Awaited>,

@@ -1,4 +1,19 @@
 //! The RW's state machine for one link's read lease (L3–L6). The caller supplies the clock, in µs.
+//!
+//! With the lease duration *D*:
+//!
+//! - **Join (L3).** A requesting RO must first receive the flushed log within *D*/4. It then gates commits
+//!   without a lease, so that it can reach the commit LSN under steady writes. If it has no grant after
+//!   another *D*/4, it is suspended.
+//! - **Grant (L4).** A request must be above the last grant and `RELEASED`, and lapses after *D*/2. The
+//!   recovered log must be committed, and `RECEIVED` must have reached the commit LSN. The entry is set to
+//!   expire after 1.25 *D* before the request is copied to `GRANT`.
+//! - **Suspension (L5).** A holder that still lacks a record flushed *D*/4 ago gets no renewal, and
+//!   `SUSPENDED_UNTIL` asks it to release. It may rejoin after 1 s. Each suspension within 10 s of the
+//!   previous one's end doubles that wait, up to 60 s.
+//! - **End (L6).** A granted entry ends only when it expires, or when `RELEASED` reaches its last grant.
+//!
+//! A failed holder thus pauses writes for up to 1.25 *D*, or 1.75 *D* if it renews without receiving.
 
 use headwater_protocol::Lsn;
 

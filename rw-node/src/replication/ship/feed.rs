@@ -1,9 +1,10 @@
 //! Selects the log bytes for one RO (S4), posts them from the ring buffer or a segment, and resends what was
 //! overwritten while the link read it (S5).
 //!
-//! The appender never waits for a link. Bytes are therefore sent in place only from the newer half of the ring
-//! buffer, and validated once the link has read them. A stalled link can still send torn bytes. The RO rejects
-//! them (S2) and waits for the resend; if that takes too long, it attaches again.
+//! The appender never waits for a link, because pinning a shipment's bytes would let one RO block all writes.
+//! Bytes are therefore sent in place only from the newer half of the ring buffer, and validated once the link
+//! has read them. A stalled link can still send torn bytes. The RO rejects them (S2) and waits for the
+//! resend; if that takes too long, it attaches again.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

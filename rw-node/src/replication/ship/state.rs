@@ -114,7 +114,8 @@ impl ShipState {
             let posts = [
                 write(log::EPOCH, positions),
                 write(log::STATE, state),
-                // Likewise, an RO that sees its clock must also see a commit LSN from after it.
+                // Likewise, an RO that sees its clock must also see a commit LSN from after it, or bounded
+                // reads would overestimate freshness. Words within one write are unordered.
                 write(log::CLOCK_ECHO, if due { &clocks[..] } else { &[] }),
                 Post::Ring { region: region::LOG },
             ];
