@@ -26,6 +26,21 @@
 //! - No operator deletes `rw` or restores etcd from a backup while a node holds the lease. Stop the RW first.
 //! - etcd does not expire leases early. Multi-member clusters of 3.4, and of 3.5 before 3.5.13, could do so
 //!   when a leader was replaced without noticing it.
+//!
+//! # Timing
+//!
+//! | Event | Time | With [`DEFAULT_TTL`] |
+//! | --- | --- | --- |
+//! | The holder renews its lease | every TTL / 20 | 250 ms |
+//! | The holder stops | 7/8 TTL after sending its last successful renewal | 4.4 s |
+//! | A request moves on from a member that hangs | after TTL / 4, at most 2 s | 1.25 s |
+//!
+//! `headwater_failover::election` times the ranking of candidates and the retries of a failed promotion.
+//!
+//! # Revisions
+//!
+//! Renewals write nothing, so a cluster with an RW makes no etcd revisions, idle or busy. Node starts, stops
+//! and elections make a few each. Without a promotion quorum, each RO slows to two revisions per 30 s.
 
 mod access;
 mod clock;
@@ -81,7 +96,12 @@ impl Coordinator {
         Coordinator::connect_with(endpoints, cluster, ttl, Security::default()).await
     }
 
-    /// Like [`Coordinator::connect`], with TLS and authentication. An endpoint is `[http[s]://][USER:PASSWORD@]HOST:PORT`.
+    /// Like [`Coordinator::connect`], with TLS and authentication. An endpoint is
+    /// `[http[s]://][USER:PASSWORD@]HOST[:PORT]`.
+    ///
+    /// A host without a port means port 2379; a URL without one means 80 or 443. A single such host, without
+    /// TLS or credentials, is also tried on port 80. Credentials in one URL apply to all endpoints, and are
+    /// percent-decoded.
     pub async fn connect_with(
         endpoints: &[String],
         cluster: &str,

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{NodeRole, NodeView};
 
-/// The head start of each better ranked node.
+/// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);
 /// How long the key may take to pass to the candidate of an operator's promotion.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -127,7 +127,8 @@ impl Elector {
         }
     }
 
-    /// Records a failed attempt. The pause doubles for as long as no node appears, disappears or advances.
+    /// Records a failed attempt. The pause starts at 0.6 s and doubles up to 30 s, for as long as no node
+    /// appears, disappears or advances. Such a change also ends the current pause.
     pub fn failed(&mut self, published: Vec<Position>, now: Duration) {
         let doubled = if published == self.failed_with { self.backoff * 2 } else { Duration::ZERO };
         self.backoff = doubled.clamp(RANK_DELAY * 2, BACKOFF_MAX);

@@ -1,4 +1,9 @@
 //! An RO's promises to promotion attempts (F5).
+//!
+//! Only an aborted attempt releases its promises, because only the process that runs it knows that it has no
+//! candidate. The next attempt supersedes any that are left over. Promises never expire, or an RO could
+//! return to the previous RW while a new one relies on it. For the same reason, that RW cannot reclaim its
+//! ROs by starting a later epoch without their promises.
 
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;

@@ -28,6 +28,9 @@ pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [Node
 }
 
 /// Whether a node's own files allow it to resume as the RW. If so, it asks the members: see [`objection`].
+///
+/// The epoch-start record names its RW, so the log itself shows whether this node was the last one, and no
+/// other file can contradict it. Only promises are stored separately.
 pub fn may_resume(own: &NodeView) -> bool {
     own.was_last_rw() && own.promised <= own.epoch
 }
@@ -52,6 +55,9 @@ impl Objection {
 }
 
 /// F2. The strongest objection and the peer that raises it. `own` is not serving, so no response is its own.
+///
+/// Silent members raise none. Requiring *n* - *k* responses would detect every rollback that a member can
+/// prove, but keep a three-node cluster down if the RW restarts while one RO is away.
 pub fn objection<'a>(own: &NodeView, responses: &'a [NodeView]) -> Option<(Objection, &'a NodeView)> {
     let of = |peer: &NodeView| {
         // The original of a copied directory may be out of reach while its ROs are not.

@@ -9,7 +9,8 @@ use super::{Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, 
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
-/// An RW that did not report its end has assigned no LSN this far past the most up-to-date RO (E2).
+/// The LSNs that a promotion skips unless the candidate has the previous RW's whole log: 1 TiB. That RW may
+/// have assigned LSNs that no RO received, but none this far ahead (E2). There is room for 16 million skips.
 const UNSEEN_MAX: u64 = 1 << 40;
 
 /// What is known about the previous RW.
