@@ -35,7 +35,7 @@ pub enum ReadFrom {
 /// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Seed addresses: `host:port`, or `host` for port 7600. The client discovers the other nodes.
+    /// Seed addresses: `host:port`, or `host` for port 7600. One must respond; the client discovers the rest.
     pub nodes: Vec<String>,
     /// The credentials and trusted CAs.
     pub identity: Identity,
@@ -48,7 +48,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// No nodes, a deadline of 5 s, and reads from the ROs that fall back to the RW.
+    /// No nodes, no credentials or TLS, a deadline of 5 s, and reads from the ROs that fall back to the RW.
     fn default() -> Options {
         Options {
             nodes: Vec::new(),
@@ -62,11 +62,15 @@ impl Default for Options {
 
 /// A cluster client with routing, retries, failover and session consistency.
 ///
-/// - A read is retried, also on other nodes, until it succeeds or the deadline passes. Its consistency is never lowered.
+/// - A read is retried, also on other nodes, until it succeeds or the deadline passes. Its consistency is
+///   never lowered. Retries use jittered exponential backoff.
 /// - A write is retried only if it certainly did not commit. An indeterminate error is returned to the caller.
-/// - A session has monotonic reads, and reads its own writes.
-/// - The client pins one cluster id and checks it on every connection. A node of another cluster receives no read or write, and
-///   is reported as [`ClientError::NotHeadwater`]. A restored cluster has a new id, and needs a new client.
+///   A full disk, too few replicas and an exhausted memory quota are returned at once: they need an operator.
+/// - A session has monotonic reads and reads its own writes, even with [`Consistency::Eventual`].
+/// - The client pins one cluster id and checks it on every connection, including reconnects, redirects and
+///   resumed watches. It sends no read or write to a node that has not joined yet, or has another id; the
+///   latter is reported as [`ClientError::NotHeadwater`]. A restored cluster has a new id, and needs a new
+///   client.
 ///
 /// A clone shares connections and session; [`Client::session`] shares connections only.
 #[derive(Clone)]
@@ -80,8 +84,19 @@ pub struct Client {
 impl Client {
     /// Connects to the seed addresses and discovers the other nodes. At least one seed must be reachable.
     ///
-    /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that it is named first or
-    /// that the other named nodes occupy addresses of its members. Any other disagreement is an error.
+    /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that
+    /// it is named first or that the other named nodes occupy addresses of its members. Any other
+    /// disagreement, including a tie, is a [`ClientError::NotHeadwater`] that lists the ids. Name several
+    /// nodes: a stray node goes undetected if no other responds within 1 s.
+    ///
+    /// ```no_run
+    /// use headwater_client::{Client, ClientError, Options};
+    ///
+    /// async fn connect() -> Result<Client, ClientError> {
+    ///     let nodes = vec!["10.0.0.1".to_owned(), "10.0.0.2".to_owned(), "10.0.0.3".to_owned()];
+    ///     Client::connect(Options { nodes, ..Options::default() }).await
+    /// }
+    /// ```
     pub async fn connect(options: Options) -> Result<Client, ClientError> {
         if options.nodes.is_empty() {
             return Err(ClientError::InvalidArgument("at least one node address is required".into()));
@@ -141,7 +156,8 @@ impl Client {
         &self.options.identity
     }
 
-    /// The largest LSN that this session has observed.
+    /// The largest LSN that this session has observed. To continue the session in another process, read there
+    /// with [`Consistency::AtLeast`] and this LSN.
     pub fn position(&self) -> Lsn {
         self.session.position()
     }
@@ -153,6 +169,25 @@ impl Client {
 
     /// One page of entries with seqno ≥ `from`, at most `limit` of them and at most
     /// [`SCAN_BYTES_MAX`](headwater_protocol::limits::SCAN_BYTES_MAX) bytes of data.
+    ///
+    /// While [`Scan::more`] is set, continue after the last seqno:
+    ///
+    /// ```no_run
+    /// use headwater_client::{Client, ClientError, Consistency, Entry, Seqno, ShardName};
+    ///
+    /// async fn read_all(client: &Client, shard: &ShardName) -> Result<Vec<Entry>, ClientError> {
+    ///     let (mut entries, mut from) = (Vec::new(), Seqno::ZERO);
+    ///     loop {
+    ///         let page = client.scan(shard, from, 1000, Consistency::Strong).await?;
+    ///         let next = page.entries.last().and_then(|entry| entry.seqno.next());
+    ///         entries.extend(page.entries);
+    ///         match next {
+    ///             Some(next) if page.more => from = next,
+    ///             _ => return Ok(entries),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     pub async fn scan(
         &self,
         shard: &ShardName,
@@ -165,6 +200,7 @@ impl Client {
     }
 
     /// One page of names that begin with `prefix` and come after `after`, at most `limit` of them.
+    /// While [`Shards::more`] is set, continue with the last name as `after`.
     pub async fn shards(
         &self,
         prefix: &str,
@@ -177,6 +213,9 @@ impl Client {
     }
 
     /// Appends `data` iff `expected` is the head, or the shard was never written and `expected` is none.
+    ///
+    /// After an indeterminate error, repeat it with the same `expected`: at most one attempt succeeds. If the
+    /// repetition is a mismatch, only the next entry's data can tell which writer it came from.
     pub async fn compare_and_set(
         &self,
         shard: &ShardName,
@@ -187,7 +226,8 @@ impl Client {
         self.write(write, self.expiry()).await
     }
 
-    /// Appends `data` after the current head. Returns its seqno and the end LSN of its record.
+    /// Appends `data` after the current head, by repeating a compare-and-set until it succeeds or the
+    /// deadline passes. Returns the entry's seqno and the end LSN of its record.
     ///
     /// After an indeterminate error, the entry may be in the log, so a retry can duplicate it.
     /// [`Client::append_once`] is safe to repeat.
@@ -244,7 +284,8 @@ impl Client {
         Ok(Watch::on_cluster(self.clone(), Cursor::after(shard, head)))
     }
 
-    /// The status of every seed and discovered node. Works while the RW is down.
+    /// The status of every seed and discovered node. Works while the RW is down. A node of another cluster
+    /// has an error instead.
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, ClientError>)> {
         let reports = self.reports().await.into_iter();
         reports.map(|(address, report)| (address, report.map(|report| report.status))).collect()

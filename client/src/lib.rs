@@ -1,16 +1,37 @@
 //! The asynchronous Headwater client, built on tokio.
 //!
-//! - [`Connection`] multiplexes requests to one node, without retries or routing.
-//! - [`Client`] knows the cluster: it sends writes to the RW and reads to the ROs, retries where that is safe, fails over,
-//!   and keeps a session's position so that a session reads its own writes.
+//! - [`Client`] knows the cluster: it sends writes to the primary (RW) and reads to the read replicas (ROs),
+//!   retries where that is safe, and follows failovers. A session's reads are monotonic, and see its writes.
+//! - [`Connection`] pipelines requests to one node, without retries or routing.
 //!
-//! `examples/commit.rs` is a program that uses it.
+//! `docs/rust-client.md` has examples of reads, writes, commits and watches. `examples/commit.rs` is a
+//! program with a retry loop and error handling.
+//!
+//! | Task | Methods of [`Client`] |
+//! | --- | --- |
+//! | Write | [`compare_and_set`](Client::compare_and_set), [`append`](Client::append) |
+//! | Start a shard at a given seqno | [`begin`](Client::begin) |
+//! | Write at most once | [`append_once`](Client::append_once) |
+//! | Write several shards atomically | [`commit`](Client::commit) |
+//! | Remove | [`truncate`](Client::truncate), [`delete`](Client::delete) |
+//! | Reuse a deleted name | [`recreate`](Client::recreate) |
+//! | Read one shard | [`head`](Client::head), [`scan`](Client::scan), [`tail`](Client::tail) |
+//! | Read several shards at one LSN | [`heads`](Client::heads), [`bounds`](Client::bounds) |
+//! | List | [`shards`](Client::shards), [`list`](Client::list) |
+//! | Watch one shard | [`watch`](Client::watch), [`watch_next`](Client::watch_next) |
+//! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
+//! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
+//! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //!
 //! A write that may have committed is never retried. [`ClientError::kind`] identifies these errors.
 //! [`Client::append_once`] is the exception: it is safe to repeat.
 //!
 //! An entry's data shares the connection's receive buffer. Copy small entries that you keep for long,
 //! so that the buffer can be freed.
+//!
+//! A node of release 0.1.0 has no atomic commits, deletion, `heads`, `bounds`, `tail`, `list` or prefix
+//! watches. The client sends it none of them. A read tries another node, and a write fails with an error that
+//! names the node ([`ClientError::is_upgrade_needed`]).
 
 mod client;
 mod connection;

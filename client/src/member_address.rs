@@ -1,4 +1,4 @@
-//! Finds the member that an operator means by another spelling of its address.
+//! Resolves another spelling of a member's address to the advertised one.
 
 use std::net::SocketAddr;
 

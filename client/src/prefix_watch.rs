@@ -154,7 +154,9 @@ impl PrefixWatch {
         }
     }
 
-    /// The position after the last event that [`PrefixWatch::next`] returned.
+    /// The position after the last event that [`PrefixWatch::next`] returned. It stays before a gap until
+    /// that is skipped. Store it atomically with the effects of the events to process each entry exactly
+    /// once.
     pub fn cursor(&self) -> &PrefixCursor {
         &self.cursor
     }

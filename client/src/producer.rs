@@ -50,16 +50,48 @@ struct Append<'a> {
 }
 
 impl Client {
-    /// Appends `data` to `shard` at most once for this `producer` and `sequence`. Repeating the call, from any process,
-    /// returns the first result, even if the entry was truncated or deleted since.
+    /// Appends `data` to `shard` at most once for this `producer` and `sequence`. Repeating the call, from
+    /// any process, returns the first result, even if the first attempt is still in flight, or the entry was
+    /// truncated or deleted since.
     ///
-    /// `producer` names a shard for the receipts, which nothing else may write. Its first sequence number is
-    /// arbitrary, and each further one is the previous plus 1. The call fails without writing if `sequence` skips a
-    /// number, was used for another shard or other data, or is older than the last [`RECEIPTS_KEPT`].
+    /// `producer` names a shard for one writer's receipts, which nothing else may write. The entry and its
+    /// receipt are one atomic commit, conditional on the producer's previous sequence number.
     ///
-    /// It retries unknown outcomes until the deadline. After an error, repeat the call: a determinate error only means
-    /// that this call wrote nothing. The entry and its receipt together must fit the RW's `entry_bytes_max`.
-    /// A repetition also waits for this client's [commit mode](Client::with_commit).
+    /// - The first sequence number is arbitrary. Each later one is the previous plus 1, so a producer has one
+    ///   append at a time.
+    /// - The call fails without writing if `sequence` skips a number, was used for another shard or other
+    ///   data, or is older than the last [`RECEIPTS_KEPT`].
+    /// - It retries unknown outcomes until the deadline. An error says nothing about earlier calls, so keep
+    ///   the number until a call succeeds.
+    /// - A repetition also waits for this client's [commit mode](Client::with_commit). A failover that loses
+    ///   the entry loses its receipt too.
+    /// - The entry and its receipt together must fit the RW's `entry_bytes_max`, and every member must
+    ///   support atomic commits.
+    /// - The user needs permission for the producer's name. Keep that name outside watched prefixes, where
+    ///   its truncation can cause gaps. Delete a producer only when it is retired.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// use headwater_client::{Bytes, Client, ClientError, ErrorKind, Seqno, ShardName};
+    ///
+    /// async fn publish(
+    ///     client: &Client,
+    ///     producer: &ShardName,
+    ///     sequence: u64,
+    ///     shard: &ShardName,
+    ///     data: Bytes,
+    /// ) -> Result<Seqno, ClientError> {
+    ///     loop {
+    ///         match client.append_once(producer, sequence, shard, data.clone()).await {
+    ///             Err(error) if error.kind() == ErrorKind::Indeterminate || error.is_transient() => {
+    ///                 tokio::time::sleep(Duration::from_secs(1)).await;
+    ///             }
+    ///             result => return Ok(result?.seqno),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     pub async fn append_once(
         &self,
         producer: &ShardName,

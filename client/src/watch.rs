@@ -17,14 +17,27 @@ use subscription::Subscription;
 /// An ordered stream of a shard's entries.
 ///
 /// - Entries come without gaps and without repeats, also across nodes.
-/// - An error ends the stream.
+/// - An error ends the stream, as does dropping it.
 /// - At most two messages are buffered, so a slow consumer causes backpressure.
 ///
-/// A [`Client`]'s watch resumes on another node if its node fails, stops responding or is superseded. It first compares the last
-/// entries that it delivered (up to 1,000 or 1 MiB, at least one) with that node's log. If the cluster has lost or replaced one, the
-/// watch ends with an error for which [`ClientError::is_history_changed`] holds. Truncated entries cannot be compared.
+/// A [`Client`]'s watch handles failures as follows:
 ///
-/// Dropping it ends the watch.
+/// | Event | The watch |
+/// | --- | --- |
+/// | Its node stops or crashes | Resumes on another node |
+/// | Its node freezes | Resumes elsewhere after 1.5 s without a response; it probes every second |
+/// | Its node missed a promotion | Resumes elsewhere; it polls the cluster about every 2 s |
+/// | The next node lags | Waits for that node, or tries another |
+/// | A promotion or rollback lost a delivered entry | Fails; see [`ClientError::is_history_changed`] |
+/// | The next entry was truncated | Fails with [`TooFarBack`](headwater_protocol::Error::TooFarBack) |
+/// | The shard is deleted | Fails; see [`ClientError::is_shard_deleted`] |
+/// | No node can serve it within the deadline | Fails with the last node's error |
+///
+/// Before it resumes, it compares the last entries that it delivered (up to 1,000 or 1 MiB, at least one)
+/// with the node's log, and confirms any difference with a strong read. With [`Client::watch_next`], the
+/// initial head counts as delivered. It cannot detect a change that affects only older entries, truncated
+/// entries or entries before its start. If the history has changed, read the shard again and start a new
+/// watch.
 pub struct Watch {
     batches: mpsc::Receiver<Result<Batch, ClientError>>,
     entries: VecDeque<Entry>,

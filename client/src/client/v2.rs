@@ -80,7 +80,30 @@ impl Client {
         self.read(consistency, list, self.expiry()).await
     }
 
-    /// Streams the entries and deletions of all shards with the cursor's prefix. Resumes on another node after a failure.
+    /// Streams the entries and deletions of all shards with the cursor's prefix, including new shards.
+    /// Starting takes one strong read. [`PrefixWatch`] describes the order of events and failover.
+    ///
+    /// ```no_run
+    /// use headwater_client::{Client, PrefixCursor, PrefixEvent, PrefixWatchError};
+    ///
+    /// async fn follow(client: &Client, saved: Option<PrefixCursor>) -> Result<(), PrefixWatchError> {
+    ///     let mut watch = client.watch_prefix(saved.unwrap_or_else(|| PrefixCursor::new("orders/")));
+    ///     while let Some(event) = watch.next().await {
+    ///         match event {
+    ///             Ok(PrefixEvent::Entry { shard, entry }) => println!("{shard} {}", entry.seqno),
+    ///             Ok(PrefixEvent::Deleted { shard, .. }) => println!("{shard} deleted"),
+    ///             Ok(PrefixEvent::Complete { .. }) => { /* Store `watch.cursor()` with your results. */ }
+    ///             Ok(_) => {}
+    ///             Err(PrefixWatchError::Gap(gap)) => {
+    ///                 eprintln!("{gap}");
+    ///                 watch.skip_gap();
+    ///             }
+    ///             Err(error) => return Err(error),
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Panics
     ///
