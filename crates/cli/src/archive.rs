@@ -15,12 +15,14 @@ use crate::{time, units};
 #[derive(Subcommand, Debug)]
 pub(crate) enum ArchiveCommand {
     /// Verify checksums and list the points that can be restored; exits with 6 on corruption or a gap
+    #[command(after_long_help = help!("archive-verify"))]
     Verify {
         /// The archive: a directory or s3://BUCKET/PREFIX
         #[arg(env = "HEADWATER_ARCHIVE")]
         archive: String,
     },
     /// Delete the checkpoints and log that no restore within the retention period needs
+    #[command(after_long_help = help!("archive-prune"))]
     Prune {
         /// The archive: a directory or s3://BUCKET/PREFIX
         #[arg(env = "HEADWATER_ARCHIVE")]

@@ -22,10 +22,13 @@ use report::Report;
 #[derive(Subcommand, Debug)]
 pub(crate) enum BenchCommand {
     /// Measure compare-and-set, with one writer per shard
+    #[command(after_long_help = help!("bench", "measurements"))]
     Cas(CasBench),
     /// Measure reads
+    #[command(after_long_help = help!("bench", "measurements"))]
     Read(ReadBench),
     /// Measure a mix of reads and compare-and-set
+    #[command(after_long_help = help!("bench", "measurements"))]
     Mixed(MixedBench),
 }
 

@@ -16,20 +16,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
 
-const FORMAT_HELP: &str = r#"The document:
-  {"conditions": [{"if": "head", "shard": "a", "head": 7},
-                  {"if": "version", "shard": "b", "lsn": 4096},
-                  {"if": "prefix-unchanged", "prefix": "c/", "since": 4096}],
-   "operations": [{"op": "append", "shard": "a", "data": "text"},
-                  {"op": "begin", "shard": "d", "seqno": 5, "data_base64": "/wA="},
-                  {"op": "truncate", "shard": "a", "cut": 8},
-                  {"op": "delete", "shard": "b"},
-                  {"op": "recreate", "shard": "e", "seqno": 3, "data": "text"}]}
-A null head matches only a shard that was never written."#;
-
 /// Arguments of `commit`.
 #[derive(Args, Debug)]
-#[command(after_help = FORMAT_HELP)]
 pub(crate) struct CommitCommandArgs {
     /// JSON document with the conditions and operations, or `-` for standard input
     file: PathBuf,

@@ -1,5 +1,19 @@
 //! `headwater`: the command-line client and administration tool.
 
+/// Joins files of `src/help` into the text that follows the options in `--help` and in the man page.
+///
+/// Each file starts with a heading, such as `Exit codes:`. Blank lines separate the blocks. Prose is indented
+/// by 2 columns and ends at column 80. Lists and examples are indented by 4 and end at column 75, because the
+/// man page indents them further and keeps their line breaks.
+macro_rules! help {
+    ($first:literal $(, $next:literal)*) => {
+        concat!(
+            include_str!(concat!("help/", $first, ".txt"))
+            $(, "\n", include_str!(concat!("help/", $next, ".txt")))*
+        )
+    };
+}
+
 mod exit;
 mod failure;
 mod output;
@@ -52,6 +66,7 @@ use crate::output::Output;
 /// Read, write, administer and test a Headwater cluster: one primary (RW) and its read replicas (ROs)
 #[derive(Parser, Debug)]
 #[command(name = "headwater", version, after_help = Exit::HELP)]
+#[command(after_long_help = [Exit::HELP, help!("headwater")].join("\n\n"))]
 // Lists the global options after those of a command.
 #[command(next_display_order = 100)]
 struct Cli {
@@ -67,63 +82,87 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Show a shard's newest entry
+    #[command(after_long_help = help!("head"))]
     Head(head::HeadArgs),
     /// Show the newest entries of several shards, all as of one LSN
+    #[command(after_long_help = help!("heads", "shard-details"))]
     Heads(heads::HeadsArgs),
     /// Show entries of a shard
+    #[command(after_long_help = help!("scan"))]
     Scan(scan::ScanArgs),
     /// Compare-and-set: append an entry only if the shard's head is the expected one
+    #[command(after_long_help = help!("entry-size", "cas"))]
     Cas(cas::CasArgs),
     /// Append an entry, creating the shard if necessary
+    #[command(after_long_help = help!("entry-size", "append"))]
     Append(append::AppendArgs),
     /// Remove a shard's oldest entries
+    #[command(after_long_help = help!("truncate"))]
     Truncate(truncate::TruncateArgs),
     /// Apply conditions and writes on several shards, all or nothing
+    #[command(after_long_help = help!("commit"))]
     Commit(commit::CommitCommandArgs),
     /// Delete a shard and all its entries
+    #[command(after_long_help = help!("delete"))]
     Delete(delete::DeleteArgs),
     /// Reuse the name of a deleted shard, starting after its last seqno
+    #[command(after_long_help = help!("entry-size", "recreate"))]
     Recreate(delete::RecreateArgs),
     /// List shards
+    #[command(after_long_help = help!("shards", "shard-details"))]
     Shards(shards::ShardsArgs),
     /// Follow a shard or a prefix, and print its entries as they commit
+    #[command(after_long_help = help!("watch"))]
     Watch(watch::WatchArgs),
     /// Import an export directory or Delta Lake commit logs
+    #[command(after_long_help = help!("import"))]
     Import(import::ImportArgs),
     /// Export shards to a directory that `import` can read
+    #[command(after_long_help = help!("export"))]
     Export(export::ExportArgs),
     /// Show each node's role, health, log positions and replication lag
+    #[command(after_long_help = help!("status"))]
     Status(status::StatusArgs),
     /// Start three local nodes, run a workload and verify the results
+    #[command(after_long_help = help!("demo", "measurements"))]
     Demo(demo::DemoArgs),
     /// Start four local nodes, inject faults under load, and check for lost writes and stale reads
+    #[command(after_long_help = help!("chaos"))]
     Chaos(chaos::ChaosArgs),
     /// Measure the throughput and latency of a running cluster
-    #[command(subcommand)]
+    #[command(subcommand, after_long_help = help!("bench", "measurements"))]
     Bench(bench::BenchCommand),
     /// Verify or dump a write-ahead log (WAL) on disk
     #[command(subcommand)]
     Wal(wal::WalCommand),
     /// Fail over: promote an RO to replace a failed RW
+    #[command(after_long_help = help!("promote", "promotion"))]
     Promote(promote::PromoteArgs),
     /// Replace a running RW with an RO; writes pause briefly, and none is lost
+    #[command(after_long_help = help!("switchover", "promotion"))]
     Switchover(promote::SwitchoverArgs),
     /// Remove a permanently lost member, so that quorums no longer include it
+    #[command(after_long_help = help!("forget"))]
     Forget(forget::ForgetArgs),
     /// Restore an archive to an LSN or a point in time, or list its contents
+    #[command(after_long_help = help!("restore", "epochs"))]
     Restore(restore::RestoreArgs),
     /// Verify or prune an archive
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
     /// Create a user, rotate its secret, or remove it
+    #[command(after_long_help = help!("user"))]
     User(user::UserArgs),
     /// Check this machine's configuration and its connectivity to the nodes
+    #[command(after_long_help = help!("doctor"))]
     Doctor(doctor::DoctorArgs),
     /// Check RDMA between two hosts: ordering, fencing, latency and throughput
+    #[command(after_long_help = help!("check-rdma"))]
     CheckRdma(check_rdma::CheckRdmaArgs),
     /// Print shell completions
     Completions(shell::CompletionsArgs),
     /// Write man pages to a directory
+    #[command(after_long_help = help!("man"))]
     Man(shell::ManArgs),
 }
 
@@ -213,6 +252,20 @@ mod tests {
             "130",
         ] {
             assert!(help.contains(code), "{code}");
+        }
+    }
+
+    #[test]
+    fn the_long_help_of_chaos_describes_every_fault() {
+        let mut cli = Cli::command();
+        let chaos = cli.find_subcommand_mut("chaos").unwrap();
+        let only = chaos.get_arguments().find(|flag| flag.get_long() == Some("only")).unwrap();
+        let faults = only.get_possible_values();
+        assert!(faults.iter().any(|fault| fault.get_name() == "kill-rw"));
+        let help = chaos.render_long_help().to_string();
+        for fault in faults {
+            let name = fault.get_name();
+            assert!(fault.get_help().is_some() && help.contains(&format!("- {name}:")), "{name}");
         }
     }
 

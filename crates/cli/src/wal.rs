@@ -17,8 +17,10 @@ use crate::units;
 #[derive(Subcommand, Debug)]
 pub(crate) enum WalCommand {
     /// Verify every record and report the position of any corruption
+    #[command(after_long_help = help!("wal-check", "epochs"))]
     Check(CheckArgs),
     /// Print the records, one per line
+    #[command(after_long_help = help!("wal-dump"))]
     Dump(DumpArgs),
 }
 

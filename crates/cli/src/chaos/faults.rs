@@ -16,17 +16,17 @@ use super::{Chaos, files};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Fault {
-    /// The RW is killed and started again
+    /// The RW is killed with SIGKILL, and restarted
     KillRw,
-    /// An RO is killed and started again
+    /// An RO is killed and restarted
     KillRo,
-    /// The RW and an RO are killed together
+    /// The RW and an RO are killed together, and restarted in any order
     KillRwAndRo,
-    /// All nodes are killed together
+    /// All nodes are killed together, and restarted in any order
     KillAll,
-    /// The RW is paused, then resumed
+    /// The RW is paused with SIGSTOP, and resumed before or after a lease expires
     PauseRw,
-    /// An RO is paused, then resumed
+    /// An RO is paused, and resumed before or after a lease expires
     PauseRo,
     /// The network between the RW and all others is cut or stalled
     CutRw,
@@ -34,23 +34,24 @@ pub(super) enum Fault {
     CutRo,
     /// A switchover makes an RO the RW
     Switchover,
-    /// An RO is promoted after the RW was killed
+    /// The RW is killed, and up to as many ROs as the commit mode tolerates are killed, paused or cut off;
+    /// another RO is promoted
     Promotion,
-    /// An RO is promoted with --force while the RW is paused
+    /// The RW is paused, superseded by a promotion with or without --force, and resumed
     ForcedPromotion,
-    /// A superseded RW restarts repeatedly behind a partition, then rejoins
+    /// The RW is killed and superseded, restarts repeatedly behind a partition, then rejoins
     OutdatedRw,
-    /// The RW runs with a minority of the ROs; then the majority promotes an RO
+    /// The RW keeps too few ROs, and the others promote one; needs a commit mode that waits for 2 ROs
     Minority,
-    /// A killed node's log gets a torn tail
+    /// A killed node finds garbage after the end of its log
     TornTail,
-    /// An RO loses a file
+    /// A killed RO loses a segment or checkpoint, and resynchronizes if it needs that file
     LostFile,
-    /// A file of an RO is truncated, or has a flipped bit
+    /// Like lost-file, but the file is truncated or has a flipped bit
     DamagedFile,
-    /// A node's disk is temporarily full
+    /// A node's disk is temporarily full; needs permission to mount a tmpfs
     FullDisk,
-    /// Nodes are killed, paused and partitioned at random for a few seconds
+    /// Nodes are killed, restarted, paused and partitioned at random for a few seconds, without repairs
     Storm,
     /// The RW restarts from an older snapshot of its disk
     RolledBackRw,
@@ -176,7 +177,7 @@ impl Chaos {
             self.cluster.spawn(*node);
             self.pause(0..300).await;
         }
-        self.say(format!("   {} started again", self.names(&nodes)));
+        self.say(format!("   {} restarted", self.names(&nodes)));
     }
 
     /// Stops it for less, or for more, than its right lasts.
@@ -208,7 +209,7 @@ impl Chaos {
         let whom = only.map_or_else(|| "all others".into(), |ro| self.name(ro));
         let what = match mode {
             Mode::Cut | Mode::CutOf(_) => "cut",
-            Mode::HeldFromUpstream(_) => "stalled, one connection in one direction",
+            Mode::HeldFromUpstream(_) => "stalled on one connection, in one direction",
             _ => "stalled",
         };
         self.say(format!("the network between {} and {whom} is {what}", self.name(rw)));
@@ -287,7 +288,7 @@ impl Chaos {
         self.pause(0..500).await;
         for _ in 0..self.rng.u32(1..=3) {
             self.cluster.kill(rw);
-            self.say(format!("   {} starts again, cut off from the others", self.name(rw)));
+            self.say(format!("   {} restarts, cut off from the others", self.name(rw)));
             self.cluster.spawn_cut_off(rw);
             self.cluster.nodes[rw].serves().await?;
             self.pause(0..500).await;
@@ -305,7 +306,7 @@ impl Chaos {
         }
         self.pause(0..500).await;
         if self.rng.bool() {
-            self.say(format!("   kill {}, and start it again", self.name(rw)));
+            self.say(format!("   kill and restart {}", self.name(rw)));
             self.cluster.kill(rw);
             self.cluster.spawn(rw);
             // It asks those that stand still first, whether it has a successor.
@@ -334,7 +335,7 @@ impl Chaos {
     pub(super) async fn promote(&mut self, promotion: &Promotion) {
         let what = match promotion {
             Promotion { in_order: true, .. } => "switch over",
-            Promotion { force: true, .. } => "promote by force",
+            Promotion { force: true, .. } => "promote with --force",
             _ => "promote",
         };
         self.say(what.to_owned() + &promotion.to.as_ref().map_or(String::new(), |to| format!(" to {to}")));
@@ -393,9 +394,9 @@ impl Chaos {
                     self.cluster.resume(node);
                 }
                 3 => {
-                    let modes = [Mode::Cut, Mode::Held];
-                    let mode = modes[self.rng.usize(..2)];
-                    self.say(format!("   the network to {} is set to {mode:?}", self.name(rw)));
+                    let modes = [(Mode::Cut, "cut"), (Mode::Held, "stalled")];
+                    let (mode, what) = modes[self.rng.usize(..2)];
+                    self.say(format!("   the network to {} is {what}", self.name(rw)));
                     self.cluster.set_network(rw, mode);
                 }
                 _ => {

@@ -1,4 +1,4 @@
-//! The JSON form of an atomic commit. See `docs/cli.md`.
+//! The JSON form of an atomic commit. See `help/commit.txt`.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,4 +1,4 @@
-//! The reference pages cover what `--help` offers.
+//! The reference pages cover what `--help` offers, and `--help` covers the JSON output.
 
 use std::process::Command;
 
@@ -49,4 +49,30 @@ fn every_command_and_option_is_documented() {
     assert!(names.iter().any(|name| name == "--force"), "{names:?}");
     names.retain(|name| !mentions(&page, name));
     assert!(names.is_empty(), "docs/cli.md lacks {names:?}");
+}
+
+#[test]
+fn the_long_help_names_every_pinned_json_field() {
+    let pins = read("tests/compat/fixtures/commands.txt");
+    let (mut checked, mut missing) = (0, Vec::new());
+    for section in pins.split("\n[").skip(1) {
+        let (title, lines) = section.split_once("]\n").unwrap();
+        let mut words = title.split([' ', ',']);
+        let mut command = vec!["headwater", words.next().unwrap()];
+        let subcommands = listed(&command, "Commands:");
+        command.extend(words.next().filter(|word| subcommands.iter().any(|name| name == word)));
+        let output = Command::new(program("headwater")).args(&command[1..]).arg("--help").output().unwrap();
+        let help = String::from_utf8(output.stdout).unwrap();
+        let json = help.split_once("\nJSON output:\n").map_or("", |(_, json)| json);
+        let named = Vec::from_iter(json.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        let paths = lines.lines().filter_map(|line| line.strip_prefix("$.")?.split(':').next());
+        // docs/cli.md describes the error object, and `demo` refers to the help of `import`.
+        for path in paths.filter(|path| !path.starts_with("error.") && !path.starts_with("import.")) {
+            checked += 1;
+            if !path.split('.').all(|field| named.contains(&field.trim_end_matches("[]"))) {
+                missing.push(format!("{title}: {path}"));
+            }
+        }
+    }
+    assert!(checked > 0 && missing.is_empty(), "--help lacks {missing:#?}");
 }
