@@ -311,7 +311,7 @@ impl Chaos {
                     asked = Instant::now();
                 }
                 Err(why) => {
-                    last = format!(" (last obstacle: {why})");
+                    last = format!(" (last problem: {why})");
                     tokio::time::sleep(health::poll_interval(began.elapsed())).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Quantities as people read them.
+//! Formats quantities for display.
 
 use std::time::Duration;
 

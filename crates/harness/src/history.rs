@@ -2,6 +2,17 @@
 //!
 //! All clients of a test run in one process, so one clock orders their calls. A call that returned before another was
 //! sent precedes it, whichever clients and nodes were involved.
+//!
+//! [`Rule`] lists what a history must satisfy. The checker takes the order of writes from their seqnos, so it
+//! needs no search, even with many indeterminate writes of one seqno. A read below the strong level is
+//! checked against the LSN that it reports. A violation is reduced to a [`Case`], and printed as a timeline
+//! of the few calls involved. A test that expects a loss calls [`History::waive`].
+//!
+//! A property test compares the checker with `stateright`'s exhaustive search, on valid and corrupted
+//! histories.
+//!
+//! Not checked: watches of one shard, listings of names, the age of a `bounded` read, and whether an
+//! indeterminate truncate removed the entries that another truncate did not find.
 
 pub mod atomic;
 mod case;
@@ -145,11 +156,11 @@ impl History {
     pub fn recorder(self: &Arc<History>, name: &str) -> Recorder {
         let mut recorded = self.lock();
         recorded.clients += 1;
-        Recorder { history: self.clone(), who: format!("{} of {name}", recorded.clients).into() }
+        Recorder { history: self.clone(), who: format!("{} ({name})", recorded.clients).into() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.recorded.lock().expect("nothing panics while it records")
+        self.recorded.lock().expect("no thread panics while recording")
     }
 
     /// What is recorded by now, and what is under way.
@@ -330,7 +341,7 @@ impl Recorder {
     fn answered(&self, sent: u64, what: What) {
         let ended = self.history.start.elapsed();
         let mut recorded = self.history.lock();
-        let event = recorded.in_flight.remove(&sent).expect("it was sent");
+        let event = recorded.in_flight.remove(&sent).expect("the write is in flight");
         if let What::Append { data, outcome: Outcome::Answered(Cas::Committed(seqno, _)), .. } = &what {
             recorded.seen_of(&event.shard).entry(*seqno).or_insert_with(|| data.clone());
         }
@@ -365,7 +376,7 @@ impl Recorded {
         if !self.seen.contains_key(shard) {
             self.seen.insert(shard.clone(), HashMap::new());
         }
-        self.seen.get_mut(shard).expect("it is there by now")
+        self.seen.get_mut(shard).expect("the shard was inserted")
     }
 
     /// Has the entries refer to the bytes that were seen before, where they are the same.

@@ -62,7 +62,7 @@ impl Load {
     /// A load without clients. Clients added later share `shards` shards, where their writes can conflict, and record
     /// their calls in `history`. No other client may write these shards.
     pub fn new(history: Arc<History>, shards: usize) -> Load {
-        let shards = (0..shards).map(|n| ShardName::new(&format!("load/{n}")).expect("a good name"));
+        let shards = (0..shards).map(|n| ShardName::new(&format!("load/{n}")).expect("the name is valid"));
         Load {
             history,
             stop: watch::Sender::new(false),
@@ -218,7 +218,7 @@ impl Load {
 
 async fn truncate(client: &Client, shard: &ShardName, head: Seqno) {
     if head.get() > KEPT && head.get().is_multiple_of(KEPT / 2) {
-        let cut = Seqno::new(head.get() - KEPT).expect("below a seqno");
+        let cut = Seqno::new(head.get() - KEPT).expect("it is below a seqno");
         // Whatever comes of it is recorded.
         let _ = client.truncate(shard, cut).await;
     }
@@ -228,7 +228,7 @@ async fn read(client: &Client, shard: &ShardName, consistency: Consistency) -> R
     let head = client.head(shard, consistency).await?;
     client.scan(shard, Seqno::ZERO, 10 * KEPT as u32, consistency).await?;
     let Some(entry) = head.entry else { return Ok(2) };
-    let near = Seqno::new(entry.seqno.get().saturating_sub(3)).expect("below a seqno");
+    let near = Seqno::new(entry.seqno.get().saturating_sub(3)).expect("it is below a seqno");
     client.scan(shard, near, SCAN_LIMIT, consistency).await?;
     Ok(3)
 }

@@ -108,7 +108,7 @@ async fn serve(
         if changes.wait_for(|mode| *mode != Mode::Refused).await.is_err() {
             return;
         }
-        listener = TcpListener::bind(&address).await.expect("no other takes the port");
+        listener = TcpListener::bind(&address).await.expect("the port is still free");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What becomes of a killed node's files.
+//! Corrupts and deletes a killed node's files.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

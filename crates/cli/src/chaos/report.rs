@@ -169,8 +169,8 @@ impl Report {
         for violation in &self.violations {
             row("", 1, violation.clone());
         }
-        let rebuilt = format!("{}, {} for divergence", self.rebuilt, self.rebuilt_diverged);
-        row("nodes rebuilt", 0, rebuilt);
+        let rebuilt = format!("{} ({} with a diverged log)", self.rebuilt, self.rebuilt_diverged);
+        row("nodes resynchronized", 0, rebuilt);
         let ended = self.ended_by_themselves.len() as u64;
         row("unexpected node exits", ended, units::count(ended));
         if let Some(stuck) = &self.stuck {

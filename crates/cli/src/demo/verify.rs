@@ -1,4 +1,4 @@
-//! At the end: whether every acknowledged write is there, and whether all nodes hold the same bytes.
+//! The final checks: every acknowledged write exists, and all nodes hold the same bytes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -50,7 +50,7 @@ impl Ledger {
     pub(crate) fn new(writers: usize, imported: &[Log]) -> Arc<Ledger> {
         let free =
             (0..).map(|i| format!("demo/{i}")).filter(|name| imported.iter().all(|log| log.name != *name));
-        let shard = |name: String| ShardName::new(&name).expect("a short name is legal");
+        let shard = |name: String| ShardName::new(&name).expect("the name is valid");
         Arc::new(Ledger {
             shards: free.take(writers).map(|name| (shard(name), AtomicU64::new(0))).collect(),
             stale: AtomicU64::new(0),
@@ -123,7 +123,7 @@ impl Work for Writer {
                 Some(head) => head,
                 None => self.client.head(name, Consistency::Strong).await?.entry.map(|entry| entry.seqno),
             };
-            let next = head.map_or(Some(Seqno::ZERO), Seqno::next).expect("no demo lasts that long");
+            let next = head.map_or(Some(Seqno::ZERO), Seqno::next).expect("the seqno does not overflow");
             match self.client.compare_and_set(name, head, payload(self.shard, next)).await? {
                 Cas::Committed(seqno, _) => {
                     acknowledged.fetch_max(seqno.get() + 1, SeqCst);
@@ -169,7 +169,7 @@ impl Work for StrongReader {
         };
         let required = scan_from.map_or(acknowledged, |from| acknowledged.min(from + SCAN_LIMIT));
         let entries = if let Some(from) = scan_from {
-            let from = Seqno::new(from).expect("below a seqno that was written");
+            let from = Seqno::new(from).expect("it is at most a written seqno");
             self.node.scan(name, from, SCAN_LIMIT as u32, Consistency::Strong, DEADLINE).await?.entries
         } else {
             let head = self.node.head(name, Consistency::Strong, DEADLINE).await?;
@@ -180,7 +180,7 @@ impl Work for StrongReader {
         if reached < required {
             self.ledger.violation(&self.ledger.stale, || {
                 format!(
-                    "a strong read at {} reached {reached} entries of {name}; {acknowledged} were acknowledged before",
+                    "a strong read at {} saw {reached} entries of {name}; {acknowledged} were acknowledged",
                     self.node.address()
                 )
             });

@@ -1,4 +1,4 @@
-//! What the machine has.
+//! Checks of the machine's resources and limits.
 
 use std::fs;
 use std::thread::available_parallelism;

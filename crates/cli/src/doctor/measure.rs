@@ -1,4 +1,4 @@
-//! What takes time: the disk and the loopback.
+//! Measures flush latency and loopback latency.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! RDMA on this host, and what a link with an RW costs by each transport.
+//! Checks RDMA on this host, and measures a link to the RW on each transport.
 
 use std::fs;
 use std::time::{Duration, Instant};

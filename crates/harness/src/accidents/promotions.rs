@@ -95,13 +95,13 @@ impl<T: Testbed> Run<'_, T> {
             }
             self.recover(Recovery::Unattended).await?;
         };
-        self.bed.log(format!("drop the command at the stage {stage:?}"));
+        self.bed.log(format!("abort the switchover command at stage {stage:?}"));
         match self.bed.rng().u32(..4) {
             0 => self.kill(target),
             1 => {}
             _ => {
                 sleep(self.up_to(3)).await;
-                self.log("switch over again to", target);
+                self.log("repeat the switchover to", target);
                 self.promote(&self.switchover(target)).await;
             }
         }

@@ -116,8 +116,8 @@ impl Measured {
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         match done {
             Ok(Kind::Chore) => {}
-            Ok(Kind::Read) => self.reads.record(took).expect("it grows with what it records"),
-            Ok(Kind::Write) => self.writes.record(took).expect("it grows with what it records"),
+            Ok(Kind::Read) => self.reads.record(took).expect("the histogram resizes itself"),
+            Ok(Kind::Write) => self.writes.record(took).expect("the histogram resizes itself"),
             Err(error) => {
                 self.errors += 1;
                 self.first_error.get_or_insert(error);
@@ -128,7 +128,7 @@ impl Measured {
 
 /// An empty latency histogram, with three significant digits.
 pub fn times() -> Histogram<u64> {
-    Histogram::new(3).expect("three digits are a legal precision")
+    Histogram::new(3).expect("three digits are a valid precision")
 }
 
 /// Runs the workers according to `schedule`.

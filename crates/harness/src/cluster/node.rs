@@ -37,7 +37,7 @@ const LOG_LINES_SHOWN: usize = 60;
 pub fn rdma_addresses() -> Option<(String, String)> {
     let all = std::env::var("RDMA_ADDRESSES").ok()?;
     let (rw, ros) = all.split_once(',').expect("RDMA_ADDRESSES has two addresses, or more");
-    Some((rw.into(), ros.split(',').next().expect("a first part").into()))
+    Some((rw.into(), ros.split(',').next().expect("split yields an item").into()))
 }
 
 /// One node's process, running or not.
@@ -413,8 +413,8 @@ impl Node {
     /// Makes the RW step down, while a client that reads no responses keeps it in its role for the shutdown grace
     /// period of one second. The returned task ends when that client is disconnected.
     pub async fn stands_down_slowly(&self) -> JoinHandle<()> {
-        let mut deaf = TcpStream::connect(&self.address).await.expect("it serves");
-        deaf.write_all(&opening(CLIENT)).await.expect("it serves");
+        let mut deaf = TcpStream::connect(&self.address).await.expect("the node serves");
+        deaf.write_all(&opening(CLIENT)).await.expect("the node serves");
         let mut asks = BytesMut::new();
         for id in 0..1000 {
             RequestFrame { id, deadline_ms: 0, request: Request::Status }.encode(&mut asks);
@@ -422,8 +422,9 @@ impl Node {
         // More answers than any socket holds, and more to refuse.
         let asks = tokio::spawn(async move { while deaf.write_all(&asks).await.is_ok() {} });
         let pledge = Pledge { epoch: Epoch::new(self.status().await.epoch.get() + 1), ..Pledge::default() };
-        let teller = headwater_client::Connection::open(&self.address, PATIENCE).await.expect("it serves");
-        teller.order(&Order::StandDown(pledge), PATIENCE).await.expect("it obeys");
+        let teller =
+            headwater_client::Connection::open(&self.address, PATIENCE).await.expect("the node serves");
+        teller.order(&Order::StandDown(pledge), PATIENCE).await.expect("the RW steps down");
         asks
     }
 

@@ -3,7 +3,11 @@
 //!
 //! The workload settles every unknown outcome, so each commit that took effect has a known LSN. That fixes the order
 //! of all writes, and the checker needs no search. It replays the commits on a model, and compares every response
-//! with the model's state.
+//! with the model's state. The model shares no code with the nodes. [`Rule`] lists the requirements, and the
+//! unit tests have incorrect histories, each of which must violate exactly its rule.
+//!
+//! Not checked: commits of more than about 20 operations, the PostgreSQL endpoint, and failovers that lose
+//! `local` commits.
 
 mod appends;
 mod check;
@@ -39,17 +43,21 @@ pub(crate) const APPENDED: &str = "atomic-load/appends";
 #[non_exhaustive]
 pub enum Rule {
     /// A commit takes effect only if its conditions hold and its operations fit, and reports their effects.
+    /// No stale write to a deleted shard takes effect.
     Commit,
-    /// A commit fails only for the reason that it reports. The quota refuses only commits that add entries.
+    /// A commit fails only for the reason that it reports: a conflict names the first failing condition and
+    /// its shard's head. The quota refuses only commits that add entries.
     Refusal,
-    /// A read returns the state after exactly the commits up to its LSN: all of each, and nothing else.
+    /// `heads`, `list`, `head`, `scan` and `tail` return the state after exactly the commits up to their LSN:
+    /// all of each, and nothing of a refused commit.
     Snapshot,
-    /// A strong read sees every commit that any client had seen before. A weaker read sees those that it must follow.
+    /// A strong read on any node sees all of each commit that any client had seen a part of. An `eventual`
+    /// read sees those that earlier reads on its connection saw.
     Stale,
     /// A commit has its own LSN, above every LSN that any client had seen before.
     Order,
-    /// A prefix watch delivers each entry once and in order, skips only removed ones, and reports a position as
-    /// complete only with all of each commit up to it.
+    /// A prefix watch delivers each entry once and in order, also across resumptions. It skips only removed
+    /// entries, and reports them. It reports a position as complete only with all of each commit up to it.
     Watch,
     /// An idempotent append adds exactly one entry, however often it is sent.
     Once,

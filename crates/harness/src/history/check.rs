@@ -53,16 +53,17 @@ impl Rule {
     /// The rule as a sentence, for reports.
     pub fn text(self) -> &'static str {
         match self {
-            Rule::Stale => "an answer is no older than what was known, to anybody, before it was asked for",
-            Rule::Unwritten => "nothing is seen before somebody has asked for it",
-            Rule::TwoWriters => "a seqno is given to one write",
-            Rule::Bytes => "an entry has the bytes that were written",
-            Rule::Interval => "entries of a scan follow one another, from no earlier than was asked",
-            Rule::Answer => "an answer agrees with its own question",
-            Rule::RemovedTwice => "an entry is removed once",
-            Rule::NoOrder => "all calls can be put in one order that agrees with the clock",
+            Rule::Stale => "a response is no older than any response that preceded its request",
+            Rule::Unwritten => "no call observes a write that was not yet sent, or that was rejected",
+            Rule::TwoWriters => "each seqno is assigned to one write",
+            Rule::Bytes => "an entry has the data that was written",
+            Rule::Interval => "a scan returns consecutive entries, and none before its requested start",
+            Rule::Answer => "a response is consistent with its request",
+            Rule::RemovedTwice => "an entry is removed at most once",
+            Rule::NoOrder => "all calls have a total order that is consistent with real time",
             Rule::Lsn => {
-                "positions in the log grow with the seqnos, and a read shows what is up to its own, as far as was asked"
+                "LSNs are unique and increase with seqnos, and a read reflects exactly the writes up to its \
+                 LSN, which is at least the requested one"
             }
         }
     }

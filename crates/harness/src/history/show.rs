@@ -34,7 +34,7 @@ impl Event {
                 format!("begin at {seqno} with {}", bytes(data))
             }
             What::Append { expected, data, .. } => {
-                format!("append after {} of {}", head(*expected), bytes(data))
+                format!("append {}, expecting head {}", bytes(data), head(*expected))
             }
             What::Truncate { cut, .. } => format!("truncate below {cut}"),
             What::Read { asked, sees: Sees::Head(_), .. } => format!("{asked} head"),
@@ -59,7 +59,7 @@ impl Event {
                 format!("{removed} removed")
             }
             What::Truncate { outcome: Outcome::Answered(Cut::AboveHead(found)), .. } => {
-                format!("above the head, which is {}", head(*found))
+                format!("cut above the head, which is {}", head(*found))
             }
             What::Read { sees: Sees::Head(entry), lsn, .. } => {
                 format!("{}, at LSN {lsn}", entry.as_ref().map_or("none".into(), shown))

@@ -1,4 +1,4 @@
-//! Histories that are right, and wrong in every way that there is a rule for.
+//! Correct histories, and violations of every rule.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn entry(number: u64) -> Entry {
 /// What happened from one second to another.
 fn event(began: u64, ended: u64, what: What) -> Event {
     let (began, ended) = (Duration::from_secs(began), Duration::from_secs(ended));
-    Event { who: "1 of test".into(), began, ended, shard: shard(), what }
+    Event { who: "1 (test)".into(), began, ended, shard: shard(), what }
 }
 
 fn expected_for(number: u64) -> Option<Seqno> {
@@ -318,7 +318,7 @@ fn a_case_is_the_few_calls_that_show_a_violation() {
     };
     let (rule, calls, text) = case(vec![read_head(300, 301, Some(25))]);
     assert_eq!((rule, calls.len()), (Rule::Stale, 2), "{text}");
-    assert!(text.contains("client 1 of test: strong head: 25 \"v25\""), "{text}");
+    assert!(text.contains("client 1 (test): strong head: 25 \"v25\""), "{text}");
     // The write is not shown: it is what was not asked for yet.
     let (rule, calls, text) = case(vec![read_head(300, 301, Some(35))]);
     assert_eq!((rule, calls), (Rule::Unwritten, vec![(300, "strong head".into())]), "{text}");

@@ -1,5 +1,8 @@
 //! Clients that use atomic commits, deletion, multi-shard reads, prefix watches and idempotent appends.
 //!
+//! Two writers send commits with conditions, appends, truncates, deletions and recreations over six shards,
+//! and stale writes to deleted shards. A writer resends a commit until its outcome is definite.
+//!
 //! [`History::check_atomic`](crate::history::History::check_atomic) checks their calls. A history can hold one such
 //! workload. The cluster must be available during [`Load::stop`], where the clients settle their last writes.
 
@@ -77,12 +80,11 @@ impl Load {
         let (writer_runs, writers_run) = mpsc::channel::<()>(1);
         // The checker expects the watch to start before the first commit.
         let watcher =
-            Watcher::start(self.context("a watcher", &mut rng), client(nodes, ReadFrom::Replicas).await)
-                .await;
+            Watcher::start(self.context("watcher", &mut rng), client(nodes, ReadFrom::Replicas).await).await;
         self.clients.spawn(watcher.run(writers_run));
         for number in 0..WRITERS {
             let writer =
-                Writer::new(self.context("a writer", &mut rng), client(nodes, ReadFrom::Rw).await, number);
+                Writer::new(self.context("writer", &mut rng), client(nodes, ReadFrom::Rw).await, number);
             let runs = writer_runs.clone();
             self.clients.spawn(async move {
                 writer.run(pace).await;
@@ -90,8 +92,7 @@ impl Load {
             });
         }
         for number in 0..APPENDERS {
-            let (context, client) =
-                (self.context("an appender", &mut rng), client(nodes, ReadFrom::Rw).await);
+            let (context, client) = (self.context("appender", &mut rng), client(nodes, ReadFrom::Rw).await);
             self.clients.spawn(appender::run(context, client, number, 4 * pace));
         }
         for reads in [Reads::SingleShard, Reads::MultiShard, Reads::Eventual] {
@@ -107,12 +108,12 @@ impl Load {
 
     /// Adds a client that repeatedly fills the memory quota and frees it again. The nodes must have a small quota.
     pub async fn quota_filler(&mut self, nodes: &[&Node], seed: u64) {
-        let context = self.context("the quota filler", &mut Rng::with_seed(seed));
+        let context = self.context("quota filler", &mut Rng::with_seed(seed));
         self.clients.spawn(ballast::run(context, client(nodes, ReadFrom::Rw).await));
     }
 
     fn add_atomic_reader(&mut self, nodes: &[&Node], reads: Reads, rng: &mut Rng) {
-        let reader = Reader::new(self.context("a reader", rng), nodes, reads);
+        let reader = Reader::new(self.context("reader", rng), nodes, reads);
         self.clients.spawn(reader.run(ReadPace::new(self.pace, self.outage_slowdown, self.progress.clone())));
     }
 

@@ -1,4 +1,4 @@
-//! Histories as long as those of real runs: a simulated run of many clients, which is right, and one answer changed.
+//! Histories as long as those of real runs: a correct simulated one, and the same with one response changed.
 
 use super::*;
 
@@ -39,7 +39,7 @@ fn run(calls: u64, shards: usize, crowd: u64) -> Vec<Event> {
         let (at, log) = (call + CONCURRENT, &mut logs[call as usize % shards]);
         let began = Duration::from_micros(at - rng.u64(1..CONCURRENT));
         let ended = Duration::from_micros(at + rng.u64(1..CONCURRENT));
-        let who: Arc<str> = "1 of test".into();
+        let who: Arc<str> = "1 (test)".into();
         lsn += 10;
         let mut push =
             |what| events.push(Event { who: who.clone(), began, ended, shard: log.name.clone(), what });

@@ -1,7 +1,7 @@
-//! The checker against one that knows nothing of logs but what each operation does, and tries every order: stateright's.
+//! Compares the checker with `stateright`'s, which knows only each operation's effect and tries every order.
 //!
-//! Both judge small histories of one shard, from a simulated run and damaged ones. They must agree, with nothing excepted but what the other one
-//! knows nothing of: LSNs, weak reads, and shards that begin beyond 0.
+//! Both check small histories of one shard, valid and corrupted, and must agree. The histories omit what the
+//! `stateright` model lacks: LSNs, weak reads, and shards that begin above seqno 0.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
