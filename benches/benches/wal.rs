@@ -78,7 +78,7 @@ fn receive(c: &mut Criterion) {
         group.bench_function(BenchmarkId::new("data", data_bytes), |b| {
             b.iter(|| {
                 loop {
-                    if let Some(received) = records.next(wal.appended()).expect("they are whole") {
+                    if let Some(received) = records.next(wal.appended()).expect("the records are valid") {
                         break received;
                     }
                     records = receiver(memory.clone(), &wal);
@@ -106,7 +106,7 @@ fn batches(c: &mut Criterion, name: &str) {
     for records in [1, 64] {
         let (_dir, wal, mut appender) = new_log(ring_memory());
         let (flushed, heard) = mpsc::channel();
-        let on_flushed = move |lsn| flushed.send(lsn).expect("it is waited for");
+        let on_flushed = move |lsn| flushed.send(lsn).expect("the receiver exists");
         let flusher = spawn_flusher(wal, || {}, on_flushed, |error| panic!("{error}")).expect("a thread");
         group.throughput(Throughput::Elements(records));
         group.bench_function(BenchmarkId::new("records", records), |b| {

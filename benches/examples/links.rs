@@ -65,7 +65,7 @@ fn by_tcp(near: IpAddr, far: IpAddr) -> Result<(Party, Party), Failed> {
     let ((near_log, near_exports), (far_log, far_exports)) = (exports()?, exports()?);
     let other = thread::spawn(move || tcp::link(far_out, far_agent, far_exports, PATIENCE));
     let near = tcp::link(near_out, near_agent, near_exports, PATIENCE)?;
-    let far = other.join().map_err(|_| "the other side panicked")??;
+    let far = other.join().map_err(|_| "the peer's thread panicked")??;
     Ok((Party { link: near, log: near_log }, Party { link: far, log: far_log }))
 }
 
@@ -80,7 +80,7 @@ fn by_verbs(near: IpAddr, far: IpAddr) -> Result<(Party, Party), Failed> {
     });
     let side = Side::Connecting(route, [0; TOKEN_BYTES]);
     let near = verbs::link(side, near_stream, near_exports, PATIENCE)?;
-    let far = other.join().map_err(|_| "the other side panicked")??;
+    let far = other.join().map_err(|_| "the peer's thread panicked")??;
     Ok((Party { link: near, log: near_log }, Party { link: far, log: far_log }))
 }
 
@@ -111,7 +111,7 @@ fn write_us(near: &Party, far: &Party) -> Result<f64, Failed> {
             await_word(&near.log, last, round);
             times.push(started.elapsed() / 2);
         }
-        echo.join().map_err(|_| "the echo panicked")??;
+        echo.join().map_err(|_| "the echo thread panicked")??;
         Ok(median_us(times.split_off(WARM_UP)))
     })
 }

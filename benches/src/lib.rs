@@ -1,8 +1,27 @@
-//! Shared code of the benchmarks. Each microbenchmark measures one component; `headwater bench` measures a running
-//! cluster.
+//! Shared code of the benchmarks.
 //!
-//! Run them with `cargo bench -p benches`. A word after `--` selects those whose name contains it. Logs are written
-//! under `TMPDIR`; point it at the disk to measure.
+//! # Microbenchmarks
+//!
+//! `cargo bench -p benches` runs them with criterion. Add `--bench NAME` for one of them, or `-- WORD` for
+//! those whose name contains the word. Logs are written under `TMPDIR`; point it at the disk to measure.
+//!
+//! | `NAME` | Measures |
+//! | --- | --- |
+//! | `frames` | encoding and decoding a request and a scan response |
+//! | `wal` | `checksum`, `prepare` (encode, hash), `append`, `receive` (RO), `flush`, `write` (no flush) |
+//! | `shard_log` | head, scan and apply |
+//! | `timestamp` | updating, reusing and fetching a timestamp, and advancing a position |
+//! | `link` | `fetch`, `post` (a write) and `wake-and-back` (a doorbell round trip), on shm and tcp |
+//!
+//! # Cluster benchmarks
+//!
+//! Run the programs through `scripts/read-latency`, `scripts/peers`, `scripts/ablations`, `scripts/growth`,
+//! `scripts/measure-recovery` and `scripts/measure-rdma`. Each script's header describes its method.
+//! `headwater bench` measures a cluster that is already running.
+//!
+//! Measure release builds. With each result, report the machine and its cores, the disk and its flush latency
+//! (`headwater doctor --data-dir DIR`), each RO's transport, the entry size, the numbers of clients and
+//! connections, and whether the load is closed or open loop.
 
 #[cfg(feature = "peers")]
 pub mod figures;
@@ -39,7 +58,7 @@ pub fn shard(number: usize) -> ShardName {
 
 /// A seqno.
 pub fn seqno(number: u64) -> Seqno {
-    Seqno::new(number).expect("a benchmark does not count so far")
+    Seqno::new(number).expect("the seqno is in range")
 }
 
 /// An append of `data_bytes` bytes.
@@ -52,7 +71,7 @@ pub fn filled(shards: usize, entries: u64, data_bytes: usize) -> ShardLog {
     let log = ShardLog::new();
     for number in 0..entries {
         for n in 0..shards {
-            log.apply(append(shard(n), number, data_bytes), Lsn::new(8)).expect("one past the head");
+            log.apply(append(shard(n), number, data_bytes), Lsn::new(8)).expect("the seqno follows the head");
         }
     }
     log
@@ -107,6 +126,6 @@ pub fn timestamp(lamport: &Near, arrival: Nanos) -> (Lsn, bool) {
     let get = pin!(lamport.get(arrival, || arrival, fetch));
     match get.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok((stamp, reused))) => (stamp.lsn, reused),
-        Poll::Pending => unreachable!("nothing is waited for"),
+        Poll::Pending => unreachable!("the fetch completes immediately"),
     }
 }

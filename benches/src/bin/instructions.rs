@@ -2,6 +2,10 @@
 //! Fails if a count exceeds its baseline in `docs/performance.md` by more than 10 %. With another compiler version than
 //! the baseline's, it only warns.
 //!
+//! Each operation runs under callgrind, with glibc limited to baseline x86-64. Cycle estimates would depend
+//! on the machine. `gungraun` (`iai-callgrind`) would need a version-matched runner and a second copy of the
+//! baselines.
+//!
 //! ```sh
 //! scripts/instructions            # compares with the baseline
 //! scripts/instructions --renew    # rewrites the baseline
@@ -49,18 +53,18 @@ type Prepare = fn() -> Operation;
 
 const OPERATIONS: [(&str, Prepare); 14] = [
     ("request decoded (compare-and-set)", request_decoded),
-    ("record prepared and appended to the ring", record_appended),
-    ("record taken out of the ring (RO)", record_received),
-    ("write stamped", write_stamped),
+    ("record encoded and appended to ring buffer", record_appended),
+    ("record read from ring buffer (RO)", record_received),
+    ("timestamps updated for a write", write_stamped),
     ("append applied", append_applied),
     ("first write of a shard applied", first_write_applied),
     ("truncate applied, one entry", truncate_applied),
-    ("timestamp that another read fetched", timestamp_reused),
+    ("cached timestamp reused", timestamp_reused),
     ("head", head),
     ("scan of 100 entries", scan),
-    ("answer encoded, 1 entry", || answer_encoded(1)),
-    ("answer encoded, 100 entries", || answer_encoded(100)),
-    ("answer decoded, 100 entries (client)", answer_decoded),
+    ("response encoded, 1 entry", || answer_encoded(1)),
+    ("response encoded, 100 entries", || answer_encoded(100)),
+    ("response decoded, 100 entries (client)", answer_decoded),
     ("request encoded (client)", request_encoded),
 ];
 
@@ -76,7 +80,7 @@ fn request_decoded() -> Operation {
     let mut stream = BytesMut::new();
     (0..ALL).for_each(|_| compare_and_set(DATA_BYTES).encode(&mut stream));
     Box::new(move || {
-        let frame = split(&mut stream, FRAME_BYTES_MAX).expect("well-formed").expect("whole");
+        let frame = split(&mut stream, FRAME_BYTES_MAX).expect("well-formed").expect("complete");
         black_box(RequestFrame::decode(frame.kind, frame.id, frame.body).expect("well-formed"));
     })
 }
@@ -93,7 +97,7 @@ fn answer_decoded() -> Operation {
     let mut out = Outgoing::default();
     scanned(100, DATA_BYTES).encode(1, &mut out);
     let mut stream = BytesMut::from(&out.copy_to_bytes(out.remaining())[..]);
-    let frame = split(&mut stream, FRAME_BYTES_MAX).expect("well-formed").expect("whole");
+    let frame = split(&mut stream, FRAME_BYTES_MAX).expect("well-formed").expect("complete");
     Box::new(move || {
         black_box(Response::decode(frame.kind, frame.body.clone()).expect("well-formed"));
     })
@@ -116,7 +120,7 @@ fn record_received() -> Operation {
     }
     let mut records = receiver(memory, &wal);
     Box::new(move || {
-        black_box(records.next_v2(wal.appended()).expect("they are whole").expect("there are enough"));
+        black_box(records.next_v2(wal.appended()).expect("the records are valid").expect("there are enough"));
     })
 }
 
@@ -181,7 +185,7 @@ fn counted(operation: &mut dyn FnMut()) {
 
 /// Instructions of one operation: this program runs again under valgrind, for it alone.
 fn count(name: &str) -> u64 {
-    let program = env::current_exe().expect("a program knows its file");
+    let program = env::current_exe().expect("cannot find this program's path");
     let output = Command::new("valgrind")
         .args([
             "--tool=callgrind",

@@ -82,7 +82,8 @@ pub struct Connection {
     reader: MultiplexedConnection,
 }
 
-/// A shard is a stream. Its ids begin at 1 and only grow, which is all of a compare-and-set that it has without a script.
+/// A shard is a Redis stream. Its ids start at 1 and must increase, which is the closest to a compare-and-set
+/// without a script.
 fn id(number: u64) -> String {
     format!("{}-0", number + 1)
 }

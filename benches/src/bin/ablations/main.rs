@@ -1,6 +1,6 @@
 //! Measures the benefit of each optimization of strong reads on an RO, by disabling it.
 //!
-//! scripts/ablations --quick
+//! Run it with `scripts/ablations`, whose header describes the variants and the columns.
 //!
 //! The contenders alternate within each round. Each has its own cluster, which is idle while the others run. Ratios are
 //! computed only within a round.
@@ -67,6 +67,7 @@ const SIZED: (Workload, Contender) = (HALF_WRITES, CONTENDERS[2]);
 
 /// Measures the benefit of each optimization of strong reads on an RO, by disabling it.
 #[derive(Parser, Debug)]
+#[command(after_help = "The header of scripts/ablations describes the variants and the columns.")]
 struct Args {
     /// Run three rounds of under a second per contender; takes under four minutes
     #[arg(long)]

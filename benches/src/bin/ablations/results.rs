@@ -165,8 +165,8 @@ impl Results {
     pub(crate) fn goals(&self) -> Table {
         let [plain, reuse, levels, ..] = CONTENDERS;
         let goals = [
-            ("reads/s with shared fetches / plain, other shards written", reuse),
-            ("reads/s with the levels, too / plain, other shards written", levels),
+            ("reads/s: + shared fetches / read-wait, other shards written", reuse),
+            ("reads/s: + shards, pages / read-wait, other shards written", levels),
         ];
         let judge = |(goal, contender)| {
             Some(Judged::new(goal, Aim::AtLeast(2.0), self.gain(OTHERS_WRITTEN, contender, plain)?))

@@ -1,6 +1,6 @@
 //! Measures local clusters: behaviour under overload, log shipping throughput, batches, scaling, and network traffic.
 //!
-//! scripts/growth --quick
+//! Run it with `scripts/growth`, whose header describes each part.
 //!
 //! Each measurement starts a new cluster, with default settings unless it needs others.
 
@@ -27,6 +27,7 @@ type Failure = String;
 
 /// Measures overload, log shipping, batches, scaling and network traffic on local clusters, and prints Markdown tables.
 #[derive(Parser, Debug)]
+#[command(after_help = "The header of scripts/growth describes each part.")]
 struct Args {
     /// Use fewer points and shorter runs; takes at most six minutes
     #[arg(long)]

@@ -94,7 +94,7 @@ fn all(quick: bool) -> Vec<Series> {
         },
         Series {
             name: "entries",
-            grows: "entry",
+            grows: "entry size",
             points: sizes(entries, &|entry_bytes| {
                 let shards = (FILLED_BYTES_MAX / entry_bytes).clamp(MIDDLE.clients, MIDDLE.shards);
                 Point { entry_bytes, shards, ..MIDDLE }

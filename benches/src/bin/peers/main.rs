@@ -1,6 +1,6 @@
 //! Compares Headwater with PostgreSQL, etcd and Redis, as packaged, all on this machine.
 //!
-//! cargo build --release --bins && cargo run --release -p benches --bin peers -- --quick
+//! Run it with `scripts/peers`, whose header describes the workloads.
 //!
 //! The systems alternate within each round, so background load affects all of them. Each run starts its system afresh.
 //! Ratios are computed only within a round.
@@ -26,6 +26,7 @@ use crate::contest::Contest;
 
 /// Compares Headwater with PostgreSQL, etcd and Redis on this machine, and reports which goals are met.
 #[derive(Parser, Debug)]
+#[command(after_help = "The header of scripts/peers describes the workloads.")]
 struct Args {
     /// Run three rounds of two seconds, with fewer systems; takes about five minutes
     #[arg(long)]
@@ -42,7 +43,7 @@ struct Args {
     /// Directory with the rw-node and ro-node to measure [default: this program's directory]
     #[arg(long, value_name = "DIR", value_parser = programs)]
     programs: Option<PathBuf>,
-    /// Directory with the rw-node and ro-node of another build, to compare the mix and read latency with.
+    /// Directory with the rw-node and ro-node of another build, to compare `mix` and read latency with.
     /// `scripts/peers --baseline 0.1.0` builds that release
     #[arg(long, value_name = "DIR", value_parser = programs)]
     baseline: Option<PathBuf>,
