@@ -1,4 +1,4 @@
-//! A browser without a window, which looks at a node's page as people do: Debian's `chromium`, told what to do through its DevTools protocol.
+//! A headless browser for testing the status page: Debian's `chromium`, driven over the DevTools protocol.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::cluster::eventually;
 
-/// The browser with one page open. Dropped, it is gone.
+/// A browser with one page open. It exits when dropped.
 pub struct Browser {
     process: Child,
     requests: ChildStdin,
@@ -25,7 +25,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it and opens that page.
+    /// Starts the browser and opens `url`.
     pub fn open(url: &str) -> Browser {
         let profile = tempfile::tempdir().expect("a temporary directory can be made");
         // It takes requests on 3 and answers on 4.
@@ -54,7 +54,7 @@ impl Browser {
         browser
     }
 
-    /// Makes the page so large, as on a device of that size, and dark or light.
+    /// Sets the viewport size and the color scheme.
     pub fn show(&mut self, width: u32, height: u32, dark: bool) {
         let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600 });
         self.call("Emulation.setDeviceMetricsOverride", size);
@@ -66,7 +66,7 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
     }
 
-    /// What that expression gives in the page.
+    /// Evaluates a JavaScript expression in the page.
     pub fn eval(&mut self, expression: &str) -> Value {
         let asked = json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
         let mut answer = self.call("Runtime.evaluate", asked);
@@ -79,7 +79,7 @@ impl Browser {
         eventually(condition, async || (self.eval(condition) == Value::Bool(true)).then_some(())).await;
     }
 
-    /// Takes a picture of the whole page.
+    /// Saves a screenshot of the whole page.
     pub fn picture(&mut self, file: &Path) {
         let height = self.eval("Math.ceil(document.documentElement.getBoundingClientRect().height)");
         let width = self.eval("innerWidth");
@@ -90,7 +90,7 @@ impl Browser {
         fs::write(file, data).expect("a file can be written");
     }
 
-    /// What the browser complained of so far.
+    /// The script errors and content security policy violations so far.
     pub fn complaints(&self) -> &[String] {
         &self.complaints
     }
@@ -106,7 +106,7 @@ impl Browser {
         loop {
             let mut bytes = Vec::new();
             self.answers.read_until(0, &mut bytes).expect("chromium answers");
-            assert!(bytes.pop().is_some(), "chromium is missing, or has ended");
+            assert!(bytes.pop().is_some(), "chromium is missing or has exited");
             let mut answer: Value = serde_json::from_slice(&bytes).expect("chromium speaks JSON");
             match answer["method"].as_str() {
                 Some("Runtime.exceptionThrown" | "Log.entryAdded") => {

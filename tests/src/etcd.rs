@@ -1,4 +1,4 @@
-//! etcd as a process: started, killed, paused, started again with its data or without.
+//! A private etcd process that tests can kill, pause and restart, with or without its data.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,8 @@ use crate::cluster::{eventually, free_port};
 /// How long a question of the test's own may take, before it is asked again.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// One etcd member. Its address stays the same; dropped, it is killed, and while a test fails, the end of its log is shown.
+/// One etcd member, at a fixed address. It is killed when dropped, and prints the end of its log if the test
+/// is failing.
 pub struct Etcd {
     dir: TempDir,
     client: String,
@@ -82,12 +83,12 @@ impl Etcd {
         }
     }
 
-    /// Where it serves clients.
+    /// Its client endpoint.
     pub fn endpoint(&self) -> &str {
         &self.client
     }
 
-    /// Starts it again, with the data that it has, and waits until it serves.
+    /// Restarts it with its data, and waits until it serves.
     pub async fn restart(&mut self) {
         self.spawn();
         self.ready().await;
@@ -114,7 +115,7 @@ impl Etcd {
         let process = self.process.as_mut().expect("etcd was started");
         eventually("etcd serves", || {
             let ended = process.try_wait().expect("it is a child");
-            assert!(ended.is_none(), "etcd ended instead of serving: {ended:?}");
+            assert!(ended.is_none(), "etcd exited during startup: {ended:?}");
             let mut client = client.clone();
             async move {
                 match tokio::time::timeout(ANSWER, client.get("/", None)).await.ok()? {
@@ -134,7 +135,7 @@ impl Etcd {
         }
     }
 
-    /// Kills it and takes all its data.
+    /// Kills it and deletes its data.
     pub fn lose_everything(&mut self) {
         self.kill();
         fs::remove_dir_all(self.dir.path().join("data")).expect("the data can be removed");
@@ -146,17 +147,17 @@ impl Etcd {
         kill_process(pid, signal).expect("a child can be signalled");
     }
 
-    /// Stops it at whatever instruction it is at.
+    /// Pauses the process.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the process.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// The test's own way to it.
+    /// Opens a client connection.
     pub async fn connect(&self) -> Client {
         Client::connect([self.endpoint()], None).await.expect("the address is well-formed")
     }
@@ -185,7 +186,7 @@ impl Etcd {
         client.auth_enable().await.map(drop)
     }
 
-    /// How many watch.
+    /// The number of watchers.
     pub async fn watchers(&self) -> u64 {
         let mut stream = TcpStream::connect(self.endpoint()).await.expect("etcd accepts connections");
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.expect("etcd takes a request");

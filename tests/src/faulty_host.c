@@ -1,5 +1,5 @@
-// Loaded into a node before all else (LD_PRELOAD): a host whose time of day jumps, and whose disk hangs or fails.
-// `faulty_host.rs` writes the words of the file that `FAULTS` names.
+// Preloaded into a node (LD_PRELOAD) to make its wall clock jump, and its disk hang or fail.
+// `faulty_host.rs` controls it through the file that `FAULTS` names.
 
 #define _GNU_SOURCE
 #include <errno.h>

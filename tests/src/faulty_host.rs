@@ -1,4 +1,4 @@
-//! A host that fails one node: its time of day jumps, its disk hangs or fails.
+//! Injects host faults into one node: its wall clock jumps, and its disk hangs or fails.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,13 +7,13 @@ use std::process::Command;
 
 use crate::cluster::Node;
 
-/// What befalls the node, for as long as the file is there. The words are those of `faulty_host.c`.
+/// Controls a node's injected faults, through a file that `faulty_host.c` reads.
 pub struct FaultyHost(File);
 
 impl FaultyHost {
-    /// Nothing yet; from its next start on the node is on this host. Files for that go into `dir`.
+    /// Enables fault injection from the node's next start, with no fault active. Writes its files to `dir`.
     ///
-    /// Panics where there is no C compiler: who builds these tests has one, as it links them.
+    /// Panics if there is no C compiler.
     pub fn of(node: &mut Node, dir: &Path) -> FaultyHost {
         let path = |extension| dir.join(format!("{}.{extension}", node.name()));
         let (source, library, words) = (path("c"), path("so"), path("faults"));
@@ -30,18 +30,18 @@ impl FaultyHost {
         self.0.write_all_at(&value.to_le_bytes(), 8 * word).expect("the file can be written");
     }
 
-    /// Has its time of day be off by so much; the clocks that only go on do so. Who asks the kernel past the C library is told the truth: nodes
-    /// do that for the latter only.
+    /// Offsets the node's wall clock. Monotonic clocks are unaffected, as are reads that bypass the C
+    /// library. Nodes bypass it only for monotonic clocks.
     pub fn set_clock_off_by(&self, seconds: i64) {
         self.set(0, seconds);
     }
 
-    /// Has its disk take nothing, or go on with all that it was given meanwhile.
+    /// Makes the disk hang, or lets the blocked calls proceed.
     pub fn set_disk_hangs(&self, hangs: bool) {
         self.set(1, hangs.into());
     }
 
-    /// Has the next flush fail; those after it succeed.
+    /// Makes the next flush fail. Later ones succeed.
     pub fn fail_one_flush(&self) {
         self.set(2, 1);
     }

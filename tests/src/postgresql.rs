@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::cluster::{eventually, free_port};
 
-/// One server. Dropped, it is killed; while a test fails, the end of its log is shown.
+/// One server. It is killed when dropped, and prints the end of its log if the test is failing.
 pub struct PostgreSql {
     dir: TempDir,
     address: String,
@@ -20,12 +20,12 @@ pub struct PostgreSql {
 }
 
 impl PostgreSql {
-    /// Starts one with nothing in it, which flushes nothing, and waits until it serves.
+    /// Starts an empty server with `fsync` off, and waits until it serves.
     pub async fn start() -> PostgreSql {
         PostgreSql::new(&std::env::temp_dir(), &["-F"]).await
     }
 
-    /// The same, below that folder, which flushes as it does when nobody sets anything.
+    /// Like [`PostgreSql::start`], but with default durability and its data under `parent`.
     pub async fn durable(parent: &Path) -> PostgreSql {
         PostgreSql::new(parent, &[]).await
     }
@@ -74,7 +74,7 @@ impl PostgreSql {
         server
     }
 
-    /// Where it serves.
+    /// Its `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -1,6 +1,6 @@
 //! A client program written against release 42e1fe9. It must compile and run against every later version.
 //!
-//! If a change breaks this program, fix the change. See `docs/compatibility.md`.
+//! If a change breaks this program, fix the change. See `tests/compat/tests/release/main.rs`.
 
 mod api;
 mod load;

@@ -1,4 +1,4 @@
-//! An RO that attaches to an RW that says anything.
+//! An RO that attaches to an RW that sends arbitrary bytes.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};

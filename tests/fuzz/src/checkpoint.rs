@@ -1,4 +1,4 @@
-//! Checkpoints that are not what they were, and recovery from them.
+//! Corrupt checkpoints, and recovery from them.
 
 use headwater_wal::{checkpoint, turn_flushing_off};
 
@@ -24,10 +24,10 @@ pub(crate) fn run(input: &[u8]) {
     let inspected = checkpoint::inspect(&path);
     let Ok((log, found)) = dir.load_checkpoint() else { return };
     let Some((about, _)) = found else {
-        assert!(sealed || files[2] != FILES[2], "a sound checkpoint is refused: {inspected:?}");
+        assert!(sealed || files[2] != FILES[2], "a valid checkpoint is refused: {inspected:?}");
         return;
     };
-    assert!(sealed || files[2] == FILES[2], "a damaged checkpoint is taken");
+    assert!(sealed || files[2] == FILES[2], "a corrupt checkpoint is accepted");
     assert!(log.entries() >= log.len() as u64);
     if let Some(recovered) = recover(&dir, Some(&about)) {
         assert!(about.from.lsn <= recovered.applied.lsn && recovered.applied.lsn <= recovered.end.lsn);

@@ -1,4 +1,4 @@
-//! What an input does to bytes that were written by Headwater.
+//! Interprets an input as edits to files that Headwater wrote.
 
 /// Carries out the changes that `edits` stands for. Each names a file, a place in it and a length, and may be followed by bytes of its own.
 pub(crate) fn edit(files: &mut [Vec<u8>], mut edits: &[u8]) {

@@ -1,4 +1,4 @@
-//! A client's connection: what a node reads from it, and what the client does.
+//! The frames of a client connection, as the node and the client decode them.
 
 use std::fmt::Debug;
 

@@ -1,9 +1,28 @@
-//! Bytes from elsewhere, given to whatever in Headwater reads some.
+//! Fuzz targets for the code that parses external input.
 //!
-//! A [`Target`] is a plain function of bytes. `scripts/fuzz` has libFuzzer look for inputs that break one. `cargo test` replays what is kept
-//! in `corpus/`, every input that ever broke one among it, and thousands of changed copies.
+//! No input may cause a panic, or an allocation out of proportion to its size. A corrupt log or checkpoint
+//! must never yield data that was not written.
 //!
-//! No input may cause a panic, take more memory than its bytes account for, or have anything read from a damaged log or checkpoint that was not written there.
+//! | Target | Input |
+//! | --- | --- |
+//! | `frames` | requests, responses, control commands and status |
+//! | `messages` | the replication handshake |
+//! | `attach` | an arbitrary RW, to which an RO attaches |
+//! | `link` | access to regions over tcp |
+//! | `records` | the shipped log |
+//! | `commits` | commit records of log format 2 |
+//! | `recovery` | segment files |
+//! | `checkpoint` | checkpoint files |
+//! | `tombstones` | checkpoints of format 2 |
+//! | `config` | a configuration file and flags |
+//!
+//! A [`Target`] is a function of bytes. `scripts/fuzz` runs it under libFuzzer. `cargo test` replays
+//! `corpus/`, which includes every input that has failed, and 1,000 seeded mutations per target.
+//! `FUZZ_MUTATIONS` sets that number, and `FUZZ_TARGET` selects one target. `tests/rw.rs` sends mutated RO
+//! and client sessions to a running RW.
+//!
+//! Not covered: `headwater import`, whose round trip has a property test. The decoders of protocol 2 and log
+//! format 2 have been tested with the seeded mutations only, not with libFuzzer.
 
 mod attach;
 mod checkpoint;
@@ -26,9 +45,9 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// Something that reads bytes from elsewhere.
+/// A parser of external input.
 pub struct Target {
-    /// Its name: of its program in `targets/`, and of its folder in `corpus/`.
+    /// The name of its program in `targets/`, and of its directory in `corpus/`.
     pub name: &'static str,
     run: fn(&[u8]),
     /// Bytes that it may take beside what the input accounts for: its buffers.
@@ -44,7 +63,7 @@ impl Target {
         Target { name, run, memory_max, warm: Once::new() }
     }
 
-    /// Panics if the input breaks it.
+    /// Runs the target. Panics if it fails a check or allocates too much.
     pub fn check(&self, input: &[u8]) {
         // What is made once and kept is no input's.
         self.warm.call_once(|| (self.run)(&[]));
@@ -55,7 +74,7 @@ impl Target {
         let allowed = self.memory_max + MEMORY_PER_BYTE * input.len();
         assert!(
             taken <= allowed,
-            "an input of {} bytes took {taken} bytes of memory, not {allowed}",
+            "an input of {} bytes allocated {taken} bytes; the limit is {allowed}",
             input.len()
         );
     }
@@ -79,5 +98,5 @@ pub static TARGETS: [Target; 10] = [
 ///
 /// Panics if there is none.
 pub fn target(name: &str) -> &'static Target {
-    TARGETS.iter().find(|target| target.name == name).expect("a target's name")
+    TARGETS.iter().find(|target| target.name == name).expect("unknown fuzz target")
 }

@@ -1,4 +1,4 @@
-//! A link over tcp whose peer sends anything: its announcement, frames for this side's regions, answers that nobody asked for.
+//! A tcp link whose peer sends arbitrary bytes: its announcement, region accesses and unsolicited responses.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};

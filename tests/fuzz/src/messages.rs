@@ -1,4 +1,4 @@
-//! The conversation by which an RO attaches, from both sides, and what an RO then asks of an RW's welcome that it believes.
+//! The replication handshake on both sides, and an RO's use of a welcome message that it has accepted.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

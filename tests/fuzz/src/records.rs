@@ -1,4 +1,4 @@
-//! Records that arrive: in pieces from a file or an archive, and in the ring of an RO.
+//! Records that arrive in chunks from a file or an archive, and in an RO's ring buffer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,7 +59,7 @@ pub(crate) fn run(input: &[u8]) {
             received.push((next.end, next.chain, next.record));
         }
     }
-    assert_eq!(read, received, "the two do not read the same");
+    assert_eq!(read, received, "the two readers disagree");
     if !sealed {
         let written = LOG.records.iter().map(|(info, record)| (info.end, info.chain, record.clone()));
         assert!(written.take(read.len()).eq(read), "read what was not written");

@@ -1,4 +1,4 @@
-//! Segment files that are not what they were.
+//! Corrupt segment files.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -45,7 +45,7 @@ pub(crate) fn run(input: &[u8]) {
         Wal::reign(dir, identity, recovered.end, &options, ring, 0, RING_BYTES).expect("the log goes on");
         let (again, report) = read(folder.path());
         assert!(again.starts_with(&records) && again.len() == records.len() + 1);
-        assert_eq!(report.expect("the log is sound").torn, None);
+        assert_eq!(report.expect("the log is valid").torn, None);
     }
 }
 

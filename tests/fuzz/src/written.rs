@@ -1,7 +1,7 @@
-//! A log and a checkpoint as Headwater wrote them once, in `written/`: two epochs of a few records each, and the state between them.
+//! The valid log and checkpoint in `written/`: two epochs of a few records each, and the state between them.
 //!
-//! The files are kept without the zeros that end them. `cargo test -p headwater-fuzz -- --ignored` writes them anew, which a new version of the
-//! format asks for; what is in `corpus/` then means something else.
+//! The files are stored without their trailing zeros. After a format change, regenerate them with
+//! `cargo test -p headwater-fuzz -- --ignored`. That changes the meaning of the inputs in `corpus/`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -41,7 +41,7 @@ pub(crate) struct Written {
 pub(crate) static LOG: LazyLock<Written> = LazyLock::new(|| {
     let (folder, _dir) = data_dir(&[FILES[0].to_vec(), FILES[1].to_vec()]);
     let (records, report) = read(folder.path());
-    let report = report.expect("the log is sound");
+    let report = report.expect("the log is valid");
     assert!(report.torn.is_none() && report.history.0.len() == 2 && records.len() == 18, "{report:?}");
     Written { history: report.history, records }
 });
@@ -70,7 +70,7 @@ pub(crate) fn data_dir(files: &[Vec<u8>]) -> (TempDir, DataDir) {
         Ok(())
     };
     write().expect("its files can be written");
-    let dir = DataDir::open(folder.path()).expect("nobody else has it");
+    let dir = DataDir::open(folder.path()).expect("the directory is not locked");
     (folder, dir)
 }
 

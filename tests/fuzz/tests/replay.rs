@@ -1,4 +1,4 @@
-//! Every input that is kept, and thousands of changed copies. One test, as memory is counted for the whole process.
+//! Replays the corpus and seeded mutations of it. This is one test, because memory is counted per process.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! An RW whose ROs and clients say anything: what is kept of both conversations, with other numbers in it and in other orders.
+//! Sends an RW the RO and client sessions of the corpus, with changed numbers and reordered messages.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! Writes what is in `written/`, and shows where it begins and ends.
+//! Regenerates `written/`, and prints where its contents begin and end.
 
 #![allow(clippy::unwrap_used)]
 

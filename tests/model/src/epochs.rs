@@ -1,7 +1,7 @@
 //! Restarts, promotions while the previous RW is paused, and nodes that join or are lost.
 //!
 //! This is a subset of the steps of [`failover`], which executes them: a promotion is one step and asks only ROs, and a
-//! restarted RW reaches as few members as it may. Any node may also be lost for good.
+//! restarted RW reaches as few members as it may. Any node may also be lost permanently.
 
 use clap::{Args, ValueEnum};
 use headwater_failover::promotion::Mode;
@@ -65,7 +65,7 @@ pub enum Mutant {
     JoinerCountsAtOnce,
 }
 
-/// Everything at one moment.
+/// The state of the whole cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct State {
     cluster: failover::State,
@@ -73,34 +73,34 @@ pub struct State {
     lost: Set,
 }
 
-/// What can happen next; nodes by their numbers.
+/// One step. Nodes are given by their index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     /// The RW appends a record.
     Append(usize),
-    /// What it has appended becomes durable.
+    /// The RW flushes its log.
     Flush(usize),
     /// The next record becomes visible on the RW, and is acknowledged.
     Show(usize),
-    /// An RO receives a record, and says so.
+    /// An RO receives a record and reports it.
     Ship(usize),
     /// An RO applies a record.
     Apply(usize),
-    /// An RO turns to an RW.
+    /// An RO attaches to an RW.
     Attach(usize, usize),
-    /// An RO is told of the members.
+    /// An RO receives the member list.
     Tell(usize),
-    /// An RW's process dies. What ROs still read of its memory stays for a while.
+    /// An RW's process dies. ROs can still read its shared memory.
     Crash(usize),
-    /// It starts again, without what it had not flushed.
+    /// The RW restarts, without its unflushed records.
     Restart(usize),
-    /// A node is lost for good.
+    /// A node is lost permanently.
     Lose(usize),
-    /// These ROs, a bit each, are asked for pledges, and the furthest of them is told to reign.
+    /// The ROs in this bit set promise, and the most up-to-date one becomes the candidate.
     Promote(u8),
-    /// It does.
+    /// The candidate becomes the RW.
     Reign(usize),
-    /// An RW hears of its successor, and is an RO from then on.
+    /// An RW learns that it is superseded, and becomes an RO.
     StandDown(usize),
 }
 

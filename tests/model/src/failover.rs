@@ -6,8 +6,28 @@
 //! The abstract log holds every acknowledged write. Every node shows a prefix of it, and a node that may serve a
 //! strong read shows all of it. Any node may take no further steps, which models a pause or a permanent loss.
 //!
-//! Left out:
+//! In every state, no acknowledged write is lost, no strong read is stale, all nodes show one log, and one RW
+//! commits in each epoch. With `local`, a failover may lose only writes that a dead RW had not shipped.
+//! Beyond the limits in `docs/failover.md`, the model checks only that the cluster is bootstrapped once, and
+//! that no RO drops committed records without a promotion.
 //!
+//! The tests check the scenarios below. Most have one write and ship a log in one step (`--batched`). Each
+//! also names events that some execution must reach (`--reaches`).
+//!
+//! | Scenario | Members, awaited ROs |
+//! | --- | --- |
+//! | Restarts and up to two promotions, each reaching any set of nodes | 2, 0; 2, 1; 3, 0; 3, 1; 3, 2; 4, 2 |
+//! | A joining node, with up to two promotions | 3, 1; 4, 1 |
+//! | Two promotions interleaved request by request | 3, 0; 3, 1; 4, 2 |
+//! | The same with a lost message and dying commands, or with a crash of any node | 3, 1 |
+//! | A switchover with lost messages and rollback | 3, 0; 3, 1; 4, 2 |
+//! | The same with recovery by the previous RW | 3, 0; 3, 1 |
+//! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |
+//!
+//! Not covered:
+//!
+//! - The code that executes the decisions, etcd, checkpoints, and changes of the commit mode.
+//! - Two disk accidents in one execution.
 //! - Timestamps and reads that take time; see [`reads`](crate::reads).
 //! - Clocks. [`leases`](crate::leases) shows that earlier leases have expired when a new RW starts to serve.
 //! - ROs that lose received records in a crash, and the removal of members.

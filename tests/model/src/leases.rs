@@ -1,12 +1,12 @@
-//! Who may answer strongly, and until when (E3).
+//! Which nodes may serve strong reads, and until when (E3).
 //!
-//! Where a write waits for k ROs, the RW calls its state the newest for a lease from the last clock of its own that k ROs have given back; and each RO
-//! reads strongly for a lease from the last clock of its own that the RW has given back, less what the RW's right has run already. A promotion
-//! waits for pledges that leave fewer than k, and then for a lease. With `local` a coordination service says when the RW is none any more.
+//! If commits wait for k ROs, the RW's quorum lease runs from the latest of its clock values that k ROs have
+//! echoed. An RO's epoch lease runs from the latest of its clock values that the RW has echoed, minus the
+//! elapsed part of the quorum lease. A promotion collects promises until fewer than k ROs can follow the
+//! previous RW, then waits for one lease. With `local`, the etcd leader lease replaces the quorum lease.
 //!
-//! Clocks of two nodes are never compared, so it does not matter that all of them show the same time here. What counts is how long ago something
-//! was, in ticks, and what is a lease ago is as good as never. A node may be stopped at any moment, also between looking at a clock and writing it into
-//! the other's memory.
+//! Clocks of different nodes are never compared, so the model has one clock. It stores ages in ticks, capped
+//! at one lease. A node may pause at any moment, even between reading its clock and sending the value.
 
 use clap::{Args, ValueEnum};
 use stateright::{Model, Property};
@@ -41,7 +41,7 @@ pub enum Mutant {
     CountedByHearing,
 }
 
-/// Everything at one moment. What is *ago* is in ticks, at most a lease.
+/// The state of the whole system. Ages are in ticks, capped at one lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct State {
     ros: Vec<Ro>,
@@ -82,24 +82,24 @@ struct Report {
     given_back_ago: u8,
 }
 
-/// What can happen next; ROs by their numbers.
+/// One step. A number is the index of an RO.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Time passes.
     Tick,
-    /// The RW looks at its clock, to write it and the RO's to the RO.
+    /// The RW reads its clock, to send it with an echo of the RO's.
     Beat(usize),
-    /// The RO has them.
+    /// The RO receives both values.
     BeatArrives(usize),
-    /// The RO looks at its clock, to write it and the RW's to the RW.
+    /// The RO reads its clock, to send it with an echo of the RW's.
     Report(usize),
-    /// The RW has them.
+    /// The RW receives both values.
     ReportArrives(usize),
-    /// An RO pledges itself: it reports no more, and the RW before reaches its memory no more.
+    /// An RO promises. It stops reporting, and revokes the previous RW's access to its memory.
     Pledge(usize),
-    /// With `local`: the coordination service takes the RW's mandate away.
+    /// With `local`: the RW loses its etcd leader lease.
     Depose,
-    /// The next RW begins to answer.
+    /// The new RW starts to serve.
     Reign,
 }
 

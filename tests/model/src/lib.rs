@@ -1,16 +1,29 @@
-//! Headwater's protocol, small enough that every state of it can be looked at.
+//! Exhaustive model checking of Headwater's protocol, in small configurations.
 //!
-//! Four models, each of what the others leave out. Rules have the numbers of `docs/architecture.md`, beside the steps that keep them.
-//!
-//! | model | what goes on | rules |
+//! | Model | Covers | Rules |
 //! | --- | --- | --- |
-//! | [`reads`] | one reign: writes on their way to an RO, strong reads that share timestamps | W1, W3, W4, S3, R1 to R4 |
-//! | [`failover`], and its subset [`epochs`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4; F1 to F10 of `docs/failover.md` |
-//! | [`leases`] | clocks and pledges: who may answer strongly | E3 |
-//! | [`read_leases`] | strong reads without a fetch | L1 to L12 of `docs/read-leases.md` |
+//! | [`reads`] | one epoch: replication, and strong reads that share timestamps | W1, W3, W4, S3, R1 to R5 |
+//! | [`failover`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4, F1 to F10 |
+//! | [`epochs`] | a subset of the steps of `failover` | a subset of those |
+//! | [`leases`] | clocks and promises: which nodes may serve strong reads | E3 |
+//! | [`read_leases`] | strong reads without a fetch | L1 to L12 |
 //!
-//! Each is held against one abstract log, to which every operation happens at one moment. Each has *mutants*, rules that can be broken one at a time: that
-//! a model finds nothing wrong says something only if it finds what is.
+//! The F rules are in `docs/failover.md`, the L rules in `docs/read-leases.md`, and the others in
+//! `docs/architecture.md`. The modules state what they do not cover.
+//!
+//! The models compare the nodes with one abstract log, in which every operation is atomic. Each model has a
+//! `Mutant` enum of rules that can be broken one at a time. The tests expect a violation from each mutant,
+//! which shows that the model can detect it.
+//!
+//! `cargo test -p headwater-model` checks the scenarios in `tests/states.rs`. The program checks any other,
+//! and `--help` lists each model's options:
+//!
+//! ```sh
+//! cargo run -p headwater-model -- failover --batched --nodes 4 --promotions failover,failover
+//! ```
+//!
+//! The checker is [`stateright`], whose linearizability tester also validates the history checker. A model in
+//! Rust can call the product's code, and changes in the same commit. TLA+ would need separate tools.
 
 pub mod epochs;
 pub mod failover;
@@ -24,18 +37,19 @@ use std::hash::Hash;
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
-/// What came of a check.
+/// The result of a check.
 #[derive(Debug)]
 pub struct Outcome {
-    /// States that were looked at: all there are, if nothing is broken.
+    /// The number of states visited: all reachable ones, unless a property is violated.
     pub states: usize,
-    /// Steps to the furthest of them.
+    /// The number of steps to the deepest state.
     pub depth: usize,
-    /// Properties that do not hold, each with steps that lead to where it does not. With one thread, the first has as few as there can be.
+    /// The violated properties, each with the steps of a counterexample. With one thread, the first
+    /// counterexample is a shortest one.
     pub broken: Vec<(&'static str, Vec<String>)>,
 }
 
-/// Looks at every state, or at as many as it takes to find that something is broken.
+/// Visits every state, or stops when it has found a violation.
 pub fn check<M>(model: M, threads: usize) -> Outcome
 where
     M: Model + Clone + Send + Sync + 'static,

@@ -1,12 +1,13 @@
-//! What clients are promised: shards whose seqnos are one interval, changed by compare-and-set and truncate, read by head and scan.
+//! The abstract log. A shard's seqnos form one interval. Compare-and-set and truncate change it, and head and
+//! scan read it.
 
-/// Shards of a model. Reads are of the first; writes of the other only move the log on.
+/// The number of shards. Reads use the first; writes to the other only advance the log.
 pub const SHARDS: usize = 2;
 
-/// A write as the RW has decided it; its LSN is its place in the log, counted from 1.
+/// A write that the RW has accepted. Its LSN is its position in the log, counted from 1.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Change {
-    /// A compare-and-set that was made.
+    /// A successful compare-and-set.
     Append {
         /// The shard.
         shard: usize,
@@ -22,12 +23,12 @@ pub enum Change {
     },
 }
 
-/// The state that a log leads to: the seqnos that each shard holds, a bit each.
+/// The state that a log produces: each shard's seqnos, as a bit set.
 #[derive(Clone, Copy, Default)]
 pub struct Shards([u8; SHARDS]);
 
 impl Shards {
-    /// After these changes, whatever they are.
+    /// The state after these changes, which need not be valid.
     pub fn after(log: &[Change]) -> Shards {
         let mut shards = Shards::default();
         log.iter().for_each(|change| shards.apply(*change));
@@ -47,8 +48,7 @@ impl Shards {
         (seqnos != 0).then(|| (seqnos.trailing_zeros() as usize, 7 - seqnos.leading_zeros() as usize))
     }
 
-    /// Whether the abstract log, changed by one operation at a time, does all of this: appends to the head and nowhere else, and keeps the head
-    /// when it truncates. That leaves every shard one interval.
+    /// Whether every change is valid: an append follows the head, and a truncate keeps the head.
     pub fn allow(log: &[Change]) -> bool {
         let mut shards = Shards::default();
         log.iter().all(|change| {
@@ -75,17 +75,17 @@ impl Shards {
 pub enum Query {
     /// The largest seqno.
     Head,
-    /// So many seqnos from one on, and whether there are more.
+    /// Up to a limit of consecutive seqnos, and whether more follow.
     Scan {
-        /// The first.
+        /// The first seqno.
         from: usize,
-        /// How many at most.
+        /// The maximum number of entries.
         limit: usize,
     },
 }
 
 impl Query {
-    /// The seqnos in the answer, a bit each, and whether there are more.
+    /// The seqnos in the response, as a bit set, and whether more follow.
     pub fn answer(self, shards: &Shards) -> (u8, bool) {
         let Some((lo, head)) = shards.bounds(0) else { return (0, false) };
         match self {
@@ -98,7 +98,8 @@ impl Query {
         }
     }
 
-    /// The first and the last seqno that the answer can hang on, by the shard's bounds where it is read (R3).
+    /// The first and last seqno that the response depends on, given the shard's bounds on the reading node
+    /// (R3).
     pub fn touches(self, (lo, head): (usize, usize)) -> (usize, usize) {
         match self {
             Query::Head => (head, head + 1),

@@ -5,6 +5,11 @@
 //! indefinitely unless a [`Progress`] mode schedules it. That covers a frozen node, a holder that renews without receiving, and a record
 //! that never commits.
 //!
+//! The tests check for stale reads and stalled writes, with link resets, paused readers, releases, clock
+//! drift and failover. They also expect a stale read from drift beyond the bound.
+//!
+//! Not covered: several holders, page slots, and renewals combined with failover.
+//!
 //! Abstractions:
 //! - The table has one slot, for the shard being read. [`reads`](crate::reads) checks the levels. Checkpoints are not modelled.
 //! - The epoch lease lasts until a successor starts, the latest that E3 allows. [`leases`](crate::leases) checks E3.

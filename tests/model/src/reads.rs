@@ -1,10 +1,11 @@
-//! One reign: does every answer fit one log, whoever gives it?
+//! One epoch: every response of the RW and of an RO must match one abstract log.
 //!
-//! The abstract log is what a reader of the RW sees at each moment: the records that are *visible*. An answer is right if the abstract log would have
-//! given it at some moment between the request and the answer. With that, one RO is enough: what another one answers is held against the same log.
+//! The abstract log holds the records that are visible on the RW. A response is correct if the abstract log
+//! would have returned it at some moment between the request and the response. One RO is therefore enough:
+//! any other is compared with the same log.
 //!
-//! What has no influence is left out: bytes, the flush (nothing is lost here; see [`epochs`](crate::epochs)), and when the RO hears of what is
-//! published, which is only another way for it to apply late.
+//! Not covered: record contents, flushes (nothing is lost here; see [`epochs`](crate::epochs)), and the delay
+//! of the commit LSN, which is equivalent to an RO that applies late.
 
 use clap::{Args, ValueEnum};
 use stateright::{Model, Property};
@@ -78,24 +79,25 @@ pub enum Mutant {
     RangeNotCheckedAgain,
 }
 
-/// The steps of W3, one record after the other. No conclusion is drawn from one stamp about another, so each is a step.
+/// The steps of W3, taken for one record at a time. Each timestamp is updated in a separate step, because a
+/// read infers nothing from one about another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// The pages that it changes are stamped.
     StampPages,
-    /// Its shard is.
+    /// Its shard is stamped.
     StampShard,
-    /// The whole log is.
+    /// The global timestamp is updated.
     StampGlobal,
     /// The RW's readers see it.
     Show,
     /// The RO may apply it.
     Publish,
-    /// Its writer is told.
+    /// The write is acknowledged.
     Answer,
 }
 
-/// Everything at one moment.
+/// The state of the whole system.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct State {
     /// What the RW has appended.
@@ -161,30 +163,30 @@ struct Mismatch {
     after: usize,
 }
 
-/// What can happen next.
+/// One step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     /// A compare-and-set that expects the head of this shard.
     Append(usize),
     /// A truncate of the first shard.
     Truncate(usize),
-    /// A compare-and-set that expects something else.
+    /// A compare-and-set that expects the wrong head.
     Expect,
-    /// That one is answered.
+    /// The RW returns the mismatch.
     AnswerMismatch,
-    /// The next record has the next step of W3.
+    /// The next record takes its next step of W3.
     Carry(Step),
     /// The RO applies a record.
     Apply,
     /// A strong read arrives at the RO.
     Arrive(usize, Query),
-    /// It goes on, as far as it need not wait.
+    /// A read proceeds until it must wait.
     Proceed(usize),
-    /// A timestamp is asked for.
+    /// The RO sends a timestamp fetch.
     Send(usize),
-    /// The RW's word is read, by one-sided read.
+    /// The one-sided read loads the RW's timestamp.
     Sample(usize),
-    /// The value comes in.
+    /// The fetch completes.
     Complete(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Every state of small configurations: with the rules nothing is wrong, and with each rule broken something is.
+//! The checked scenarios. Each must hold with the rules intact, and each mutant must violate a property.
 
 use std::fmt::Debug;
 use std::hash::Hash;

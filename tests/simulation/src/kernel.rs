@@ -1,7 +1,7 @@
-//! A kernel for the simulated world, and the world as who looks on from outside handles it: hosts, processes, disks and links.
+//! The simulated kernel, and the scenario's interface to its hosts, processes, disks and links.
 //!
-//! One thread runs at a time. Whatever a program asks of the kernel comes to `trap`, is carried out by `calls`, and may have its thread wait,
-//! for a time or for what another thread does; `scheduler` then says who goes on, and lets the time pass that nobody uses.
+//! One thread runs at a time. `trap` intercepts a system call, and `calls` executes it. If the thread blocks,
+//! `scheduler` picks the next one, and advances the clock when all are blocked.
 
 mod calls;
 mod clock;
@@ -56,7 +56,7 @@ pub(crate) fn start(host: usize, program: impl FnOnce() + Send + 'static) -> usi
         program();
         outside(|| world().end_process(process, Some(0)));
     };
-    thread::Builder::new().name("main".into()).spawn(runs).expect("a thread can be made");
+    thread::Builder::new().name("main".into()).spawn(runs).expect("cannot spawn a thread");
     process
 }
 

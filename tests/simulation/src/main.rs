@@ -1,4 +1,39 @@
-//! `simulate`: whole clusters in one process, on a simulated kernel, from a seed.
+//! `simulate`: deterministic simulation of whole clusters, in one process and on a simulated kernel.
+//!
+//! ```sh
+//! cargo run --release -p headwater-simulation -- --for 1h    # --help lists the options
+//! ```
+//!
+//! Each seed runs an RW, two ROs and their clients. The nodes run the product's code, including its threads,
+//! futexes and shared memory. The kernel controls scheduling, time and packet delivery. After a power loss,
+//! it keeps a random subset of the unflushed sectors and directory changes. A failing seed prints the command
+//! that replays it exactly, with the nodes' logs.
+//!
+//! # Faults and checks
+//!
+//! The faults are killed and paused processes, power loss on one host or all, partitions, slow, full and
+//! failing disks, wall clock jumps, promotions, switchovers and operator accidents (`--accidents`).
+//!
+//! - The history must be linearizable. Every seed also runs and checks the atomic workload.
+//! - After recovery, all nodes must have the same state, with every acknowledged write.
+//! - Odd seeds use read leases. At the default duration, and if commits do not need every RO, a failed holder
+//!   must pause writes once, for at most 200 ms of virtual time.
+//! - Multiples of 7 set a small memory quota, which one client keeps filling and freeing.
+//!
+//! The checks do not excuse the limit of F11 in `docs/failover.md`, so a seed may report that loss. The
+//! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
+//! data.
+//!
+//! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, etcd, clock
+//! drift, and power loss on an RO that holds the only other copy of a `received` or `applied` commit.
+//!
+//! # Why a simulated kernel
+//!
+//! Nodes use threads, futexes, shared memory and files as well as tokio, and all of these end in system
+//! calls. With those trapped, nodes run unmodified. This needs x86-64 Linux, and costs a trap per call.
+//! `turmoil` covers only tokio's network on one thread. `madsim` misses direct system calls (`rustix`).
+//! `shuttle` would mean replacing every lock and thread. Traits for time, disk and network would spread
+//! throughout the code.
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod kernel;

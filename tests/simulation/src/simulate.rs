@@ -1,7 +1,4 @@
-//! Whole clusters in one process, on a simulated kernel, from a seed.
-//!
-//! Nodes and clients are what users run; below them is not Linux but this crate, which decides who runs, what time it is, when a packet
-//! arrives and what a disk still holds after a loss of power. All of that is drawn from a seed, so that a seed that failed fails again.
+//! The command line, and the setup of one seed's process.
 
 mod campaign;
 mod scenario;
@@ -52,7 +49,7 @@ struct Args {
 /// How many faults a seed injects.
 #[derive(clap::Args, Clone, Copy, Debug)]
 struct Plan {
-    /// Turns per seed; each injects up to three overlapping faults
+    /// Rounds of faults per seed; each injects up to three overlapping faults
     #[arg(long, default_value_t = 8)]
     turns: u32,
     /// Operator accidents per seed: rolled-back, cloned or wiped disks, concurrent or interrupted promotions
@@ -92,11 +89,11 @@ pub(crate) fn main() -> ExitCode {
     }
     let trace = args.trace.map(|path| File::create(path).expect("cannot create the --trace file"));
     kernel::begin(seed, trace);
-    std::env::set_current_dir(dir.path()).expect("the folder is there");
-    std::fs::create_dir("disks").expect("a folder can be made");
+    std::env::set_current_dir(dir.path()).expect("cannot enter the directory");
+    std::fs::create_dir("disks").expect("cannot create a directory");
     kernel::set_disks(Path::new("disks"));
     (1..=scenario::NODES_MAX)
-        .for_each(|host| std::fs::create_dir(kernel::disk(host)).expect("a folder can be made"));
+        .for_each(|host| std::fs::create_dir(kernel::disk(host)).expect("cannot create a directory"));
     // What this thread drew by chance so far was drawn from outside.
     let lives = std::thread::spawn(move || live(seed, args.plan));
     let outcome = lives.join().expect("the scenario does not panic");
@@ -111,7 +108,7 @@ fn live(seed: u64, plan: Plan) -> scenario::Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // One listener for signals serves all runtimes of a process: it must not be a node's that ends.
     let listened = runtime.block_on(async { terminated().map(drop) });
-    listened.expect("signals can be listened to");
+    listened.expect("cannot install signal handlers");
     let mut outcome = runtime.block_on(scenario::run(seed, plan));
     let (digest, calls) = kernel::digest();
     (outcome.digest, outcome.calls) = (format!("{digest:016x}"), calls);
@@ -148,7 +145,7 @@ struct Line<'a>(&'a Log);
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         kernel::outside(|| {
-            let mut file = self.0.0.lock().expect("nothing panics while it writes");
+            let mut file = self.0.0.lock().expect("the lock is not poisoned");
             file.write_all(
                 &[
                     format!("{:11.6} host {} ", kernel::now() as f64 / 1e9, kernel::host_of_this_thread())

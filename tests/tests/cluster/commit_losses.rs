@@ -1,7 +1,9 @@
-//! What each commit mode can lose in which failure: the table in `docs/failures.md`, a test for each row and in it a case for each column.
+//! What each commit mode can lose in each failure. The loss table in `docs/failures.md` has a test for each
+//! row, with a case for each mode.
 //!
-//! Each case forces the worst that its mode allows: the last write is acknowledged as soon as it is where the mode asks for it, and it is
-//! nowhere else. "Lost" in a case means that it is gone afterwards, and nothing older is.
+//! Each case forces the worst that its mode allows, so the last write has as few copies as possible. One of
+//! two ROs is partitioned (both with `local`), and the other's disk hangs unless the mode needs it. That
+//! write, and no other, must be lost exactly where the table says so.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,7 @@
-//! Hosts that fail a node: a disk that does not take a flush, once (W5), and a time of day that jumps.
+//! Host faults: a flush that fails once (W5), a disk that hangs, and a wall clock that jumps.
+//!
+//! Killing a process leaves the page cache intact, so it cannot model a host crash. These tests check instead
+//! that nothing is acknowledged or visible before the required flushes return. `tests/simulation` cuts power.
 
 use std::pin::pin;
 use std::process::Command;

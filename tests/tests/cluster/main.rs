@@ -1,4 +1,27 @@
 //! Clusters of real processes, one module per topic.
+//!
+//! The table shows where each fault is tested. Its first six rows are the hazards of shipping a log before
+//! flushing it. Names without a slash are modules of this crate.
+//!
+//! | Fault | Tests |
+//! | --- | --- |
+//! | An RO is ahead of a restarted RW; `fsync = off` | `histories`, `fencing`, `durability` |
+//! | All nodes crash; an RO has an uncommitted tail | `histories`, `durability`, `promotion` |
+//! | Log is overwritten before an RO reads it | `faults`, `checkpoints`, `ro-node/src/replication/apply/` |
+//! | Choosing and following a new RW | `promotion`, `fencing` |
+//! | Split brain; no promotion quorum | `fencing`, `automatic_failover`, `promotion`, `commit_losses` |
+//! | Reading positions without an RW | `faults`, `promotion` |
+//! | Random kills, pauses, partitions and promotions | `chaos` |
+//! | Rolled-back, copied or wiped disks; racing or interrupted promotions | `failover` |
+//! | An RO joins while another is away | `commit_losses` |
+//! | Corrupt, missing or foreign segments | `disk`, `histories`, `wal/tests/storage/damage.rs` |
+//! | Corrupt checkpoint | `checkpoints` |
+//! | Corrupt metadata; rejoining after a disk loss | `damaged_files` |
+//! | Failing, hung or full disk | `faulty_host`, `disk`, `wal/tests/{failing_disk,short_write}.rs` |
+//! | Deleted data directory; blocked stderr | `host_accidents` |
+//! | Wall clock jumps, even to before 1970 | `faulty_host` |
+//! | etcd is down, slow or wiped, or loses responses | `automatic_failover`, `crates/coordination/tests/` |
+//! | Hostile link peers | `rdma/tests/transports/tcp_peers.rs`, `rdma/src/shm/tests.rs` |
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 

@@ -1,4 +1,35 @@
-//! Checks that this tree is compatible with release 42e1fe9. See `docs/compatibility.md`.
+//! Guards that this tree is compatible with release 42e1fe9. `docs/compatibility.md` states the guarantees.
+//!
+//! `scripts/test` runs them. File names refer to `tests/compat/fixtures`.
+//!
+//! | Interface | Guard |
+//! | --- | --- |
+//! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz` |
+//! | Log format 2 | `format-2.tar.gz`, and a scripted 0.1.0 RO that tests the refusals |
+//! | Exports, user files | `export/`, `export-2/`, `users.toml` |
+//! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`) |
+//! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
+//! | JSON fields, exit codes | `commands.txt`, `status.txt` |
+//! | HTTP routes, metrics | `routes.txt`, `metrics.txt` |
+//! | Client protocol | `client-frames*.txt`, `client-session*.txt` |
+//! | Replication, control commands | `messages*.txt`, `handshake.txt`, `shipped-log.txt`, scripted peers |
+//!
+//! Every stored entry and tombstone is compared, and each directory of format 1 must also open without peers.
+//!
+//! Not covered: the other crates' APIs, default values, the SQL dialect, records in etcd, and the RDMA verbs
+//! handshake.
+//!
+//! # Extending the guards
+//!
+//! When a guard fails, fix the product. Do not remove or weaken a pin, and do not regenerate stored data.
+//!
+//! - **Flag, setting or message:** add a line to its fixture.
+//! - **JSON field or metric:** add a `name: value` line to its section; `a|b` accepts either value. With
+//!   `--nocapture`, the tests print what they observe in this syntax. If a field appears only in some states,
+//!   make the test force that state.
+//! - **Storage format or protocol version:** add fixtures written by the release that introduces it, and keep
+//!   the older ones.
+//! - **Rust API:** add a second frozen program. The first must still compile against 42e1fe9.
 #![cfg(test)]
 
 mod pins;

@@ -71,7 +71,7 @@ impl fmt::Debug for Set {
     }
 }
 
-/// Everything at one moment.
+/// The state of the whole cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct State {
     /// By host. States share the nodes that a step did not change.

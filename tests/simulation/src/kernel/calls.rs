@@ -1,4 +1,4 @@
-//! What the simulated kernel does in place of the real one, call by call.
+//! The simulated system calls.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 

@@ -1,4 +1,4 @@
-//! The time of the simulated world: it goes on when everybody waits, and a little with whatever is done.
+//! Virtual time. It jumps ahead when all threads are blocked, and advances slightly as they run.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

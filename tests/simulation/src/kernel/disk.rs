@@ -1,4 +1,5 @@
-//! Disks: files are real ones, and every change is remembered until it is flushed, so that a loss of power can take it back.
+//! Simulated disks. Files are real, and each change is recorded until it is flushed, so that a power loss can
+//! undo it.
 
 use std::collections::HashMap;
 use std::ffi::{CStr, OsStr};
@@ -81,7 +82,7 @@ impl Disks {
 
     pub(crate) fn set_root(&mut self, root: &Path) {
         self.root = root.into();
-        self.real_root = fs::canonicalize(root).expect("the folder is there");
+        self.real_root = fs::canonicalize(root).expect("the directory exists");
     }
 
     /// The disk of a host.

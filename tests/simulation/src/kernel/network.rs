@@ -1,7 +1,8 @@
-//! The network: TCP between hosts, with latencies, and links that are cut.
+//! The simulated network: TCP between hosts, with latency and partitions.
 //!
-//! A host is 127.0.0.`n`. Each end of a connection is a real socket, whose other side is ours, so that the kernel does all that readiness and
-//! buffers need. What a program sends is taken from its socket at once and put into its peer's when it arrives.
+//! A host is 127.0.0.`n`. Each end of a connection is a real socket whose peer is the simulator, so Linux
+//! provides readiness and buffering. The simulator takes sent data at once, and writes it to the
+//! destination's socket at its arrival time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};

@@ -1,4 +1,4 @@
-//! The real kernel, asked past the trap.
+//! Real system calls, which bypass the trap.
 
 #![allow(unsafe_code, reason = "system calls are made here and nowhere else")]
 
@@ -58,7 +58,7 @@ pub(crate) unsafe fn call(number: c_long, [a, b, c, d, e, f]: Args) -> isize {
 }
 
 fn c_path(path: &Path) -> CString {
-    CString::new(path.as_os_str().as_encoded_bytes()).expect("a path holds no 0")
+    CString::new(path.as_os_str().as_encoded_bytes()).expect("a path has no NUL")
 }
 
 /// How the polled files are; waits for nothing. A negative one is passed over.

@@ -1,4 +1,4 @@
-//! Who runs: one thread at a time, chosen by chance whenever one waits, and sometimes when it does not.
+//! Runs one thread at a time. The next is chosen at random when a thread blocks, and at random preemptions.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -120,13 +120,13 @@ pub(crate) struct Look(MutexGuard<'static, Option<World>>);
 impl std::ops::Deref for Look {
     type Target = World;
     fn deref(&self) -> &World {
-        self.0.as_ref().expect("the world has begun")
+        self.0.as_ref().expect("the kernel is running")
     }
 }
 
 impl std::ops::DerefMut for Look {
     fn deref_mut(&mut self) -> &mut World {
-        self.0.as_mut().expect("the world has begun")
+        self.0.as_mut().expect("the kernel is running")
     }
 }
 

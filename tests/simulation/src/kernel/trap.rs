@@ -1,8 +1,10 @@
-//! The edge: what the process asks of the kernel comes here instead, whoever asks and by whatever library.
+//! Intercepts the process's calls to the kernel, from any thread or library.
 //!
-//! - System calls that matter are trapped by a seccomp filter: the kernel raises SIGSYS on the thread, whose handler gives the result.
-//! - Clocks are read from the vDSO, without a system call: its function is overwritten by a jump to ours.
-//! - Threads begin in a `pthread_create` of ours, so that each waits for its turn.
+//! - A seccomp filter traps the simulated system calls. Linux raises SIGSYS, and the handler returns the
+//!   result.
+//! - Clock reads use the vDSO instead of a system call, so its function is patched to jump to the
+//!   simulator's.
+//! - A replacement `pthread_create` makes each new thread wait until it is scheduled.
 
 #![allow(unsafe_code, reason = "another kernel is put under a running program here")]
 #![allow(clippy::multiple_unsafe_ops_per_block, reason = "one reason holds for each of the blocks below")]
@@ -189,12 +191,12 @@ fn overwrite_clock() {
     // are less than the function has.
     unsafe {
         let vdso = libc::dlopen(c"linux-vdso.so.1".as_ptr(), libc::RTLD_LAZY | libc::RTLD_NOLOAD);
-        assert!(!vdso.is_null(), "there is a vDSO");
+        assert!(!vdso.is_null(), "cannot find the vDSO");
         let function = libc::dlsym(vdso, c"__vdso_clock_gettime".as_ptr()).cast::<u8>();
-        assert!(!function.is_null(), "the vDSO reads clocks");
+        assert!(!function.is_null(), "no clock function in the vDSO");
         let page = function.map_addr(|address| address & !4095);
         let access = libc::PROT_READ | libc::PROT_WRITE | libc::PROT_EXEC;
-        assert_eq!(libc::mprotect(page.cast(), 8192, access), 0, "the vDSO can be written");
+        assert_eq!(libc::mprotect(page.cast(), 8192, access), 0, "cannot patch the vDSO");
         // mov rax, address; jmp rax
         let mut jump = [0x48, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xe0];
         jump[2..10].copy_from_slice(&(clock_gettime as extern "C" fn(_, _) -> _ as usize).to_le_bytes());
@@ -244,7 +246,7 @@ fn trap_calls() {
         assert_eq!(libc::sigaction(libc::SIGSYS, &action, null_mut()), 0);
         assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
         let mode = libc::SECCOMP_MODE_FILTER;
-        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program), 0, "calls can be trapped");
+        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program), 0, "cannot enable seccomp");
     }
 }
 
@@ -283,7 +285,7 @@ pub unsafe extern "C" fn pthread_create(
         let beginning = Box::into_raw(Box::new(Beginning { thread, routine, argument }));
         // SAFETY: as the caller promises; the thread takes the box.
         let failed = unsafe { real(id, attributes, begin, beginning.cast()) };
-        assert_eq!(failed, 0, "a thread can be made");
+        assert_eq!(failed, 0, "cannot spawn a thread");
         scheduler::await_arrival(thread);
         0
     })

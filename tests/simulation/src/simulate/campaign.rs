@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own.
+//! Runs many seeds, each in its own process.
 
 use std::collections::BTreeMap;
 use std::process::{Command, ExitCode};
@@ -51,12 +51,12 @@ pub(crate) fn run(args: &Args) -> ExitCode {
                         return;
                     }
                     let lived = live(seed, args.plan);
-                    report.lock().expect("nothing panics while it counts").add(seed, args.plan, lived);
+                    report.lock().expect("the lock is not poisoned").add(seed, args.plan, lived);
                 }
             });
         }
     });
-    let mut report = report.into_inner().expect("nothing panics while it counts");
+    let mut report = report.into_inner().expect("the lock is not poisoned");
     report.took_s = began.elapsed().as_secs_f64();
     println!("{}", serde_json::to_string(&report).expect("a report is JSON"));
     ExitCode::from(u8::from(!report.failed.is_empty()))

@@ -1,4 +1,4 @@
-//! What befalls a simulated cluster, from its seed.
+//! One seed's cluster, workload, injected faults and checks.
 
 mod accidents;
 mod read_leases;
@@ -340,7 +340,7 @@ impl Cluster {
         ];
         let possible = if self.keeps_power { faults.len() - 3 } else { faults.len() };
         let fault = faults[self.chance.usize(..possible)];
-        info!(fault, node, other, "befalls");
+        info!(fault, node, other, "injecting a fault");
         *self.outcome.faults.entry(fault.into()).or_default() += 1;
         match fault {
             "kill" => self.kill(node),
