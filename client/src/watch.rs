@@ -18,6 +18,8 @@ use subscription::Subscription;
 ///
 /// - Entries come without gaps and without repeats, also across nodes.
 /// - An error ends the stream, as does dropping it.
+/// - If the shard is deleted and recreated at the next seqno before the watch sees the tombstone, it delivers
+///   the new entry without reporting the deletion.
 /// - At most two messages are buffered, so a slow consumer causes backpressure.
 ///
 /// A [`Client`]'s watch handles failures as follows:

@@ -16,31 +16,24 @@
 //!
 //! `docs/postgres.md` lists the major ones.
 //!
-//! - A first write stores no marker row, and warns, during an upgrade or if the marker would exceed the size
-//!   limit of a name or a commit.
-//! - In a table definition, `integer` means `bigint` and `varchar` means `text`. The primary key is always
-//!   named `TABLE_pkey`.
-//! - Objects have no owner, so `AUTHORIZATION` only names a schema, and `$user` in `search_path` matches
-//!   none.
-//! - A parameter without a declared type is `bigint` where PostgreSQL infers `integer`.
+//! - In a table definition, `varchar` means `text`. The primary key is always named `TABLE_pkey`.
+//! - `AUTHORIZATION` only names a schema.
+//! - In the shared database, `current_database()` is the cluster's name.
+//! - A statement that is not UTF-8, or contains U+FFFD, fails with 22021.
 //! - `SHOW` returns a duration or a date style as it was set. Settings for dates, floats, XML, functions,
 //!   JIT, row security and locks are stored, but no supported statement uses them.
-//! - `synchronous_commit = off` waits for the RW's flush. The remote levels wait for an RO even if there is
-//!   none.
 //! - For up to a second after `DROP TABLE public.consensus`, a session on an RO can still read new native
 //!   shards there.
 //! - A first query that fails before it runs takes no snapshot; after `ROLLBACK TO`, the next one does.
 //! - Both of two concurrent `CREATE ... IF NOT EXISTS` can commit. The second skips, without a notice.
 //! - `COPY` reports a table in a missing schema as 42P01, not 3F000.
 //!
-//! # Session limits
+//! # Further session limits
 //!
 //! | Limit | Value | Error |
 //! | --- | --- | --- |
-//! | A message; a session's prepared statements in total | twice `entry_bytes_max` plus 1 MiB | 54000 |
-//! | A session's portals in total | 32 MiB more | 54000 |
+//! | A session's portals in total | 32 MiB more than its prepared statements | 54000 |
 //! | Savepoints in a transaction | 10,000 | 54000 |
-//! | Tokens in a statement, counting only the longest row of `VALUES` | 200 | 54001 |
 //! | A message before authentication | 10,000 bytes | the connection is closed |
 //! | Time to authenticate | 5 seconds | the connection is closed |
 //!
