@@ -68,7 +68,7 @@ impl Config {
             "ring_bytes",
             "SIZE",
             "Size of the ring buffer on the RW and every RO: a power of two from 64KiB to 16GiB\n\n\
-             ROs adopt the RW's size. It bounds the unflushed log, and how far an RO can lag before the \
+             ROs adopt the RW's size. It bounds the uncommitted log, and how far an RO can lag before the \
              RW ships from segment files. It may change between starts, but must hold the largest \
              record in the log.",
         ),
@@ -102,7 +102,8 @@ impl Config {
             "lease",
             "TIME",
             "How long an RO may serve strong reads without contact with the RW\n\n\
-             From 20ms to 60s. A restarted or promoted RW waits 1.25 leases before it serves.",
+             From 20ms to 60s. A restarted or promoted RW waits 1.25 leases before it serves. That wait \
+             uses the previous RW's value, so a new value changes it one restart later.",
         ),
         Setting(
             "commit",

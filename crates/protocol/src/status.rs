@@ -81,7 +81,8 @@ pub struct NodeStatus {
     /// Failed requests by error name, and rejected connections as `too-many-connections`.
     #[serde(default)]
     pub errors: BTreeMap<String, u64>,
-    /// Latency histograms by name; see `docs/monitoring.md`.
+    /// Latency histograms: `read` and `write` for whole requests, and one for each commit stage (RW) or read
+    /// stage (RO) in `docs/monitoring.md`.
     #[serde(default)]
     pub timings: BTreeMap<String, Timing>,
     /// The ring buffer size, the same on the RW and its ROs; 0 on an RO that has never attached.

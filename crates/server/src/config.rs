@@ -90,7 +90,8 @@ impl Config {
         Setting(
             "direct_io",
             "on|off",
-            "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on",
+            "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on\n\n\
+             off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
         ),
         Setting(
             "memory_quota",
@@ -134,7 +135,8 @@ impl Config {
         Setting(
             "etcd_ttl",
             "TIME",
-            "TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it",
+            "TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it\n\n\
+             From 1s to 5m. Keep it at least five times etcd's election timeout.",
         ),
         Setting(
             "etcd_user",

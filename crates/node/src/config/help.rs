@@ -67,6 +67,9 @@ impl Common {
             "rdma",
             "auto|off|ADDRESS|DEVICE",
             "RDMA devices to use for replication\n\n\
+             As the RW, the node offers the addresses of all active ports (auto), the device's first \
+             address, or the given address. It skips loopback and link-local IPv6 addresses. Name \
+             an address to select one of a device's ports or VLANs, or a bond.\n\n\
              With TLS, auto selects no device, because RDMA traffic is not encrypted.",
         ),
         Setting(
@@ -77,20 +80,34 @@ impl Common {
         Setting(
             "log_keep_bytes",
             "SIZE",
-            "Maximum log retained for lagging ROs; an RO further behind fetches a checkpoint",
+            "Log retained for lagging ROs and the archive; an RO further behind fetches a checkpoint\n\n\
+             The RW retains more if its checkpoints need it. With `archive`, ROs retain this much too.",
         ),
         Setting(
             "archive",
             "DIR|URL|none",
-            "Backup location for checkpoints and log: an existing directory or s3://BUCKET/PREFIX",
+            "Backup location for checkpoints and log: an existing directory or s3://BUCKET/PREFIX\n\n\
+             Set the same on all nodes. A directory can also be a file:// URL. An RO that needs a \
+             checkpoint takes it from the archive, or from the RW if listing the archive takes over 10s.",
         ),
-        Setting("archive_every", "TIME", "Interval at which the RW archives new log"),
+        Setting(
+            "archive_every",
+            "TIME",
+            "Interval at which the RW archives new log\n\n\
+             The RW also uploads after every 8MiB of log, and for up to 5s in a graceful shutdown. Each \
+             upload is a new object, so a longer interval means fewer objects to list.",
+        ),
         Setting(
             "fsync",
             "on|off",
             "Flush writes to disk; off is UNSAFE and for tests, because a host crash loses acknowledged writes",
         ),
-        Setting("ready_file", "FILE", "File to which the node writes its address once it serves"),
+        Setting(
+            "ready_file",
+            "FILE",
+            "File to which the node writes its address once it serves\n\n\
+             The node removes the file at start-up, and writes it atomically.",
+        ),
         Setting(
             "log",
             "FILTER",
