@@ -24,8 +24,7 @@ pub enum AttachError {
         /// The peer's address.
         address: String,
     },
-    /// The two sides have no protocol version in common. A release is compatible with the previous and the
-    /// next one.
+    /// The two sides have no protocol version in common.
     #[error(
         "no common protocol version: {address} supports {theirs}, this program {VERSIONS}; upgrade the \
          older one"

@@ -28,9 +28,6 @@ pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [Node
 }
 
 /// Whether a node's own files allow it to resume as the RW. If so, it asks the members: see [`objection`].
-///
-/// The epoch-start record names its RW, so the log itself shows whether this node was the last one, and no
-/// other file can contradict it. Only promises are stored separately.
 pub fn may_resume(own: &NodeView) -> bool {
     own.was_last_rw() && own.promised <= own.epoch
 }

@@ -5,12 +5,6 @@
 //!
 //! A read can use only a fetch that was *sent* after it arrived (R1). One that merely completes later can be
 //! stale. For the same reason, a value and its send time are published together (R2).
-//!
-//! ```text
-//! fetch   sent | reads 50 on the RW |                                 | completes with 50
-//! RW                                | stamps and acknowledges 60 |
-//! read                                                           | arrives, and must see 60
-//! ```
 
 use std::collections::VecDeque;
 use std::future::pending;

@@ -17,7 +17,7 @@ use crate::replication::apply::{Applier, ApplyError, Held};
 
 /// The awaited positions for which records go to disk at once. `RECEIVED` is one, or a killed RO would lose
 /// the batch that it had acknowledged. Other records are batched, because their commits depend only on the
-/// RW's disk. Writing those at once and flushing later would wake a thread per batch.
+/// RW's disk.
 const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress::PERSISTED);
 
 /// The RO's own region on one link, and what reads it.

@@ -49,9 +49,6 @@ impl From<LinkError> for Lost {
 }
 
 /// Periodically probes better transports with a trial link, beside the current link.
-///
-/// Device state alone would miss network failures, and switching without a probe would interrupt strong
-/// reads each time.
 pub(crate) struct TransportProber {
     peer: Peer,
     better: Vec<Better>,

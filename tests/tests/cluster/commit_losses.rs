@@ -4,6 +4,9 @@
 //! Each case forces the worst that its mode allows, so the last write has as few copies as possible. One of
 //! two ROs is partitioned (both with `local`), and the other's disk hangs unless the mode needs it. That
 //! write, and no other, must be lost exactly where the table says so.
+//!
+//! Killing a process leaves the page cache intact. For host crashes, `faulty_host` checks that nothing is
+//! acknowledged or visible before the required flushes return, and the simulation cuts power.
 
 use std::fs;
 use std::process::Command;
