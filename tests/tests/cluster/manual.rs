@@ -1,6 +1,7 @@
 //! The manual agrees with the tree and with the programs.
 
 mod commands;
+mod deploy;
 mod examples;
 mod links;
 mod log_lines;
@@ -19,6 +20,15 @@ fn root() -> PathBuf {
 fn pages(directory: &str) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+}
+
+/// All files at or below `path`, except those of tests.
+fn files(path: &Path) -> Vec<PathBuf> {
+    if !path.is_dir() {
+        return vec![path.to_owned()];
+    }
+    let children = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+    children.filter(|child| child.file_stem().unwrap() != "tests").flat_map(|child| files(&child)).collect()
 }
 
 /// The README and the pages under `docs`.

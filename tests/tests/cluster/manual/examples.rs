@@ -1,8 +1,8 @@
 //! Every command in a shell block runs, or is exempt for a stated reason. A scenario supplies the steps that its page gives in prose.
 
-use headwater_tests::cluster::eventually;
 use serde_json::Value;
 
+use super::deploy::deploy;
 use super::page::{Page, runnable};
 use super::{manual, read};
 
@@ -31,7 +31,7 @@ scenarios! {
 }
 
 /// The `security` tests run this page.
-const SECURITY: &str = "docs/security.md";
+pub(super) const SECURITY: &str = "docs/security.md";
 
 #[test]
 fn every_page_with_commands_has_a_scenario() {
@@ -83,29 +83,12 @@ async fn fill_archive(page: &mut Page, settings: &str) {
     terminal.stop(0).await;
 }
 
-/// Starts the nodes as the services would.
-async fn deploy(page: &mut Page) {
-    page.save_settings().await;
-    page.terminal
-        .succeed("mkdir -p /etc/headwater && head -c 32 /dev/urandom | base64 >/etc/headwater/secret")
-        .await;
-    let nodes = [
-        "rw-node --config node.toml --data-dir 1",
-        "ro-node --config node.toml --data-dir 2 --name node-2 --listen 10.0.0.2:7600",
-        "ro-node --config node.toml --data-dir 3 --name node-3 --listen 10.0.0.3:7600",
-    ];
-    page.terminal.start(&nodes).await;
-}
-
 /// Fills etcd's quota with old revisions of one key, and expects the page's commands to make it writable again.
 async fn etcd(page: &mut Page) {
     let put = "head -c 200000 /dev/zero | etcdctl put key";
     let terminal = &mut page.terminal;
     terminal.succeed("export ETCDCTL_COMMAND_TIMEOUT=60s").await;
-    let urls = "--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379";
-    terminal.succeed(&format!("etcd {urls} --quota-backend-bytes 2000000 &>>~/.log &")).await;
-    eventually("etcd serves", async || (terminal.run("etcdctl get key", "").await.0 == 0).then_some(()))
-        .await;
+    terminal.start_etcd("--quota-backend-bytes 2000000").await;
     terminal.succeed(&format!("for i in $(seq 200); do {put} || break; done")).await;
     assert!(terminal.succeed("etcdctl alarm list").await.contains("NOSPACE"));
     let status: Value = serde_json::from_str(&terminal.succeed("etcdctl get other -w json").await).unwrap();

@@ -1,10 +1,12 @@
 //! Links within the repository. External URLs are not checked.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::{pages, read, root};
+use super::{files, pages, read, root};
 
 fn links(markdown: &str) -> Vec<String> {
     let targets = Parser::new_ext(markdown, Options::ENABLE_TABLES).filter_map(|event| match event {
@@ -65,4 +67,20 @@ fn every_alert_has_a_runbook() {
     assert_eq!(runbooks.len(), alerts.matches("- alert:").count());
     runbooks.retain(|link| !resolves(&root().join("README.md"), link));
     assert!(runbooks.is_empty(), "{runbooks:#?}");
+}
+
+/// Help texts, errors, comments and scripts name pages by their path.
+#[test]
+fn every_page_that_the_source_names_exists() {
+    let mut named = BTreeSet::new();
+    let directories = "rw-node ro-node wal rdma timestamp client crates benches scripts deploy";
+    for file in directories.split(' ').flat_map(|directory| files(&root().join(directory))) {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"/.#-".contains(c));
+        let paths = words.filter_map(|word| Some(word[word.find("docs/")?..].trim_end_matches('.')));
+        named.extend(paths.filter(|path| path.contains(".md")).map(|path| (path.to_owned(), file.clone())));
+    }
+    assert!(named.iter().any(|(path, _)| path == "docs/postgres.md"));
+    named.retain(|(path, _)| !resolves(&root().join("README.md"), path));
+    assert!(named.is_empty(), "{named:#?}");
 }

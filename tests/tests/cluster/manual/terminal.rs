@@ -89,6 +89,20 @@ impl Terminal {
         self.until_replicating().await;
     }
 
+    /// Starts one etcd member, which serves on all of this network's addresses.
+    pub(super) async fn start_etcd(&mut self, flags: &str) {
+        let urls = "--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://127.0.0.1:2379";
+        self.succeed(&format!("etcd {urls} {flags} &>>~/.log &")).await;
+        eventually("etcd serves", async || (self.run("etcdctl get key", "").await.0 == 0).then_some(()))
+            .await;
+    }
+
+    /// Crashes the running node at that index.
+    pub(super) async fn kill(&mut self, index: usize) {
+        let (pid, _) = self.nodes.remove(index);
+        self.succeed(&format!("kill -KILL {pid} && ! wait {pid}")).await;
+    }
+
     /// Shuts down the running node at that index.
     pub(super) async fn stop(&mut self, index: usize) {
         let (pid, _) = self.nodes.remove(index);

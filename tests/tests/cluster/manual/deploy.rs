@@ -1,0 +1,63 @@
+//! The production configuration of docs/deploy.md, from an empty host to a point-in-time restore.
+
+use headwater_protocol::status::Role;
+
+use super::commands::blocks;
+use super::examples::SECURITY;
+use super::page::Page;
+use super::read;
+use super::terminal::Terminal;
+
+const CLIENT: &str = "headwater --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --user ann \
+    --secret-file /etc/headwater/ann.secret --tls-ca /etc/headwater/ca.pem --deadline 1m";
+
+pub(super) async fn deploy(page: &mut Page) {
+    page.save_settings().await;
+    create_security_files(&mut page.terminal).await;
+    page.terminal.succeed("mkdir -p /mnt/backup/headwater /mnt/backup/restored").await;
+    page.terminal.start_etcd("").await;
+    start(&mut page.terminal, "").await;
+    page.run_next().await;
+
+    let terminal = &mut page.terminal;
+    terminal.succeed(&format!("{CLIENT} append orders/1 before")).await;
+    let time = terminal.succeed("date -u +%FT%T.%3NZ").await;
+    terminal.kill(0).await;
+    terminal.until_replicating().await;
+    terminal.succeed(&format!("{CLIENT} append orders/1 after")).await;
+    assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeafter");
+
+    terminal
+        .until("the new RW has archived its log", |nodes| {
+            nodes
+                .iter()
+                .any(|node| node.role == Role::Rw && node.positions.archived >= node.positions.visible)
+        })
+        .await;
+    terminal.stop(1).await;
+    terminal.stop(0).await;
+    terminal.succeed("mkdir old && mv /var/lib/headwater host-2 host-3 old").await;
+    let restore = format!("headwater restore /mnt/backup/headwater --to /var/lib/headwater --time {time}");
+    terminal.succeed(&restore).await;
+    start(terminal, "--archive /mnt/backup/restored").await;
+    terminal.succeed(&format!("{CLIENT} append orders/1 again")).await;
+    assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeagain");
+}
+
+/// Runs the first two blocks of the security page, with one certificate for all three addresses.
+async fn create_security_files(terminal: &mut Terminal) {
+    let script = String::from_iter(blocks(&read(SECURITY)).into_iter().take(2).map(|(_, code)| code));
+    let script = script.replace("DNS:localhost", "IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3");
+    terminal.succeed("mkdir -p /etc/headwater").await;
+    let (code, output) = terminal.run("env -C /etc/headwater bash -e", &script).await;
+    assert_eq!(code, 0, "{output}");
+}
+
+/// Starts the nodes as their services would. The first one uses the page's settings unchanged.
+async fn start(terminal: &mut Terminal, flags: &str) {
+    let ro = |host| {
+        let own = format!("--name node-{host} --listen 10.0.0.{host}:7600 --data-dir host-{host}");
+        format!("ro-node --config node.toml {own} {flags}")
+    };
+    terminal.start(&[&format!("rw-node --config node.toml {flags}"), &ro(2), &ro(3)]).await;
+}
