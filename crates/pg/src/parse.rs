@@ -40,12 +40,12 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
         .split(|token| token.token == Token::SemiColon)
         .any(|statement| depth_bound(statement) > TOKENS_MAX)
     {
-        return Err(too_complex());
+        return Err(too_complex().hint(format!("Split or simplify it: the limit is {TOKENS_MAX} tokens.")));
     }
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens);
     parser.parse_statements().map_err(|error| {
         if error == ParserError::RecursionLimitExceeded {
-            return too_complex();
+            return too_complex().hint("Remove some levels of parentheses or subqueries.");
         }
         let found = parser.peek_token_ref();
         let near = match found.token {

@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_example_in_the_help_parses() {
-        let help = super::super::FORMAT_HELP;
+        let help = include_str!("../help/commit.txt");
         let commit = parse(&help.as_bytes()[help.find('{').unwrap()..=help.rfind('}').unwrap()]).unwrap();
         assert_eq!((commit.conditions.len(), commit.operations.len()), (3, 5));
         assert_eq!(commit.operations[1].data(), b"\xff\0");

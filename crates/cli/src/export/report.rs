@@ -69,7 +69,7 @@ impl Report {
 
     /// A table of the shards, then the totals.
     pub(super) fn people(&self, out: Output, dir: &Path) -> String {
-        let mut table = out.table(["shard", "outcome", "versions", "size"], &["size"]);
+        let mut table = out.table(["shard", "outcome", "seqnos", "size"], &["size"]);
         for shard in &self.shards {
             let outcome = match &shard.error {
                 None => out.verdict(Verdict::Ok, "exported"),

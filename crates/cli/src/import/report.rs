@@ -123,7 +123,7 @@ impl Report {
 
     /// A table of the shards, then the totals.
     pub(crate) fn people(&self, out: Output) -> String {
-        let mut table = out.table(["shard", "outcome", "versions", "added", "size"], &["added", "size"]);
+        let mut table = out.table(["shard", "outcome", "seqnos", "added", "size"], &["added", "size"]);
         for shard in &self.shards {
             let (verdict, outcome) = match (shard.outcome, &shard.error) {
                 (Outcome::Imported, _) => (Verdict::Ok, "imported".into()),

@@ -263,7 +263,9 @@ fn only_the_longest_row_of_values_counts_toward_the_token_limit() {
     let Access::Insert(many) = access(&insert(&"('a', 1 + 1, ''), ".repeat(999))) else { panic!() };
     assert_eq!(many.rows.len(), 1000);
     let deep = insert(&format!("('a', 0, ''), ('a', {}1, ''), ", "1 + ".repeat(100)));
-    assert_eq!(parse(&deep).unwrap_err().code, sqlstate::TOO_COMPLEX);
+    let error = parse(&deep).unwrap_err();
+    assert_eq!(error.code, sqlstate::TOO_COMPLEX);
+    assert!(error.hint.unwrap().contains("the limit is 200 tokens"));
 }
 
 /// Pieces of which statements are made that are taken, or nearly.
