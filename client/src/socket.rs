@@ -55,7 +55,7 @@ pub(crate) async fn open(
         GreetingError::NotAdmitted(why) => ClientError::NotAdmitted { address: address.into(), why },
         GreetingError::Stranger(_) => ClientError::NotHeadwater {
             address: address.into(),
-            why: format!("is not a Headwater node: {error}"),
+            why: format!("is not a Headwater node: {error}. Use a node's `listen` address, not its PostgreSQL or HTTP port"),
         },
         GreetingError::Version(theirs) => {
             let why = format!(

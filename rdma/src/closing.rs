@@ -51,6 +51,8 @@ impl Closing {
         if first {
             match why {
                 Why::Here => tracing::debug!(transport = %self.transport, "link closed"),
+                // Normal after a probe or a shutdown. The link's user logs it if it matters.
+                Why::PeerGone => tracing::info!(transport = %self.transport, "link closed by the peer"),
                 why => tracing::warn!(transport = %self.transport, %why, "link lost"),
             }
             for export in &self.exports {

@@ -168,7 +168,8 @@ impl Config {
         }
         if ring < entry * RING_ENTRIES_MIN {
             return wrong(format!(
-                "ring_bytes: must be at least {RING_ENTRIES_MIN} times entry_bytes_max, which is {entry}, not {ring}"
+                "ring_bytes: {ring} is less than {RING_ENTRIES_MIN} times entry_bytes_max ({entry}); raise it, or \
+                 lower entry_bytes_max"
             ));
         }
         if self.in_flight_max == 0 {

@@ -197,7 +197,9 @@ impl Wal {
         // In the old epoch's name: a process that ends while it waits leaves the wait to the next.
         if let Some(before) = history.current() {
             let left = before.outlives_rw().saturating_sub(options.quiet_since.elapsed());
-            tracing::info!(?left, "waiting for the previous epoch's leases to expire");
+            if !left.is_zero() {
+                tracing::info!(?left, "waiting for the previous epoch's leases to expire");
+            }
             std::thread::sleep(left);
         }
         // A node may have been told of an epoch and have got no record of it: then it is none of its log's.

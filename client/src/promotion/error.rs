@@ -28,8 +28,8 @@ pub enum PromotionError {
     /// The promotion quorum is not met.
     #[error(
         "no promotion quorum: {pledged} of the {needed} required members promised ({}), so an acknowledged write \
-         could be lost. Missing: {}. Start one of them with its data, or pass --force",
-        describe(.commit), .missing.join(", ")
+         could be lost. Missing: {}. Start at least {} of them with their data, or pass --force",
+        describe(.commit), .missing.join(", "), .needed.saturating_sub(*.pledged).max(1)
     )]
     TooFewPledges {
         /// How many promised, or could.
@@ -81,7 +81,9 @@ pub enum PromotionError {
         candidates: Vec<String>,
     },
     /// The target is not a reachable RO.
-    #[error("{0} is not a reachable RO; it may already be the RW. Check `headwater status`")]
+    #[error(
+        "no reachable RO has the name, address or id {0}; `headwater status` lists the nodes and their roles"
+    )]
     NoSuchNode(String),
     /// The promotion began and did not complete. The text says whether it was rolled back.
     #[error("{0}")]

@@ -53,7 +53,10 @@ pub enum ArchiveError {
         folders: Vec<String>,
     },
     /// There is nothing to restore.
-    #[error("the archive has no restorable state at or before that point")]
+    #[error(
+        "nothing to restore: the archive is empty, or begins after the requested point. Check its path; \
+         `headwater archive verify` lists the restorable ranges"
+    )]
     Nothing,
     /// The requested point is in a gap or past the end of the log.
     #[error(

@@ -19,7 +19,9 @@ pub enum AttachError {
         source: io::Error,
     },
     /// Another program listens at this address. Correct the address.
-    #[error("{address} is not a Headwater node; check the address")]
+    #[error(
+        "{address} is not a Headwater node. Use a node's `listen` address, not its PostgreSQL or HTTP port"
+    )]
     NotHeadwater {
         /// The peer's address.
         address: String,

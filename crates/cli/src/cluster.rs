@@ -137,7 +137,9 @@ impl ClusterArgs {
             Failure::Client { source: source @ ClientError::Unreachable { .. }, .. }
                 if self.nodes_if_any().is_ok_and(|nodes| nodes.is_empty()) =>
             {
-                Failure::Usage(format!("{source}; start a local node, pass --nodes or set HEADWATER_NODES"))
+                Failure::Usage(format!(
+                    "{source}. That is the default address; for another node, pass --nodes or set HEADWATER_NODES"
+                ))
             }
             failure => failure,
         }
@@ -151,9 +153,16 @@ pub(crate) async fn connect(
     deadline: Duration,
     read_from: ReadFrom,
 ) -> Result<Client, Failure> {
-    let named = format!("connecting to {}", nodes.join(", "));
-    let options = Options { nodes, identity, deadline, read_from, forward_to_rw: true };
-    Client::connect(options).await.map_err(Failure::of(named))
+    let options = Options { nodes: nodes.clone(), identity, deadline, read_from, forward_to_rw: true };
+    Client::connect(options).await.map_err(|error| {
+        let names_all = nodes.iter().all(|node| error.to_string().contains(node));
+        let of = if names_all {
+            "connection failed".into()
+        } else {
+            format!("connecting to {}", nodes.join(", "))
+        };
+        Failure::of(of)(error)
+    })
 }
 
 /// For clap: a shard's name.

@@ -28,7 +28,7 @@ impl Exit {
 Exit codes:
     0  success
     1  full or partial failure; what failed did not happen and can be retried
-    2  invalid command line or configuration
+    2  invalid command line or configuration, or neither --nodes nor a local node
     3  mismatch: the head is not the expected one, or a condition does not hold
     4  outcome unknown: the write may have happened, or still may; see the message before retrying
     5  not found: the shard does not exist, or the archive has nothing for that point

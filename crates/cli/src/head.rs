@@ -33,7 +33,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> R
     if args.raw {
         match &head.entry {
             Some(entry) => out.raw(&entry.data)?,
-            None => out.note(format_args!("shard {name} does not exist")),
+            None => out.note(format_args!("shard {name} does not exist or is deleted")),
         }
         return Ok(exit);
     }
@@ -47,7 +47,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> R
             units::bytes(entry.data.len() as u64),
             std::str::from_utf8(&entry.data).map_or_else(|_| preview(&entry.data, 80), str::to_owned),
         ),
-        None => format!("{name} does not exist; as of LSN {lsn}, served: {served}"),
+        None => format!("{name} does not exist or is deleted; as of LSN {lsn}, served: {served}"),
     })?;
     Ok(exit)
 }

@@ -13,8 +13,8 @@ pub(crate) struct PromoteArgs {
     /// Name, address or id of the RO to promote [default: the most up-to-date RO]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Continue without a quorum, or while the RW may be alive; with --to, also choose between forked histories.
-    /// Acknowledged writes may be lost
+    /// Continue without a quorum, or while an unreachable RW may still be running; with --to, also choose
+    /// between forked histories. Acknowledged writes may be lost
     #[arg(long)]
     force: bool,
 }

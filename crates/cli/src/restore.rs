@@ -93,7 +93,7 @@ async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failu
         })).collect::<Vec<_>>(),
     });
     out.emit(&json, || {
-        let mut table = out.table(["checkpoint from LSN", "changes until", "size"], &["checkpoint from LSN", "size"]);
+        let mut table = out.table(["checkpoint from LSN", "last change", "size"], &["checkpoint from LSN", "size"]);
         for checkpoint in &checkpoints {
             table.add_row([
                 units::count(checkpoint.from.get()),

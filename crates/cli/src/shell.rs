@@ -44,10 +44,15 @@ pub(crate) fn man(cli: Command, args: &ManArgs) -> Result<Exit, Failure> {
 }
 
 fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
-    let man = Man::new(command.clone());
+    // The default synopsis omits the values of options.
+    let usage = command.clone().render_usage().to_string().replacen("Usage: ", "", 1);
+    let source = concat!("headwater ", env!("CARGO_PKG_VERSION"));
+    let man = Man::new(command.clone().override_usage(usage)).source(source);
     let mut page = Vec::new();
     man.render(&mut page)?;
-    fs::write(dir.join(man.get_filename()), with_sections(&String::from_utf8_lossy(&page)))?;
+    // `.nh` keeps flags from being hyphenated.
+    let page = String::from_utf8_lossy(&page).replacen("\n.SH ", "\n.nh\n.SH ", 1);
+    fs::write(dir.join(man.get_filename()), with_sections(&page))?;
     command.get_subcommands().try_for_each(|subcommand| write_pages(subcommand, dir))
 }
 
@@ -89,6 +94,8 @@ mod tests {
         let page = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
         let check = page("headwater-wal-check.1");
         assert!(check.contains("\n.SH \"JSON OUTPUT\"\n.nf\n\\&  ok "), "{check}");
+        let cas = page("headwater-cas.1");
+        assert!(cas.contains("[OPTIONS] \\-\\-expected <SEQNO|none> <SHARD>"), "{cas}");
         let main = page("headwater.1");
         assert!(main.contains("\n.SH \"CLUSTER IDENTITY\"\n\\&A command"), "{main}");
         assert!(main.contains("\n.SH VERSION\n") && !main.contains(".SH EXTRA"), "{main}");

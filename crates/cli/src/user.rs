@@ -99,7 +99,8 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
 }
 
 fn remove(out: Output, name: &str, path: &Path) -> Result<Exit, Failure> {
-    let unknown = || Failure::Failed(format!("{} has no user {}", path.display(), Name(name)));
+    let why = if path.exists() { format!("has no user {}", Name(name)) } else { "does not exist".into() };
+    let unknown = || Failure::Failed(format!("{} {why}", path.display()));
     store::edit(path, |file| file.remove(name).then_some(()).ok_or_else(unknown))?;
     Ok(out.outcome(Exit::Done, &json!({ "name": name, "removed": true }), || edited("removed", name, path)))
 }

@@ -111,8 +111,8 @@ fn report_json(report: &Report) -> Value {
 }
 
 fn report_people(out: Output, report: &Report) -> String {
-    let mut table =
-        out.table(["epoch", "begins at LSN", "continues LSN"], &["epoch", "begins at LSN", "continues LSN"]);
+    let header = ["epoch", "begins at LSN", "previous epoch ends at"];
+    let mut table = out.table(header, &header);
     for epoch in &report.history.0 {
         table.add_row([epoch.epoch.to_string(), epoch.start.to_string(), epoch.previous_end.to_string()]);
     }

@@ -72,7 +72,8 @@ fn check_members(statuses: &[NodeStatus], rw: &NodeStatus) -> Result<(), String>
     for ro in statuses.iter().filter(|status| status.role == Role::Ro) {
         let upstream = ro.upstream.as_ref();
         if ro.epoch != rw.epoch || !upstream.is_some_and(|link| link.connected && link.lease_ms > 0) {
-            let why = upstream.map_or("", |link| &link.why);
+            let why = upstream.map(|link| link.why.as_str()).filter(|why| !why.is_empty());
+            let why = why.unwrap_or("it is not attached with a valid lease in that epoch");
             return Err(format!("{} does not follow {}: {why}", ro.name, rw.name));
         }
     }

@@ -199,7 +199,7 @@ impl Node {
         let error =
             SqlError::new(sqlstate::READ_ONLY, "cannot write on a read-only node").cause(Cause::NotRw);
         if rw.is_empty() {
-            return error.hint("This node does not know the read-write node yet. Retry later.");
+            return error.hint("This node does not know the primary (RW) yet. Retry later.");
         }
         let known = self.shared.rw.lock().clone().filter(|(native, _)| *native == rw).map(|(_, pg)| pg);
         let pg = match known {
@@ -209,11 +209,11 @@ impl Node {
         };
         match pg {
             Some(pg) => {
-                let hint = format!("The read-write node accepts PostgreSQL connections at {pg}.");
+                let hint = format!("The primary (RW) accepts PostgreSQL connections at {pg}.");
                 *self.shared.rw.lock() = Some((rw, pg));
                 error.hint(hint)
             }
-            None => error.hint(format!("The read-write node is at {rw} (its native address).")),
+            None => error.hint(format!("The primary (RW) is at {rw} (its native address).")),
         }
     }
 }

@@ -47,13 +47,16 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
         if error == ParserError::RecursionLimitExceeded {
             return too_complex().hint("Remove some levels of parentheses or subqueries.");
         }
-        let found = parser.peek_token_ref();
+        // The error's text ends with the location of the offending token, which may already be consumed.
+        let (detail, consumed) = (error.to_string(), parser.get_current_token());
+        let is_consumed = consumed.token != Token::EOF && detail.ends_with(&consumed.span.start.to_string());
+        let found = if is_consumed { consumed } else { parser.peek_token_ref() };
         let near = match found.token {
             Token::EOF => "at end of input".into(),
             ref token => format!("at or near \"{token}\""),
         };
         SqlError::new(sqlstate::SYNTAX, format!("syntax error {near}"))
-            .detail(error.to_string())
+            .detail(detail)
             .at(position(sql, found.span.start))
     })
 }

@@ -168,10 +168,14 @@ async fn log_in(
     secret: &str,
 ) -> Result<(), GreetingError> {
     let refused = |_| {
-        GreetingError::NotAdmitted(format!(
-            "authentication failed for user {}. Check the name and the secret",
-            Name(name)
-        ))
+        GreetingError::NotAdmitted(match name {
+            crate::NODE => {
+                "authentication failed: wrong cluster secret. Use the nodes' secret_file, or name \
+                            the user whose secret this is"
+                    .into()
+            }
+            _ => format!("authentication failed for user {}. Check the name and the secret", Name(name)),
+        })
     };
     let mut scram = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
     let first = [name.as_bytes(), &[0], scram.message()].concat();

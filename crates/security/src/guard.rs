@@ -78,7 +78,10 @@ impl Guard {
     pub async fn log_in(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<Principal> {
         let Some(users) = &self.users else { return Ok(Principal::anybody()) };
         let denied = |name: &str| {
-            let why = format!("authentication failed for user {}: wrong secret or unknown user", Name(name));
+            let why = match name {
+                crate::NODE => "authentication failed: wrong cluster secret".into(),
+                _ => format!("authentication failed for user {}: wrong secret or unknown user", Name(name)),
+            };
             io::Error::new(io::ErrorKind::PermissionDenied, why)
         };
         let first = receive(stream).await?;

@@ -96,8 +96,8 @@ impl Config {
         Setting(
             "memory_quota",
             "SIZE|auto|off",
-            "Memory for shards and entries; beyond it the RW rejects appends and an RO stops \
-             replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
+            "Memory for shards and entries; at this size the RW rejects appends, and well above it an RO \
+             stops replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
              A size must be at least 64KiB. Give all nodes the same quota. An entry counts as its data \
              plus 112 bytes. A shard counts as its name plus 320 bytes, or plus 112 once it is deleted. \
              The RW adds its uncommitted writes. `headwater status` shows the usage.\n\n\

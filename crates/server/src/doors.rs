@@ -17,6 +17,7 @@ impl Open {
             tasks.spawn(headwater_pg::serve(pg.listener, host, entry_bytes_max));
         }
         if let Some(http) = doors.http {
+            info!(address = http.address, "listening for HTTP clients");
             tasks.spawn(headwater_http::serve(http.listener, host));
         }
         Open(tasks)

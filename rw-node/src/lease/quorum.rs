@@ -107,7 +107,8 @@ impl QuorumLease {
         is_lost.then(|| {
             let (ros, lease) = (ros(needed), self.lease);
             format!(
-                "this RW has not heard from {ros} within its lease ({lease:?}), and may have been superseded"
+                "the quorum lease ({lease:?}) expired: this RW needs confirmation from {ros}, and may have been \
+                 superseded; check `headwater status`"
             )
         })
     }

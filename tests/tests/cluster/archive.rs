@@ -167,7 +167,7 @@ async fn what_there_was_can_be_had_again() {
     old.kill();
     old.join(rw.address());
     old.spawn();
-    old.logged("this is another cluster named").await;
+    old.logged("it belongs to another cluster named").await;
 
     // Nothing is written over, and nothing is made up.
     let to = rw.data_dir();

@@ -307,7 +307,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     let mut of_an_ro = cluster.ro("of-an-ro", ro, "auto");
     of_an_ro.start().await;
     of_an_ro.attached().await;
-    of_an_ro.logged(&format!("{ro} rejected this node: this node is an RO; the RW is at {rw}")).await;
+    of_an_ro.logged(&format!("{ro} rejected this node: it is an RO, and its last known RW is at {rw}")).await;
     drop(of_an_ro);
 
     let itself = format!("127.0.0.1:{}", free_port());
@@ -315,7 +315,7 @@ async fn an_ro_pointed_at_the_wrong_thing_says_what_it_is_and_ends() {
     assert!(said.contains("no other node is known"), "{said}");
 
     let said = gives_up(&cluster, "of-another-cluster", rw, &[("cluster", "south")]).await;
-    assert!(said.contains("this is cluster headwater, not south"), "{said}");
+    assert!(said.contains("it belongs to cluster headwater, not south"), "{said}");
 
     // Something that greets first, as many do.
     let (address, listening) = stranger(b"SSH-2.0-OpenSSH_9.6\r\n").await;
@@ -409,7 +409,7 @@ async fn an_ro_does_not_follow_another_cluster_that_took_its_rws_place() {
     let elsewhere = cluster.dir.path().join("elsewhere");
     cluster.rw.set("data-dir", elsewhere.display());
     cluster.rw.start().await;
-    ro.logged("this is another cluster named").await;
+    ro.logged("it belongs to another cluster named").await;
     let says_why = || async {
         let upstream = ro.status().await.upstream?;
         (!upstream.connected && upstream.why.contains("another cluster")).then_some(())

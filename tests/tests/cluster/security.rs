@@ -215,7 +215,7 @@ async fn nobody_comes_in_who_does_not_know_his_secret() {
     fs::write(others.path("secret"), "a secret of some other cluster's nodes").unwrap();
     for (name, secret, expected) in [
         ("nobody", None, "requires authentication"),
-        ("other", Some("secret"), "authentication failed for user node"),
+        ("other", Some("secret"), "authentication failed: wrong cluster secret"),
     ] {
         let mut ro = Node::ro(cluster.dir.path(), name, cluster.rw.address(), "auto");
         if let Some(secret) = secret {

@@ -187,7 +187,7 @@ impl Report {
             String::new()
         };
         let mut text = format!(
-            "\n{} in {:.0} s (seed {}, {}), {} promotions, {} switchovers, {} refused\n\
+            "\n{} in {:.0} s (seed {}, {}), {}, {}, {} refused\n\
              faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\
@@ -196,8 +196,8 @@ impl Report {
             self.seconds,
             self.seed,
             self.commit,
-            self.promotions,
-            self.switchovers,
+            units::of(self.promotions, "promotion", "promotions"),
+            units::of(self.switchovers, "switchover", "switchovers"),
             self.promotions_refused,
             self.without_writes_ms_max,
             self.atomic.committed,

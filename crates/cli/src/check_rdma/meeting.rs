@@ -83,8 +83,8 @@ pub(super) fn connect(
     };
     connect().map_err(|error: io::Error| {
         Failure::Failed(format!(
-            "cannot start the checks with {peer}: {error}. Run `headwater check-rdma --listen` there, and \
-             allow its TCP port"
+            "cannot start the checks with {peer}: {error}. Run `headwater check-rdma --listen 0.0.0.0` \
+             there, and allow its TCP port"
         ))
     })
 }

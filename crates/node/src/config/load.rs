@@ -70,8 +70,10 @@ pub fn load_with_sources<C: Serialize + DeserializeOwned>(
     });
     if flags.get_flag(MAN) {
         let mut page = Vec::new();
-        let printed =
-            clap_mangen::Man::new(command).render(&mut page).and_then(|()| io::stdout().write_all(&page));
+        let printed = clap_mangen::Man::new(command).render(&mut page).and_then(|()| {
+            io::stdout()
+                .write_all(String::from_utf8_lossy(&page).replace(".SH EXTRA", ".SH SETTINGS").as_bytes())
+        });
         std::process::exit(i32::from(printed.is_err()));
     }
     let variables = Vec::from_iter(variables);

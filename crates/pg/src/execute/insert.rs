@@ -151,7 +151,9 @@ impl Executor<'_> {
                 .detail("A shard's sequence numbers are consecutive, and never repeat.")
         };
         match (group.entries.span, group.entries.stored.head()) {
-            _ if seqno < 0 => return Err(invalid("is negative, and is not a marker: -1 with empty data")),
+            _ if seqno < 0 => {
+                return Err(invalid("is negative; only -1 with empty data is allowed, as a marker"));
+            }
             (Some((_, head)), _) if seqno <= head => return Ok(false),
             (Some((_, head)), _) if seqno - 1 > head => {
                 return Err(invalid(&format!("would leave a gap: the head is {head}")));

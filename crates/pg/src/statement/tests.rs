@@ -258,6 +258,18 @@ fn no_tree_is_too_deep_to_be_refused() {
 }
 
 #[test]
+fn a_syntax_error_names_the_offending_token() {
+    for (sql, message) in [
+        ("selec 1", r#"syntax error at or near "selec""#),
+        ("SELECT 1 2", r#"syntax error at or near "2""#),
+        ("SELECT * FROM t WHERE ) = 1", r#"syntax error at or near ")""#),
+        ("SELECT * FROM", "syntax error at end of input"),
+    ] {
+        assert_eq!(parse(sql).unwrap_err().message, message, "{sql}");
+    }
+}
+
+#[test]
 fn only_the_longest_row_of_values_counts_toward_the_token_limit() {
     let insert = |rows: &str| format!("INSERT INTO consensus VALUES {rows}('a', 0, '')");
     let Access::Insert(many) = access(&insert(&"('a', 1 + 1, ''), ".repeat(999))) else { panic!() };

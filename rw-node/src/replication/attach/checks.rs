@@ -20,12 +20,16 @@ impl Attacher {
             return Some((Refusal::Stopping, "the RW is stopping".into()));
         }
         if hello.cluster != ours.cluster {
-            let message = format!("this is cluster {}, not {}", Name(&ours.cluster), Name(&hello.cluster));
+            let message = format!(
+                "it belongs to cluster {}, not {}; check `cluster`, `rw` and `peers`",
+                Name(&ours.cluster),
+                Name(&hello.cluster)
+            );
             return Some((Refusal::OtherCluster, message));
         }
         if hello.cluster_id.is_some_and(|id| id != ours.cluster_id) {
             let message = format!(
-                "this is another cluster named {}: its id is {}, but the RO's data belongs to {}",
+                "it belongs to another cluster named {}: its id is {}, but the RO's data belongs to {}",
                 Name(&ours.cluster),
                 ours.cluster_id,
                 hello.cluster_id.unwrap_or_default()

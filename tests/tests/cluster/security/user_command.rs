@@ -57,4 +57,8 @@ fn a_failed_edit_leaves_the_file_alone() {
         assert!(error.contains(expected) && !error.contains(before.trim()), "{error}");
         assert_eq!(files.read(file), before);
     }
+    let missing = files.path("missing.toml");
+    let output = headwater(&["user", "--file", missing.to_str().unwrap(), "ann", "--remove"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("missing.toml does not exist"), "{output:?}");
+    assert!(!output.status.success() && !missing.exists());
 }
