@@ -8,6 +8,7 @@ use headwater_protocol::frame::{
 };
 use headwater_protocol::text::{Message, Name};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
+use rustls::ClientConnection;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, TlsStream};
@@ -57,12 +58,22 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
             Stream::Encrypted(Box::new(TlsStream::Client(encrypted)))
         }
     };
+    let version = exchange(&mut stream, protocol, identity).await?;
+    Ok((stream, version))
+}
+
+/// Exchanges the preambles and authenticates. Returns the common protocol version.
+async fn exchange(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    protocol: [u8; 8],
+    identity: &Identity,
+) -> Result<u16, GreetingError> {
     let credentials = identity.credentials();
     let mut ours = opening(protocol);
     ours[FLAGS_AT] = if credentials.is_some() { LOGIN } else { 0 };
     stream.write_all(&ours).await?;
     stream.flush().await?;
-    let theirs = receive_preamble(&mut stream, protocol).await?;
+    let theirs = receive_preamble(stream, protocol).await?;
     let (_, versions) = read_opening(&theirs);
     let version = VERSIONS.common(versions).ok_or(GreetingError::Version(versions))?;
     let refused = |why: &str| Err(GreetingError::NotAdmitted(why.into()));
@@ -73,10 +84,10 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
         (wants, None) if wants & LOGIN != 0 => refused(
             "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
         ),
-        (_, None) => Ok((stream, version)),
+        (_, None) => Ok(version),
         (wants, Some((name, secret))) if wants & LOGIN != 0 => {
-            log_in(&mut stream, name, &secret).await?;
-            Ok((stream, version))
+            log_in(stream, name, &secret).await?;
+            Ok(version)
         }
         // An impostor would also skip authentication.
         (_, Some(_)) => refused(
@@ -87,33 +98,24 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Like [`greet`], with blocking I/O. The socket's timeouts apply.
 pub fn greet_blocking(
-    stream: TcpStream,
+    mut stream: TcpStream,
     address: &str,
     protocol: [u8; 8],
     identity: &Identity,
 ) -> Result<Wire, GreetingError> {
-    let greeted = futures_executor::block_on(greet(Blocking(stream), address, protocol, identity))?;
-    Ok(match greeted {
-        Stream::Plain(Blocking(stream)) => stream.into(),
-        Stream::Encrypted(encrypted) => {
-            let (Blocking(stream), connection) = parts(*encrypted);
-            Wire::encrypted(stream, connection)
+    let wire = match identity.tls(address) {
+        None => stream.into(),
+        Some((config, name)) => {
+            let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
+            while tls.is_handshaking() {
+                tls.complete_io(&mut stream).map_err(tls_failed)?;
+            }
+            Wire::encrypted(stream, tls.into())
         }
-    })
-}
-
-/// The underlying stream and the TLS state.
-pub(crate) fn parts<S>(encrypted: TlsStream<S>) -> (S, rustls::Connection) {
-    match encrypted {
-        TlsStream::Client(stream) => {
-            let (stream, connection) = stream.into_inner();
-            (stream, connection.into())
-        }
-        TlsStream::Server(stream) => {
-            let (stream, connection) = stream.into_inner();
-            (stream, connection.into())
-        }
-    }
+    };
+    let mut stream = Blocking(wire);
+    futures_executor::block_on(exchange(&mut stream, protocol, identity))?;
+    Ok(stream.0)
 }
 
 fn tls_failed(error: io::Error) -> GreetingError {

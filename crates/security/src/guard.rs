@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use crate::greeting::{parts, receive, send};
+use crate::greeting::{receive, send};
 use crate::{Certificate, Identity, Principal, SecurityError, Stream, Users, Wire};
 
 /// The first byte of a TLS connection (RFC 8446, 5.1). No other protocol of a node starts with it.
@@ -129,4 +129,18 @@ pub fn into_wire(stream: Stream<TcpStream>) -> io::Result<Wire> {
             Wire::encrypted(blocking(stream)?, connection)
         }
     })
+}
+
+/// The underlying stream and the TLS state.
+fn parts<S>(encrypted: TlsStream<S>) -> (S, rustls::Connection) {
+    match encrypted {
+        TlsStream::Client(stream) => {
+            let (stream, connection) = stream.into_inner();
+            (stream, connection.into())
+        }
+        TlsStream::Server(stream) => {
+            let (stream, connection) = stream.into_inner();
+            (stream, connection.into())
+        }
+    }
 }

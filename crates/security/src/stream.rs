@@ -46,6 +46,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 }
 
 /// Adapts a blocking stream to the async traits. Every poll blocks until it is ready.
+///
+/// Never put an asynchronous TLS stream on top. It reads ahead, which blocks, and it turns a socket's timeout
+/// (`WouldBlock`) into `Pending`, which nothing wakes.
 pub(crate) struct Blocking<S>(pub(crate) S);
 
 impl<S: Read + Unpin> AsyncRead for Blocking<S> {

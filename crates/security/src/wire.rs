@@ -155,41 +155,72 @@ impl Tls {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::sync::Arc;
+    use std::sync::{Arc, mpsc};
     use std::thread;
+    use std::time::Duration;
 
-    use rustls::{ClientConnection, ServerConfig, ServerConnection};
+    use headwater_protocol::frame::{CLIENT, OPENING_BYTES, opening};
+    use rustls::{ServerConfig, ServerConnection};
 
     use super::*;
-    use crate::Identity;
+    use crate::{GreetingError, Identity, greet_blocking};
 
-    /// The two ends of an encrypted connection.
-    fn pair() -> (Wire, Wire) {
+    /// A client's identity, and a server whose certificate it trusts.
+    fn trusted_server() -> (Identity, Connection) {
         let dir = tempfile::tempdir().unwrap();
         let made = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
         std::fs::write(dir.path().join("cert"), made.cert.pem()).unwrap();
         let identity = Identity::default().trusting(&dir.path().join("cert")).unwrap();
-        let (config, name) = identity.tls("localhost:1").unwrap();
         let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let server =
             ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let server =
             server.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+        (identity, ServerConnection::new(Arc::new(server)).unwrap().into())
+    }
 
+    fn sockets() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut far = listener.accept().unwrap().0;
-        let mut server: Connection = ServerConnection::new(Arc::new(server)).unwrap().into();
-        let mut client: Connection = ClientConnection::new(config, name).unwrap().into();
+        (TcpStream::connect(listener.local_addr().unwrap()).unwrap(), listener.accept().unwrap().0)
+    }
+
+    /// Runs the client's handshake, and fails the test if it hangs.
+    fn greet(socket: TcpStream, identity: Identity) -> Result<Wire, GreetingError> {
+        let (sender, result) = mpsc::channel();
+        thread::spawn(move || drop(sender.send(greet_blocking(socket, "localhost:1", CLIENT, &identity))));
+        result.recv_timeout(Duration::from_secs(30)).expect("the handshake hangs")
+    }
+
+    /// The two ends of an encrypted connection. The sockets have no timeout, so no step may rely on one.
+    fn pair() -> (Wire, Wire) {
+        let ((identity, mut server), (near, mut far)) = (trusted_server(), sockets());
         let far = thread::spawn(move || {
             server.complete_io(&mut far).unwrap();
-            Wire::encrypted(far, server)
+            let mut far = Wire::encrypted(far, server);
+            far.read_exact(&mut [0; OPENING_BYTES]).unwrap();
+            far.write_all(&opening(CLIENT)).unwrap();
+            far
         });
-        while client.is_handshaking() {
-            client.complete_io(&mut near).unwrap();
+        (greet(near, identity).unwrap(), far.join().unwrap())
+    }
+
+    #[test]
+    fn the_handshake_times_out_if_the_peer_stalls_during_or_after_tls() {
+        for completes_tls in [false, true] {
+            let ((identity, mut server), (near, mut far)) = (trusted_server(), sockets());
+            near.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+            let far = thread::spawn(move || {
+                if completes_tls {
+                    // On a slow machine the client times out first, which is the other case.
+                    let _ = server.complete_io(&mut far);
+                }
+                far
+            });
+            let error = greet(near, identity).err().unwrap();
+            assert!(error.to_string().contains("the handshake timed out"), "{error}");
+            far.join().unwrap();
         }
-        (Wire::encrypted(near, client), far.join().unwrap())
     }
 
     /// Both sides write more than sockets hold, before either could have read it, and every byte comes in order.

@@ -95,3 +95,17 @@ async fn a_plaintext_client_is_told_to_use_tls() {
     let error = tokio::join!(Connection::open(&address, PATIENCE), node).0.err().unwrap().to_string();
     assert!(error.contains("requires TLS") && error.contains("--tls-ca"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ros_attach_again_after_the_rw_was_paused_during_their_handshake() {
+    let files = Files::new();
+    let cluster = files.cluster(&["shm", "tcp"]).await;
+    cluster.rw.pause();
+    for ro in &cluster.ros {
+        ro.logged("the handshake timed out").await;
+    }
+    cluster.rw.resume();
+    for ro in &cluster.ros {
+        ro.attached().await;
+    }
+}
