@@ -81,7 +81,10 @@ impl Service for Ro {
 
     fn attach(self: &Arc<Self>, mut stream: Wire) {
         let rw = self.state.about.lock().rw_address.clone();
-        let message = format!("it is an RO, and its last known RW is at {rw}");
+        let message = match rw.as_str() {
+            "" => "it is an RO, and knows no RW".to_owned(),
+            rw => format!("it is an RO, and its last known RW is at {rw}"),
+        };
         debug!("redirecting an attaching RO to the RW");
         // It fits the socket's buffer; if the peer is gone already there is nobody to tell.
         let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });

@@ -59,7 +59,7 @@ pub enum PromotionError {
     },
     /// The RW is up, and no candidate is attached to it. Nothing has changed.
     #[error(
-        "none of {} is attached to {rw}, which is up and may have writes that no other node has: wait until \
+        "no candidate ({}) is attached to {rw}, which is up and may have writes that no other node has: wait until \
          `headwater status` shows one as attached, or run `headwater promote --force`", .candidates.join(", ")
     )]
     NobodyFollows {
@@ -70,7 +70,7 @@ pub enum PromotionError {
     },
     /// The RW is up, and every candidate has promised a later epoch. Nothing has changed.
     #[error(
-        "{} cannot follow {rw}, which is up and may have writes that no other node has: a promotion was abandoned. \
+        "{} cannot follow {rw}, which is up and may have writes that no other node has: a promotion was aborted. \
          Restart {rw}; once `headwater status` shows it as an RO, run `headwater promote --to {rw}`",
         .candidates.join(", ")
     )]

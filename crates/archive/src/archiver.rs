@@ -96,7 +96,7 @@ impl Keeper {
 
     async fn archive_log(&self) -> Result<Infallible, ArchiveError> {
         let mut at = self.repair(None).await?;
-        info!(log = %at, "archiving the log");
+        info!(from = %at, "archiving the log");
         self.archived.send_replace(at);
         let mut hurry = self.hurry.subscribe();
         let mut uploaded = Instant::now();

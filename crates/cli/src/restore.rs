@@ -71,7 +71,7 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         format!(
             "restored up to LSN {lsn} ({}): {} with {}, {}\n\
              Start it with: rw-node --data-dir {} --cluster {}\n\
-             This is a new cluster: give it a new archive, start its ROs with empty data directories, and restart its clients.",
+             Add your usual settings. This is a new cluster: give it a new archive, start its ROs with empty data directories, and restart its clients.",
             time::format(time_ms),
             units::of(shards, "shard", "shards"),
             units::of(entries, "entry", "entries"),
@@ -101,6 +101,7 @@ async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failu
                 units::bytes(checkpoint.bytes),
             ]);
         }
+        let table = if checkpoints.is_empty() { "no checkpoint yet".into() } else { table.to_string() };
         let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, shell_word(place));
         format!(
             "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}; `headwater archive verify` lists the restorable times.\n\

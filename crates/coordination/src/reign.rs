@@ -49,8 +49,8 @@ impl Coordinator {
             match self.create(&candidate, previous.epoch(), lease, Some(unchanged)).await? {
                 Some(rw) if rw.lease() != lease => return Err(NotAcquired::Held(from_kv(&rw)?)),
                 Some(_) => {
-                    let Holder { name, address, epoch, .. } = &candidate;
-                    info!(name, address, %epoch, ?previous, "etcd leader lease acquired");
+                    let Holder { name, address, .. } = &candidate;
+                    info!(name, address, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
                     return Ok(self.begin(candidate, previous, predecessor, lease, sent));
                 }
                 // Somebody came and went meanwhile.

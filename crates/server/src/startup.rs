@@ -102,7 +102,10 @@ pub(crate) fn resumes(host: &Host, dir: &DataDir, recovered: &Recovered<RecordV2
             error!(node = %own.id, member, address, "duplicate node id; starting as an RO with a new id")
         }
         Objection::RolledBack => {
-            error!(member, "data directory was rolled back; starting as an RO. Run `headwater promote`")
+            error!(
+                reported_by = member,
+                "data directory was rolled back; starting as an RO. Run `headwater promote`"
+            )
         }
         _ => info!(member, epoch = %own.epoch, "superseded; starting as an RO"),
     }

@@ -124,7 +124,7 @@ async fn visit(rw: &Rw, member: &Member) -> Result<(), ClientError> {
             rw.superseded(epoch).await;
         }
         Reconcile::RolledBack => {
-            error!(target: LOG_TARGET, member = peer.name, "data directory was rolled back; stepping down. Run `headwater promote`");
+            error!(target: LOG_TARGET, reported_by = peer.name, "data directory was rolled back; stepping down. Run `headwater promote`");
             rw.retire_id().await;
         }
         Reconcile::LostTie => {
