@@ -54,8 +54,7 @@ pub enum ArchiveError {
     },
     /// There is nothing to restore.
     #[error(
-        "nothing to restore: the archive is empty, or begins after the requested point. Check its path; \
-         `headwater archive verify` lists the restorable ranges"
+        "the archive is empty, or begins after the requested point; check its path and any --time or --lsn"
     )]
     Nothing,
     /// The requested point is in a gap or past the end of the log.

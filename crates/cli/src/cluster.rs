@@ -138,7 +138,7 @@ impl ClusterArgs {
                 if self.nodes_if_any().is_ok_and(|nodes| nodes.is_empty()) =>
             {
                 Failure::Usage(format!(
-                    "{source}. That is the default address; for another node, pass --nodes or set HEADWATER_NODES"
+                    "{source}. That is the default address: start a node there, or pass --nodes or set HEADWATER_NODES"
                 ))
             }
             failure => failure,

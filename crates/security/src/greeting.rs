@@ -172,8 +172,8 @@ async fn log_in(
     let refused = |_| {
         GreetingError::NotAdmitted(match name {
             crate::NODE => {
-                "authentication failed: wrong cluster secret. Use the nodes' secret_file, or name \
-                            the user whose secret this is"
+                "authentication failed: wrong cluster secret. Use the nodes' secret_file; a client \
+                            with a user's secret also needs --user"
                     .into()
             }
             _ => format!("authentication failed for user {}. Check the name and the secret", Name(name)),
