@@ -157,7 +157,9 @@ async fn receive_preamble(
 fn hung_up(error: io::Error) -> GreetingError {
     let what = match error.kind() {
         io::ErrorKind::UnexpectedEof => "connection closed during the handshake; is that a Headwater node?",
-        io::ErrorKind::WouldBlock => "the handshake timed out; is that a Headwater node?",
+        io::ErrorKind::WouldBlock => {
+            "the handshake timed out: the peer is paused, overloaded or not a Headwater node"
+        }
         _ => return GreetingError::Io(error),
     };
     GreetingError::Io(io::Error::new(error.kind(), what))
