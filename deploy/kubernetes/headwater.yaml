@@ -95,7 +95,7 @@ spec:
       containers:
         - name: node
           # Build it with deploy/container/Containerfile, and prefix the name of your registry.
-          image: headwater:0.1.0
+          image: headwater:0.1.1
           # Only the first pod may bootstrap, and only if its volume, its peers and etcd know of no cluster.
           command:
             - /bin/sh
