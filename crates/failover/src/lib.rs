@@ -12,8 +12,10 @@
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
 //! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
 //! | [`election`] | When a node competes for the etcd leader key. | |
+//! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
 pub mod election;
+pub mod leader_lease;
 pub mod membership;
 pub mod promise;
 pub mod promotion;

@@ -6,6 +6,7 @@
 //! | [`failover`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4, F1 to F10 |
 //! | [`epochs`] | a subset of the steps of `failover` | a subset of those |
 //! | [`leases`] | clocks and promises: which nodes may serve strong reads | E3 |
+//! | [`leader_lease`] | the etcd leader key: outages, lost data and evictions | E3 |
 //! | [`read_leases`] | strong reads without a fetch | L1 to L12 |
 //!
 //! The F rules are in `docs/failover.md`, the L rules in `docs/read-leases.md`, and the others in
@@ -27,6 +28,7 @@
 
 pub mod epochs;
 pub mod failover;
+pub mod leader_lease;
 pub mod leases;
 pub mod log;
 pub mod read_leases;

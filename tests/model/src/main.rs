@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use headwater_model::{
-    check, epochs::Epochs, failover::Failover, leases::Leases, read_leases::ReadLeases, reads::Reads,
+    check, epochs::Epochs, failover::Failover, leader_lease::LeaderLease, leases::Leases,
+    read_leases::ReadLeases, reads::Reads,
 };
 use stateright::Model;
 
@@ -31,6 +32,8 @@ enum Which {
     Epochs(Epochs),
     /// Leases and promises: which nodes may serve strong reads.
     Leases(Leases),
+    /// The etcd leader key: outages, lost data and evictions.
+    LeaderLease(LeaderLease),
     /// Read leases: strong reads without a fetch.
     ReadLeases(ReadLeases),
 }
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
         Which::Failover(model) => run(model, explore),
         Which::Epochs(model) => run(model, explore),
         Which::ReadLeases(model) => run(model, explore),
+        Which::LeaderLease(model) => run(model, explore),
         Which::Leases(model) => run(model, explore),
     }
 }
