@@ -1,7 +1,8 @@
 //! The RW's leases.
 //!
 //! Two fence a superseded RW (E3): the [`quorum`] lease applies when the default commit mode requires ROs, and
-//! the [`leader`] lease when the cluster uses etcd. [`read`] leases let ROs serve strong reads without a fetch.
+//! the [`leader`] lease when the cluster uses etcd.
+//! [`read`] leases let ROs serve strong reads without a fetch.
 //!
 //! ROs of the previous epoch may still serve strong reads, so a restarted RW first waits 1.25 of that epoch's
 //! leases in `Wal::reign`; a bootstrap does not wait. The node turns connections away meanwhile, so that

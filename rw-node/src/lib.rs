@@ -1,6 +1,6 @@
 //! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! [`reign`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
+//! [`run`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
 //! a node takes the role, `headwater-node` runs its client sessions, and `headwater-wal` stores its log.
 //!
 //! | Module | Job |
@@ -55,6 +55,7 @@ mod replication;
 mod membership;
 mod lease;
 mod service;
+mod compat;
 
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -81,9 +82,12 @@ use tokio::task::JoinHandle;
 use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
+#[allow(deprecated)]
+pub use crate::compat::reign;
 pub use crate::config::Config;
 use crate::config::WhenShort;
-pub use crate::lease::leader::{Holds, Mandate};
+use crate::lease::leader::Fence;
+pub use crate::lease::leader::{Holds, LeaderKey, LeaderLease, Mandate};
 use crate::membership::members::Members;
 use crate::membership::reconciler;
 use crate::replication::attach::{self, Attacher, Joining, Second};
@@ -134,18 +138,18 @@ pub enum Ended {
 
 /// Starts a new epoch from `standing`, and serves as the RW until the process shuts down or the node steps
 /// down.
-pub fn reign(
+pub fn run(
     host: &Host,
     server: Server,
     config: &Config,
     standing: Standing,
     options: &ReignOptions,
-    mandate: Option<Mandate>,
+    lease: Option<LeaderLease>,
     archive: Option<Archive>,
 ) -> Result<Ended, ReignError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (standing.dir.clone(), standing.log.clone());
-    let (holds, lost) = mandate.map(|Mandate { holds, lost }| (holds, lost)).unzip();
+    let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let (wal, appender, log_region) = open_wal(config, standing, options)?;
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
@@ -165,6 +169,7 @@ pub fn reign(
     let socket = dir.path().join("rw.sock");
     let shm_listener = bind_shm_socket(&socket);
     let welcome = welcome(host, config, &wal, shm_listener.as_ref().map(|_| &*socket))?;
+    let (fence, lost) = lease.map(|lease| Fence::new(lease, &commit, &members, &welcome)).unzip();
     let joining = Joining::default();
     let verbs = start_rdma_listener(host, &joining)?;
     let attacher = Arc::new(Attacher {
@@ -182,7 +187,7 @@ pub fn reign(
         pledged: Default::default(),
         refused_history: Default::default(),
         conversing: Default::default(),
-        holds: holds.clone(),
+        fence: fence.clone(),
     });
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
     let service = Arc::new(Rw {
@@ -195,7 +200,7 @@ pub fn reign(
         health: HealthProbe::of(host),
         timer: host.timer,
         stop: stop.clone(),
-        holds,
+        fence,
         archive: archive.clone(),
         handover: Mutex::default(),
     });
@@ -216,8 +221,12 @@ pub fn reign(
     if let Some(thread) = shm_thread {
         stop_shm_listener(thread, &socket);
     }
-    // Another RW would see to the rest of the archive, but if the whole process stops there may be none.
+    // The next RW continues the archive, but after a shutdown there may be none.
     if let Some(keeper) = archive.filter(|_| host.stop.is_stopped()) {
+        // The handover does not wait for the archive, nor the archive for etcd.
+        if let Some(key) = key {
+            host.runtime.spawn(async move { key.release().await });
+        }
         finish_archive(host, &wal, &keeper);
     }
     if let Some(archiving) = archiving {
@@ -403,7 +412,7 @@ struct BackgroundTasks {
     reconciler: JoinHandle<()>,
     /// Limits how long pending writes wait for ROs once shutdown begins.
     drain_timeout: JoinHandle<()>,
-    /// Steps down when the etcd leader lease is lost.
+    /// Steps down when the etcd leader lease is lost for good.
     lease_watcher: Option<JoinHandle<()>>,
 }
 

@@ -22,7 +22,7 @@ use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
-use crate::lease::leader::{Holds, guarded, needs_leader_lease};
+use crate::lease::leader::{Fence, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
 use crate::write::commit::Commit;
 use crate::write::condition::{CommitCondition, ros};
@@ -42,8 +42,8 @@ pub(crate) struct Rw {
     pub(crate) timer: Timer,
     /// Ends the reign.
     pub(crate) stop: Stop,
-    /// Whether nobody else can reign now, where a coordination service says so.
-    pub(crate) holds: Option<Holds>,
+    /// `None` without etcd.
+    pub(crate) fence: Option<Arc<Fence>>,
     /// Puts the log into the archive, if there is one.
     pub(crate) archive: Option<Arc<Keeper>>,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
@@ -129,20 +129,23 @@ impl Service for Rw {
 }
 
 impl Rw {
-    /// Where a coordination service gives the right to reign, an answer is given only while it does.
+    /// With etcd, withholds the response if another node could be the RW.
     fn guarded(&self, answer: Answer) -> Answer {
-        let Some(holds) = &self.holds else { return answer };
-        let commit = self.commit.clone();
-        guarded(holds, answer, move || commit.visible().get())
+        let Some(fence) = &self.fence else { return answer };
+        guarded(fence, answer)
     }
 
-    /// Executes a write. Its response waits for the commit and requires the etcd leader lease, if any.
+    /// Executes a write. Its response waits for the commit.
     fn write(
         &self,
         mode: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
     ) -> Answer {
+        // A withheld write would still commit, and weak reads would return it.
+        if self.fence.as_ref().is_some_and(|fence| !fence.holds()) {
+            return Answer::Now(Response::Error(Error::NotWritable { rw: String::new() }));
+        }
         self.guarded(self.commit.answer(mode, deadline, decide))
     }
 

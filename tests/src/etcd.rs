@@ -188,12 +188,23 @@ impl Etcd {
 
     /// The number of watchers.
     pub async fn watchers(&self) -> u64 {
+        self.metric("etcd_debugging_mvcc_watcher_total ", &[]).await
+    }
+
+    /// The number of gRPC requests that it has `started` or `handled`, and whose labels contain all of `labels`.
+    pub async fn requests(&self, stage: &str, labels: &[&str]) -> u64 {
+        self.metric(&format!("grpc_server_{stage}_total{{"), labels).await
+    }
+
+    async fn metric(&self, prefix: &str, labels: &[&str]) -> u64 {
         let mut stream = TcpStream::connect(self.endpoint()).await.expect("etcd accepts connections");
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.expect("etcd takes a request");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.expect("etcd answers");
-        let count = answer.lines().find_map(|line| line.strip_prefix("etcd_debugging_mvcc_watcher_total "));
-        count.expect("etcd counts them").parse().expect("a count is a number")
+        let mut metrics = String::new();
+        stream.read_to_string(&mut metrics).await.expect("etcd responds");
+        let matches =
+            |line: &&str| line.starts_with(prefix) && labels.iter().all(|label| line.contains(label));
+        let sample = metrics.lines().find(matches).and_then(|line| line.rsplit(' ').next());
+        sample.expect("etcd has this metric").parse().expect("a count is a number")
     }
 }
 

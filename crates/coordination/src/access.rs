@@ -95,6 +95,10 @@ impl Access {
         }
     }
 
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.security.ca.is_some()
+    }
+
     pub(crate) fn tls(&self) -> Result<Option<TlsOptions>, String> {
         let Security { ca, cert, key, .. } = &self.security;
         let (ca, client) = match (ca, cert, key) {

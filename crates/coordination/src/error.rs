@@ -14,7 +14,7 @@ pub enum Error {
     /// No endpoint responded, or etcd rejected the request. It may have been executed nevertheless.
     #[error("etcd request to {endpoint} failed: {source}")]
     Unavailable {
-        /// The last endpoint tried.
+        /// The endpoint whose error says most.
         endpoint: String,
         /// Its error.
         source: Failure,
@@ -55,7 +55,7 @@ impl Failure {
 /// The failures that need different handling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
-    /// etcd is electing its own leader.
+    /// The member responds, but etcd has no working leader.
     Election,
     NoSpace,
     /// The token is missing, expired, or older than a change to etcd's users.
@@ -73,6 +73,7 @@ impl Cause {
         let known = [
             ("no leader", Cause::Election),
             ("leader changed", Cause::Election),
+            ("etcdserver: request timed out", Cause::Election),
             ("database space exceeded", Cause::NoSpace),
             ("invalid auth token", Cause::Unauthenticated),
             ("user name is empty", Cause::Unauthenticated),

@@ -5,47 +5,57 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_client::Client;
+use etcd_client::{Client, Txn, TxnResponse};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::access::Access;
 use crate::endpoint::Endpoint;
-use crate::{Boottime, Error};
+use crate::error::Cause;
+use crate::{Boottime, Error, Failure};
 
-/// Caps the request timeout, so that a long TTL does not delay trying the next endpoint.
-const TIMEOUT_MAX: Duration = Duration::from_secs(2);
+/// Caps the wait for one endpoint, so that a long TTL does not delay trying the next.
+const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The first wait after a failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// Uses one endpoint until it fails, then the others in turn.
+/// Uses one endpoint until it fails or is slow, then the others as well.
 pub(crate) struct Etcd {
     endpoints: Vec<Endpoint>,
     current: AtomicUsize,
     ttl: Duration,
+    health: Mutex<Health>,
+}
+
+#[derive(Default)]
+struct Health {
     /// The latest error, and the time from which a success clears it.
-    failure: Mutex<Option<(String, Instant)>>,
+    failure: Option<(String, Instant)>,
+    /// The last success.
+    responded: Option<Instant>,
 }
 
 impl Etcd {
     /// Does not contact etcd.
     pub(crate) async fn new(access: Access, ttl: Duration) -> Result<Etcd, Error> {
-        let (access, timeout) = (Arc::new(access), (ttl / 4).min(TIMEOUT_MAX));
+        // A renewal takes two round trips, so a slower response would be of no use.
+        let (access, timeout) = (Arc::new(access), ttl / 2);
         let mut endpoints = Vec::new();
         for (number, address) in (1..).zip(&access.addresses) {
             let endpoint = Endpoint::new(address.clone(), access.clone(), timeout).await;
             endpoints.push(endpoint.map_err(|error| Error::Invalid(format!("endpoint {number}: {error}")))?);
         }
-        Ok(Etcd { endpoints, current: AtomicUsize::new(0), failure: Mutex::default(), ttl })
+        Ok(Etcd { endpoints, current: AtomicUsize::new(0), health: Mutex::default(), ttl })
     }
 
-    /// What a lease is granted for: whole seconds, not less than the TTL.
-    pub(crate) fn lease_seconds(&self) -> i64 {
+    /// The TTL in whole seconds, rounded up.
+    fn lease_seconds(&self) -> i64 {
         self.ttl.as_secs_f64().ceil() as i64
     }
 
-    /// Until when something may be relied on that etcd has been asked at `sent` to keep for a TTL.
+    /// When a lease ends for its holder, if its last grant or renewal was `sent` then.
     pub(crate) fn valid_until(&self, sent: Boottime) -> Boottime {
         sent.plus(self.ttl - self.ttl / 8)
     }
@@ -70,49 +80,112 @@ impl Etcd {
     }
 
     pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.lock().as_ref().map(|(error, _)| error.clone())
+        self.health.lock().failure.as_ref().map(|(error, _)| error.clone())
     }
 
-    /// Tries each endpoint until one responds. A request may be executed more than once.
+    /// Sends a request of one round trip, and returns the first response. Whenever an endpoint fails or is slow, the
+    /// next one gets the request too. A request may therefore be executed more than once.
     pub(crate) async fn call<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let first = self.current.load(Ordering::Relaxed);
-        let mut at = first;
+        let (began, first, count) =
+            (Instant::now(), self.current.load(Ordering::Relaxed), self.endpoints.len());
+        let hedge_delay = (self.ttl / 10).min(HEDGE_DELAY_MAX);
+        let (mut pending, mut failures, request) = (FuturesUnordered::new(), Vec::new(), &request);
+        let mut sent = 0;
         loop {
-            let (endpoint, next) = (&self.endpoints[at], (at + 1) % self.endpoints.len());
-            match endpoint.call(&request).await {
+            if sent < count {
+                let at = (first + sent) % count;
+                // Later requests do not wait for the endpoint that this one has passed.
+                self.current.store(at, Ordering::Relaxed);
+                pending.push(async move { (at, self.endpoints[at].call(request).await) });
+                sent += 1;
+            }
+            let (at, result) = tokio::select! {
+                biased;
+                Some(response) = pending.next() => response,
+                () = tokio::time::sleep(hedge_delay), if sent < count => continue,
+            };
+            match result {
                 Ok(response) => {
                     self.current.store(at, Ordering::Relaxed);
-                    self.failure.lock().take_if(|(_, until)| *until <= Instant::now());
+                    let (mut health, now) = (self.health.lock(), Instant::now());
+                    health.responded = Some(now);
+                    health.failure.take_if(|(_, until)| *until <= now);
                     return Ok(response);
                 }
                 // A rejection must not be hidden behind the error of a member that is down.
-                Err(source) if next == first || source.cause().remedy().is_some() => {
-                    self.current.store(next, Ordering::Relaxed);
+                Err(source) if source.cause().remedy().is_some() => {
+                    self.current.store((at + 1) % count, Ordering::Relaxed);
+                    let error = self.error(at, source);
                     // Reads succeed while etcd rejects writes, so a rejection outlasts them.
-                    let hold = if source.cause().remedy().is_some() { self.ttl } else { Duration::ZERO };
-                    let error = Error::Unavailable { endpoint: endpoint.address.clone(), source };
-                    *self.failure.lock() = Some((error.to_string(), Instant::now() + hold));
+                    self.health.lock().failure = Some((error.to_string(), Instant::now() + self.ttl));
                     return Err(error);
                 }
-                Err(_) => at = next,
+                Err(source) => failures.push((at, source)),
+            }
+            if failures.len() == count {
+                return Err(self.unavailable(failures, began));
             }
         }
     }
-}
 
-/// Renews a lease. Returns false if etcd does not know it.
-pub(crate) async fn keep_alive(client: &Client, lease: i64) -> Result<bool, etcd_client::Error> {
-    match client.lease_client().keep_alive(lease).await {
-        Ok(_) => Ok(true),
-        Err(etcd_client::Error::LeaseKeepAliveError(_)) => Ok(false),
-        Err(error) => Err(error),
+    /// Records every endpoint's failure, and returns the one that says most: that of a member that responded.
+    fn unavailable(&self, mut failures: Vec<(usize, Failure)>, began: Instant) -> Error {
+        failures.sort_by_key(|(at, failure)| (failure.cause() == Cause::Other, *at));
+        let mut errors = Vec::from_iter(failures.into_iter().map(|(at, source)| self.error(at, source)));
+        let mut health = self.health.lock();
+        if health.responded < Some(began) {
+            let all = Vec::from_iter(errors.iter().map(Error::to_string)).join("; ");
+            health.failure = Some((all, Instant::now()));
+        }
+        errors.swap_remove(0)
+    }
+
+    fn error(&self, at: usize, source: Failure) -> Error {
+        Error::Unavailable { endpoint: self.endpoints[at].address.clone(), source }
+    }
+
+    pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
+        self.call(|client: Client| {
+            let txn = txn.clone();
+            async move { client.kv_client().txn(txn).await }
+        })
+        .await
+    }
+
+    /// Grants a lease. Returns when the request was sent, and the lease.
+    pub(crate) async fn grant(&self) -> Result<(Boottime, i64), Error> {
+        let seconds = self.lease_seconds();
+        self.call(|client: Client| async move {
+            let sent = Boottime::now();
+            Ok((sent, client.lease_client().grant(seconds, None).await?.id()))
+        })
+        .await
+    }
+
+    /// Renews a lease. Returns when the request was sent, or `None` if etcd does not know the lease.
+    pub(crate) async fn keep_alive(&self, lease: i64) -> Result<Option<Boottime>, Error> {
+        let ttl = self.ttl;
+        self.call(|client: Client| async move {
+            let sent = Boottime::now();
+            match client.lease_client().keep_alive(lease).await {
+                Ok((requests, mut responses)) => {
+                    // etcd counts a cancelled stream as a failed request, so this one is closed and read to its end.
+                    drop(requests);
+                    tokio::spawn(tokio::time::timeout(ttl, async move { responses.message().await }));
+                    Ok(Some(sent))
+                }
+                Err(etcd_client::Error::LeaseKeepAliveError(_)) => Ok(None),
+                Err(error) => Err(error),
+            }
+        })
+        .await
     }
 }
 
-/// Waits between tries: longer each time, and not the same on every node.
+/// Exponential backoff with jitter.
 pub(crate) struct Backoff {
     next: Duration,
     max: Duration,
@@ -153,7 +226,7 @@ mod tests {
         let etcd = Etcd {
             endpoints: Vec::new(),
             current: AtomicUsize::new(0),
-            failure: Mutex::default(),
+            health: Mutex::default(),
             ttl: crate::DEFAULT_TTL,
         };
         let renewed = Boottime::now();

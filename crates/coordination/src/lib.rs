@@ -10,12 +10,16 @@
 //! | `reign` | permanent | [`Holder`]: the last holder, with the highest epoch of any holder |
 //! | `nodes/<node id>` | the node's lease | [`Member`]: a live node |
 //!
+//! Each value names its writer's cluster id. If these keys belong to another id, as for a restored copy, the cluster
+//! has the same keys under `ids/<cluster id>/` ([`Coordinator::set_affiliation`]).
+//!
 //! At most one node holds `rw` at any time:
 //!
 //! - etcd grants `rw` to one node, and to the next only when the lease expires: one TTL after the holder's
 //!   last renewal.
 //! - The holder counts the same TTL from before it *sent* the renewal, less a margin for clock drift, on a
 //!   clock that advances during suspend. It therefore stops first, even if it receives no response.
+//! - A node that [replaces](Coordinator::replace) a holder waits until that holder has stopped.
 //! - An etcd that has lost its data grants `rw` at once. The missing `reign` key reveals this
 //!   ([`Previous::None`]), and the new holder waits a full TTL before it acts. Meanwhile the previous holder
 //!   either restores `rw` in time, or finds it taken and stops.
@@ -31,9 +35,10 @@
 //!
 //! | Event | Time | With [`DEFAULT_TTL`] |
 //! | --- | --- | --- |
-//! | The holder renews its lease | every TTL / 20 | 250 ms |
+//! | The holder renews its lease | every TTL / 20, even while earlier renewals are pending | 250 ms |
 //! | The holder stops | 7/8 TTL after sending its last successful renewal | 4.4 s |
-//! | A request moves on from a member that hangs | after TTL / 4, at most 2 s | 1.25 s |
+//! | A request is also sent to the next member | after TTL / 10, at most 2 s | 500 ms |
+//! | One round trip times out | after TTL / 2 | 2.5 s |
 //!
 //! `headwater_failover::election` times the ranking of candidates and the retries of a failed promotion.
 //!
@@ -47,10 +52,12 @@ mod clock;
 mod endpoint;
 mod error;
 mod etcd;
+mod eviction;
 mod keeper;
 mod members;
 mod record;
 mod reign;
+mod scope;
 mod watch;
 
 use std::sync::Arc;
@@ -59,27 +66,34 @@ use std::time::Duration;
 pub use access::Security;
 pub use clock::Boottime;
 pub use error::{Error, Failure, NotAcquired};
+pub use eviction::Holding;
 pub use members::Announcement;
 pub use record::{Holder, Member, Previous};
 pub use reign::Reign;
+pub use scope::{Affiliation, Membership};
 
 use access::Access;
 use etcd::Etcd;
-use record::Keys;
+use parking_lot::Mutex;
 
 /// The default TTL. etcd renews no lease while it elects its own leader, which by default takes up to 2 s per
 /// round, and 3.4 regularly needs two rounds. The holder survives an outage of four fifths of the TTL.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(5);
 /// The shortest TTL: etcd counts in seconds.
 const TTL_MIN: Duration = Duration::from_secs(1);
-/// The longest TTL: what remains of longer leases, etcd may write down now and then, and count from there after a restart.
+/// The longest TTL: etcd may checkpoint what remains of a longer lease, and count from there after a restart.
 const TTL_MAX: Duration = Duration::from_secs(300);
 
 /// A handle to one cluster's keys in etcd. Clones share their connections.
 #[derive(Clone)]
 pub struct Coordinator {
     etcd: Arc<Etcd>,
-    keys: Arc<Keys>,
+    /// `/headwater/<cluster>/`.
+    prefix: Arc<str>,
+    affiliation: tokio::sync::watch::Sender<Affiliation>,
+    membership: Option<Arc<dyn Membership>>,
+    /// The latest snapshot's conflict with another cluster of this name.
+    conflict: Arc<Mutex<Option<&'static str>>>,
     ttl: Duration,
 }
 
@@ -118,12 +132,20 @@ impl Coordinator {
         }
         let access = Access::new(endpoints, security).map_err(Error::Invalid)?;
         let etcd = Arc::new(Etcd::new(access, ttl).await?);
-        Ok(Coordinator { etcd, keys: Arc::new(Keys::new(cluster)), ttl })
+        Ok(Coordinator {
+            etcd,
+            prefix: format!("/headwater/{cluster}/").into(),
+            affiliation: tokio::sync::watch::Sender::default(),
+            membership: None,
+            conflict: Arc::default(),
+            ttl,
+        })
     }
 
-    /// Why requests fail, if etcd rejects them or no endpoint responds. Sends no request.
+    /// What needs an operator: etcd rejects requests, no endpoint responds, or another running cluster has this name.
+    /// Sends no request.
     pub fn failure(&self) -> Option<String> {
-        self.etcd.failure()
+        self.etcd.failure().or_else(|| self.conflict.lock().map(String::from))
     }
 
     /// The leases' time to live: how long to wait after [`Previous::None`].

@@ -1,12 +1,12 @@
-use std::sync::Arc;
+//! The keys by which live nodes announce themselves.
 
-use etcd_client::{Client, GetOptions, PutOptions};
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::etcd::{Etcd, Task, keep_alive};
-use crate::record::{from_kv, to_json};
-use crate::{Coordinator, Error, Member};
+use crate::etcd::Task;
+use crate::record::Keys;
+use crate::{Affiliation, Coordinator, Error, Member};
 
 /// A node's registration in etcd. Once dropped, it expires within a TTL.
 pub struct Announcement {
@@ -23,67 +23,88 @@ impl Announcement {
 
 impl Coordinator {
     /// Writes the node's key as soon as etcd is reachable, and keeps its lease alive until the result is dropped.
+    ///
+    /// Meanwhile [`Coordinator::failure`] also reports whether etcd would reject this node's acquisition of the
+    /// leader key.
     pub fn announce(&self, member: Member) -> Announcement {
-        let key = format!("{}{}", self.keys.nodes, member.node);
         let (member, wanted) = watch::channel(member);
-        Announcement { member, _task: Task(tokio::spawn(announce(self.etcd.clone(), key, wanted))) }
+        let announcer = Announcer { coordinator: self.clone(), lease: None, written: None };
+        Announcement { member, _task: Task(tokio::spawn(announcer.run(wanted))) }
     }
 
     /// The nodes that are live, or were less than a TTL ago, ordered by id.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        let nodes = self.keys.nodes.as_str();
-        let ask = |client: Client| async move {
-            client.kv_client().get(nodes, Some(GetOptions::new().with_prefix())).await
-        };
-        self.etcd.call(ask).await?.kvs().iter().map(from_kv).collect()
+        self.snapshot().await?.members()
     }
 }
 
-async fn announce(etcd: Arc<Etcd>, key: String, mut wanted: watch::Receiver<Member>) {
-    let mut backoff = etcd.backoff();
-    let (mut lease, mut written) = (None, None);
-    loop {
-        let member = wanted.borrow_and_update().clone();
-        written.take_if(|written| *written != member);
-        let wait = match refresh(&etcd, &key, &member, lease, written.is_some()).await {
-            Ok(current) => {
-                (lease, written) = (Some(current), Some(member));
-                backoff.reset();
-                etcd.refresh()
-            }
-            Err(Error::Unavailable { .. }) => backoff.delay(),
-            Err(error) => {
-                warn!(%error, "cannot announce this node in etcd");
+struct Announcer {
+    coordinator: Coordinator,
+    lease: Option<i64>,
+    /// The key and the value that were written under `lease`.
+    written: Option<(String, String)>,
+}
+
+impl Announcer {
+    async fn run(mut self, mut wanted: watch::Receiver<Member>) {
+        // An empty node does not know whose keys to write.
+        let _ = self.coordinator.affiliation.subscribe().wait_for(|own| *own != Affiliation::Joining).await;
+        let etcd = self.coordinator.etcd.clone();
+        let mut backoff = etcd.backoff();
+        loop {
+            let member = wanted.borrow_and_update().clone();
+            let wait = match self.refresh(&member).await {
+                Ok(keys) => {
+                    // A rejection is logged, and kept for `Coordinator::failure` until after the next refresh.
+                    let _ = etcd.txn(dry_run(&keys)).await;
+                    backoff.reset();
+                    etcd.refresh()
+                }
+                // The endpoint logs the former, and the watch the latter.
+                Err(Error::Unavailable { .. } | Error::Malformed { .. }) => backoff.delay(),
+                Err(error) => {
+                    warn!(%error, "cannot announce this node in etcd");
+                    return;
+                }
+            };
+            if let Ok(Err(_dropped)) = tokio::time::timeout(wait, wanted.changed()).await {
                 return;
             }
-        };
-        if let Ok(Err(_dropped)) = tokio::time::timeout(wait, wanted.changed()).await {
-            return;
         }
+    }
+
+    /// Renews or replaces the lease, and returns the cluster's keys. Writes the node's key only if it is missing or
+    /// has changed here: comparing with etcd's value would make two nodes with one id overwrite each other forever.
+    async fn refresh(&mut self, member: &Member) -> Result<Keys, Error> {
+        let (coordinator, etcd) = (&self.coordinator, &self.coordinator.etcd);
+        if let Some(lease) = self.lease
+            && etcd.keep_alive(lease).await?.is_none()
+        {
+            (self.lease, self.written) = (None, None);
+        }
+        let snapshot = coordinator.snapshot().await?;
+        let (key, json) =
+            (format!("{}{}", snapshot.keys().nodes, member.node), coordinator.to_json(member, &[])?);
+        if self.written.take_if(|(before, _)| *before != key).is_some() {
+            // The previous key expires with its lease.
+            self.lease = None;
+        }
+        let lease = match self.lease {
+            Some(lease) => lease,
+            None => *self.lease.insert(etcd.grant().await?.1),
+        };
+        if snapshot.get(&key).is_none() || self.written.as_ref().is_none_or(|(_, before)| *before != json) {
+            let put = TxnOp::put(key.as_str(), json.as_str(), Some(PutOptions::new().with_lease(lease)));
+            etcd.txn(Txn::new().and_then([put])).await?;
+            self.written = Some((key, json));
+        }
+        Ok(snapshot.keys().clone())
     }
 }
 
-/// Renews or replaces the lease, and returns it. Writes the key only if it is missing or not yet `written`:
-/// comparing values instead would make two nodes with one id overwrite each other forever.
-async fn refresh(
-    etcd: &Etcd,
-    key: &str,
-    member: &Member,
-    lease: Option<i64>,
-    written: bool,
-) -> Result<i64, Error> {
-    let json = &to_json(member)?;
-    let seconds = etcd.lease_seconds();
-    let request = |client: Client| async move {
-        let (lease, written) = match lease {
-            Some(lease) if keep_alive(&client, lease).await? => (lease, written),
-            _ => (client.lease_client().grant(seconds, None).await?.id(), false),
-        };
-        if !written || client.kv_client().get(key, None).await?.kvs().is_empty() {
-            let leased = PutOptions::new().with_lease(lease);
-            client.kv_client().put(key, json.as_str(), Some(leased)).await?;
-        }
-        Ok(lease)
-    };
-    etcd.call(request).await
+/// The writes of an acquisition, under a condition that never holds. etcd checks the permissions and its quota for
+/// both branches of a transaction, but creates no revision.
+fn dry_run(keys: &Keys) -> Txn {
+    let never = Compare::version(keys.rw.as_str(), CompareOp::Less, 0);
+    Txn::new().when([never]).and_then([&keys.rw, &keys.reign].map(|key| TxnOp::put(key.as_str(), "", None)))
 }

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::Error;
+use crate::{Coordinator, Error};
 
 /// A current, previous or prospective holder of the leader lease: the value of `rw` and `reign`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -53,7 +53,20 @@ impl Previous {
     }
 }
 
+/// A value with the id of its writer's cluster. Version 0.1.0 writes none, and ignores it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Tagged<T> {
+    #[serde(flatten)]
+    pub(crate) value: T,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_id: Option<Uuid>,
+    /// In `rw`: the leases of evicted holders that may still serve.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unfenced: Vec<i64>,
+}
+
 /// The names of a cluster's keys.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Keys {
     pub(crate) rw: String,
     pub(crate) reign: String,
@@ -61,14 +74,19 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(cluster: &str) -> Keys {
-        let key = |name| format!("/headwater/{cluster}/{name}");
+    pub(crate) fn under(prefix: &str) -> Keys {
+        let key = |name| format!("{prefix}{name}");
         Keys { rw: key("rw"), reign: key("reign"), nodes: key("nodes/") }
     }
 }
 
-pub(crate) fn to_json(record: &impl Serialize) -> Result<String, Error> {
-    serde_json::to_string(record).map_err(|error| Error::Invalid(error.to_string()))
+impl Coordinator {
+    /// Encodes `value` with this node's cluster id.
+    pub(crate) fn to_json(&self, value: &impl Serialize, unfenced: &[i64]) -> Result<String, Error> {
+        let tagged =
+            Tagged { value, cluster_id: self.affiliation.borrow().cluster_id(), unfenced: unfenced.into() };
+        serde_json::to_string(&tagged).map_err(|error| Error::Invalid(error.to_string()))
+    }
 }
 
 pub(crate) fn from_kv<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, Error> {

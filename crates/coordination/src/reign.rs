@@ -1,14 +1,16 @@
 use std::sync::Arc;
 
-use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
+use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::info;
 
 use crate::clock::Validity;
 use crate::etcd::Task;
-use crate::keeper::{Keeper, Order};
-use crate::record::{from_kv, to_json};
-use crate::{Boottime, Coordinator, Error, Holder, NotAcquired, Previous};
+use crate::eviction::LOST_LEASE;
+use crate::keeper::{Keeper, Order, Tenure};
+use crate::record::from_kv;
+use crate::scope::Snapshot;
+use crate::{Boottime, Coordinator, Error, Holder, Holding, NotAcquired, Previous};
 use headwater_protocol::Epoch;
 
 /// The etcd leader lease. If dropped, it is left to expire: no other node acquires it before the TTL has
@@ -32,94 +34,81 @@ impl Coordinator {
     ///
     /// See [`Reign::previous`] for what the holder must do before it acts.
     pub async fn acquire(&self, candidate: Holder) -> Result<Reign, NotAcquired> {
+        self.take(candidate, None).await
+    }
+
+    /// Like [`Coordinator::acquire`], but also takes `rw` from `holding`, atomically and only if that is still the
+    /// current one. Returns once the evicted holder has stopped: after its next renewal, or at most a TTL.
+    pub async fn replace(&self, holding: &Holding, candidate: Holder) -> Result<Reign, NotAcquired> {
+        self.take(candidate, Some(holding)).await
+    }
+
+    async fn take(&self, candidate: Holder, evict: Option<&Holding>) -> Result<Reign, NotAcquired> {
+        let evicted = evict.map(|holding| holding.lease);
         loop {
-            let (rw, last) = self.reigns().await?;
-            if let Some(rw) = rw {
-                return Err(NotAcquired::Held(from_kv(&rw)?));
+            let snapshot = self.snapshot().await?;
+            if let Some(rw) = snapshot.leader_keys().find(|rw| Some(rw.lease()) != evicted) {
+                return Err(NotAcquired::Held(from_kv(rw)?));
             }
-            let predecessor: Option<Holder> = last.as_ref().map(from_kv).transpose()?;
+            let predecessor = snapshot.last()?;
             let previous = predecessor.as_ref().map_or(Previous::None, |last| Previous::Epoch(last.epoch));
-            let seconds = self.etcd.lease_seconds();
-            let grant = |client: Client| async move {
-                let sent = Boottime::now();
-                Ok((sent, client.lease_client().grant(seconds, None).await?.id()))
-            };
-            let (sent, lease) = self.etcd.call(grant).await?;
-            let unchanged = last.map_or(0, |last| last.mod_revision());
-            match self.create(&candidate, previous.epoch(), lease, Some(unchanged)).await? {
-                Some(rw) if rw.lease() != lease => return Err(NotAcquired::Held(from_kv(&rw)?)),
-                Some(_) => {
-                    let Holder { name, address, .. } = &candidate;
-                    info!(name, address, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
-                    return Ok(self.begin(candidate, previous, predecessor, lease, sent));
-                }
-                // Somebody came and went meanwhile.
-                None => {}
+            let (sent, lease) = self.etcd.grant().await?;
+            let (holder, keys) = (candidate.clone(), snapshot.keys().clone());
+            let evict = evict.filter(|_| snapshot.leader_keys().next().is_some());
+            let evicted_leases = evict.map(|holding| holding.unfenced.clone()).unwrap_or_default();
+            let mut unfenced = evicted_leases.clone();
+            unfenced.extend(predecessor.is_none().then_some(LOST_LEASE));
+            let tenure = Tenure { holder, epoch_min: previous.epoch(), lease, keys, unfenced };
+            // Otherwise the keys have changed since the snapshot.
+            if self.create(&tenure, &snapshot).await? {
+                let (Holder { name, address, .. }, key) = (&candidate, &tenure.keys.rw);
+                info!(name, address, key, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
+                let acquired = self.begin(tenure, previous, predecessor, sent);
+                self.await_fencing(&evicted_leases, lease, &acquired).await;
+                return Ok(acquired);
             }
         }
     }
 
     /// The last holder, whether or not it still holds the lease; `None` if there never was one.
     pub async fn last(&self) -> Result<Option<Holder>, Error> {
-        let (_, last) = self.reigns().await?;
-        last.as_ref().map(from_kv).transpose()
+        self.snapshot().await?.last()
     }
 
-    /// Who has `rw`, and who reigned last.
-    async fn reigns(&self) -> Result<(Option<KeyValue>, Option<KeyValue>), Error> {
-        let keys = &self.keys;
-        let ask = |client: Client| async move {
-            let gets = [TxnOp::get(keys.rw.as_str(), None), TxnOp::get(keys.reign.as_str(), None)];
-            client.kv_client().txn(Txn::new().and_then(gets)).await
-        };
-        let answer = self.etcd.call(ask).await?;
-        let mut kvs = answer.op_responses().into_iter().map(only_kv);
-        Ok((kvs.next().flatten(), kvs.next().flatten()))
-    }
-
-    /// Creates `rw` unless somebody has it (or `reign` is no longer of the revision `unchanged`), and returns who has it then.
-    ///
-    /// The epoch in `reign` never falls, so not below `epoch_min` either.
-    pub(crate) async fn create(
-        &self,
-        holder: &Holder,
-        epoch_min: Epoch,
-        lease: i64,
-        unchanged: Option<i64>,
-    ) -> Result<Option<KeyValue>, Error> {
-        let keys = &self.keys;
-        let mut when = vec![Compare::create_revision(keys.rw.as_str(), CompareOp::Equal, 0)];
-        when.extend(unchanged.map(|at| Compare::mod_revision(keys.reign.as_str(), CompareOp::Equal, at)));
-        // In an answer the last is `rw` as it is then, created or not.
-        let look = TxnOp::get(keys.rw.as_str(), None);
-        let mut create = self.puts(holder, epoch_min, lease)?;
-        create.push(look.clone());
-        let txn = Txn::new().when(when).and_then(create).or_else([look]);
-        let ask = |client: Client| {
-            let txn = txn.clone();
-            async move { client.kv_client().txn(txn).await }
-        };
-        let answer = self.etcd.call(ask).await?;
-        Ok(answer.op_responses().pop().and_then(only_kv))
+    /// Writes `rw` unless a node has done so since `before` was read. Returns whether `rw` has this lease afterwards,
+    /// which also covers a request that was executed twice.
+    pub(crate) async fn create(&self, tenure: &Tenure, before: &Snapshot) -> Result<bool, Error> {
+        let rw = tenure.keys.rw.as_str();
+        let mut when = before.unchanged();
+        when.push(Compare::mod_revision(
+            rw,
+            CompareOp::Equal,
+            before.get(rw).map_or(0, KeyValue::mod_revision),
+        ));
+        let mut create = self.puts(tenure)?;
+        create.push(TxnOp::get(rw, None));
+        let txn = Txn::new().when(when).and_then(create).or_else([TxnOp::get(rw, None)]);
+        let after = self.etcd.txn(txn).await?.op_responses().pop().and_then(only_kv);
+        Ok(after.is_some_and(|rw| rw.lease() == tenure.lease))
     }
 
     /// Writes `rw` and `reign`.
-    pub(crate) fn puts(&self, holder: &Holder, epoch_min: Epoch, lease: i64) -> Result<Vec<TxnOp>, Error> {
-        let last = Holder { epoch: holder.epoch.max(epoch_min), ..holder.clone() };
-        let leased = PutOptions::new().with_lease(lease);
+    pub(crate) fn puts(&self, tenure: &Tenure) -> Result<Vec<TxnOp>, Error> {
+        let Tenure { holder, epoch_min, lease, keys, unfenced } = tenure;
+        let last = Holder { epoch: holder.epoch.max(*epoch_min), ..holder.clone() };
+        let leased = PutOptions::new().with_lease(*lease);
         Ok(vec![
-            TxnOp::put(self.keys.rw.as_str(), to_json(holder)?, Some(leased)),
-            TxnOp::put(self.keys.reign.as_str(), to_json(&last)?, None),
+            TxnOp::put(keys.rw.as_str(), self.to_json(holder, unfenced)?, Some(leased)),
+            TxnOp::put(keys.reign.as_str(), self.to_json(&last, &[])?, None),
         ])
     }
 
-    /// Keeps `rw`, granted in answer to what was sent at `sent`.
+    /// Starts to renew a lease whose grant was requested at `sent`.
     fn begin(
         &self,
-        holder: Holder,
+        tenure: Tenure,
         previous: Previous,
         predecessor: Option<Holder>,
-        lease: i64,
         sent: Boottime,
     ) -> Reign {
         let validity = Arc::new(Validity::new(self.etcd.valid_until(sent)));
@@ -127,9 +116,7 @@ impl Coordinator {
         let (orders, taken) = mpsc::channel(1);
         let keeper = Keeper {
             coordinator: self.clone(),
-            holder,
-            epoch_min: previous.epoch(),
-            lease,
+            tenure,
             validity: validity.clone(),
             orders: taken,
             over: Some(end),

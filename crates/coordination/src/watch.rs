@@ -1,12 +1,9 @@
-use std::sync::Arc;
-
 use etcd_client::{Client, WatchOptions};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::etcd::{Etcd, Task};
-use crate::record::from_kv;
 use crate::{Coordinator, Error, Holder};
 
 impl Coordinator {
@@ -17,7 +14,7 @@ impl Coordinator {
     /// - A change that a stalled watch misses is detected within a third of the TTL.
     pub fn watch(&self) -> BoxStream<'static, Option<Holder>> {
         let (sender, seen) = watch::channel(None);
-        let task = Task(tokio::spawn(follow(self.etcd.clone(), self.keys.rw.clone(), sender)));
+        let task = Task(tokio::spawn(follow(self.clone(), sender)));
         let next = |(mut seen, task, last): (watch::Receiver<Option<Seen>>, Task, Option<Seen>)| async move {
             loop {
                 seen.changed().await.ok()?;
@@ -33,17 +30,17 @@ impl Coordinator {
     }
 }
 
-/// Who reigns, if anybody.
+/// The holder, if any.
 type Seen = Option<Holder>;
 
-/// etcd's own watch only rings the bell. What is said is always read, and so agreed on by its members: nothing depends on which
-/// events were missed while the connection was gone, or compacted away since.
-async fn follow(etcd: Arc<Etcd>, key: String, sender: watch::Sender<Option<Seen>>) {
-    let mut backoff = etcd.backoff();
+/// etcd's watch only triggers a linearizable read, so nothing depends on events that were missed or compacted.
+async fn follow(coordinator: Coordinator, sender: watch::Sender<Option<Seen>>) {
+    let mut backoff = coordinator.etcd.backoff();
+    let mut affiliation = coordinator.affiliation.subscribe();
     let mut malformed = false;
     loop {
-        let looked = look(&etcd, &key).await;
-        let rang = match looked {
+        let read = coordinator.snapshot().await.and_then(|keys| Ok((keys.holder()?, keys.revision)));
+        let changed = match read {
             Ok((seen, revision)) => {
                 malformed = false;
                 sender.send_if_modified(|last| {
@@ -51,11 +48,14 @@ async fn follow(etcd: Arc<Etcd>, key: String, sender: watch::Sender<Option<Seen>
                     *last = Some(seen);
                     changed
                 });
-                ring(&etcd, &key, revision).await
+                tokio::select! {
+                    changed = next_change(&coordinator.etcd, &coordinator.prefix, revision) => changed,
+                    _ = affiliation.changed() => Ok(true),
+                }
             }
             Err(error) => Err(error),
         };
-        match rang {
+        match changed {
             Ok(true) => {
                 backoff.reset();
                 continue;
@@ -63,26 +63,18 @@ async fn follow(etcd: Arc<Etcd>, key: String, sender: watch::Sender<Option<Seen>
             Err(error @ Error::Malformed { .. }) if !std::mem::replace(&mut malformed, true) => {
                 warn!(%error, "cannot read the etcd leader key");
             }
-            // That etcd does not answer is said where it is asked.
+            // The endpoint logs that it is unavailable.
             Ok(false) | Err(_) => {}
         }
         tokio::time::sleep(backoff.delay()).await;
     }
 }
 
-/// Who reigns, as of which revision of etcd.
-async fn look(etcd: &Etcd, key: &str) -> Result<(Seen, i64), Error> {
-    let mut answer =
-        etcd.call(|client: Client| async move { client.kv_client().get(key, None).await }).await?;
-    let revision = answer.header().map_or(0, |header| header.revision());
-    Ok((answer.take_kvs().pop().as_ref().map(from_kv).transpose()?, revision))
-}
-
-/// Returns when there was a change after `revision`, or when it is time to look anyhow; false where the watch broke.
-async fn ring(etcd: &Etcd, key: &str, revision: i64) -> Result<bool, Error> {
+/// Returns after a change since `revision`, or when the next periodic read is due. False if the watch broke.
+async fn next_change(etcd: &Etcd, prefix: &str, revision: i64) -> Result<bool, Error> {
     let ask = |client: Client| async move {
-        let options = WatchOptions::new().with_start_revision(revision + 1);
-        client.watch_client().watch(key, Some(options)).await
+        let options = WatchOptions::new().with_prefix().with_start_revision(revision + 1);
+        client.watch_client().watch(prefix, Some(options)).await
     };
     let mut watch = etcd.call(ask).await?;
     let change = async {

@@ -1,21 +1,25 @@
 //! Automatic failover: executes the decisions of [`headwater_failover::election`] against etcd.
 
 mod leader_key;
+mod membership;
 mod standby;
 
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_coordination::{Coordinator, Error, NotAcquired};
+use futures_util::future::BoxFuture;
+use headwater_coordination::{Affiliation, Coordinator, Error, NotAcquired, Reign};
 use headwater_failover::{NodeRole, election};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
-use headwater_rw_node::Mandate;
+use headwater_rw_node::{LeaderLease, Mandate};
+use headwater_wal::DataDir;
 use tracing::info;
 use uuid::Uuid;
 
 use self::leader_key::{Claim, LeaderKey};
+use self::membership::KnownMembers;
 use self::standby::Standby;
 use crate::config::Config;
 use crate::peers::Peers;
@@ -35,7 +39,11 @@ pub(crate) struct Coordination {
 
 impl Coordination {
     /// `None` if etcd is not configured.
-    pub(crate) fn of(config: &Config, host: &Host, node: Uuid) -> Result<Option<Arc<Coordination>>, Error> {
+    pub(crate) fn of(
+        config: &Config,
+        host: &Host,
+        dir: Option<&Arc<DataDir>>,
+    ) -> Result<Option<Arc<Coordination>>, Error> {
         let endpoints: Vec<String> = config.etcd_endpoints().map(str::to_owned).collect();
         if endpoints.is_empty() {
             return Ok(None);
@@ -46,7 +54,10 @@ impl Coordination {
             config.etcd_ttl,
             config.etcd_security(),
         );
-        let coordinator = host.runtime.block_on(connect)?;
+        let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
+        let coordinator = host.runtime.block_on(connect)?.with_membership(Arc::new(members));
+        coordinator.set_affiliation(Affiliation::Joining);
+        let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
         let probed = coordinator.clone();
         host.current.set_etcd_probe(move || probed.failure());
         Ok(Some(Arc::new(Coordination {
@@ -58,12 +69,17 @@ impl Coordination {
         })))
     }
 
+    /// Selects the keys that this node uses from now on.
+    pub(crate) fn set_affiliation(&self, affiliation: Affiliation) {
+        self.coordinator.set_affiliation(affiliation);
+    }
+
     /// Waits until this node holds the leader key for `epoch`. Returns false if it is superseded or stopped.
     pub(crate) async fn may_reign(&self, epoch: Epoch, stop: &Stop) -> bool {
         let (started, mut reason) = (Instant::now(), LastReason::default());
         let held = self.key.held();
         while !stop.is_stopped() && held.as_ref().is_none_or(|lease| lease.holds()) {
-            match self.key.claim(epoch).await {
+            match self.key.claim(epoch, None).await {
                 Ok(Claim::Granted) => return true,
                 Ok(Claim::Superseded) => {
                     info!(%epoch, "epoch superseded in etcd");
@@ -83,14 +99,10 @@ impl Coordination {
         false
     }
 
-    /// The leader lease as the RW checks it; `None` if this node does not hold it.
-    pub(crate) fn mandate(&self) -> Option<Mandate> {
-        let lease = self.key.held()?;
-        let checked = lease.clone();
-        Some(Mandate {
-            holds: Arc::new(move || checked.holds()),
-            lost: Box::pin(async move { lease.lost().await }),
-        })
+    /// The leader lease, and since when no earlier holder has served; `None` if this node does not hold it.
+    pub(crate) fn leader_lease(self: &Arc<Self>) -> Option<(LeaderLease, Instant)> {
+        let (lease, since) = self.key.held_since()?;
+        Some((LeaderLease::new(mandate(lease), self.clone()), since))
     }
 
     /// Releases the leader key, so that another node can take it at once.
@@ -114,6 +126,46 @@ impl Coordination {
             () = Standby::new(&self).run() => {}
         }
     }
+}
+
+impl headwater_rw_node::LeaderKey for Coordination {
+    fn ttl(&self) -> Duration {
+        self.coordinator.ttl()
+    }
+
+    fn reacquire(&self, epoch: Epoch) -> BoxFuture<'_, Option<Mandate>> {
+        Box::pin(async move {
+            loop {
+                match self.key.reclaim(epoch).await {
+                    Ok(Claim::Granted) => {
+                        if let Some(lease) = self.key.held() {
+                            return Some(mandate(lease));
+                        }
+                    }
+                    Ok(Claim::Superseded) => {
+                        info!(%epoch, "epoch superseded in etcd");
+                        return None;
+                    }
+                    Err(NotAcquired::Held(holder)) if holder.address != self.address => {
+                        info!(rw = holder.name, epoch = %holder.epoch, "another node keeps the etcd leader lease");
+                        return None;
+                    }
+                    // etcd is unavailable, or still has the lease that ended here.
+                    Err(_) => {}
+                }
+                tokio::time::sleep(RETRY).await;
+            }
+        })
+    }
+
+    fn release(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.resign())
+    }
+}
+
+fn mandate(lease: Arc<Reign>) -> Mandate {
+    let checked = lease.clone();
+    Mandate { holds: Arc::new(move || checked.holds()), lost: Box::pin(async move { lease.lost().await }) }
 }
 
 /// Lets a retry loop log each reason once.

@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_archive::Archive;
+use headwater_coordination::Affiliation;
+use headwater_failover::leader_lease::lease_wait_start;
 use headwater_node::config::{ConfigError, Fsync};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
@@ -34,7 +36,6 @@ use headwater_wal::{
     turn_direct_io_off, turn_flushing_off,
 };
 use tracing::{error, info, warn};
-use uuid::Uuid;
 
 use crate::config::Config;
 use crate::coordinate::Coordination;
@@ -129,8 +130,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     if let Some(dir) = &dir {
         data_dir_watch::spawn(&host, dir);
     }
-    let id = dir.as_ref().map_or_else(Uuid::new_v4, |dir| dir.node());
-    let coordination = Coordination::of(&config, &host, id)?;
+    let coordination = Coordination::of(&config, &host, dir.as_ref())?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
     let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
     let lived = node.live(server);
@@ -175,25 +175,26 @@ impl Node {
     /// Plays a role to its end. Gives the next; none if the process is to stop.
     fn play(&self, role: Role, server: Server) -> Result<Option<Role>, RunError> {
         match role {
-            Role::Rw(standing, options) => {
+            Role::Rw(standing, mut options) => {
+                self.set_affiliation(Affiliation::Member(standing.identity.cluster_id));
                 if !self.may_reign(&standing.identity, options.epoch) {
                     return if self.host.stop.is_stopped() { Ok(None) } else { self.first_role().map(Some) };
                 }
-                let mandate = match &self.coordination {
-                    // Another task of this node may just have given it up.
-                    Some(coordination) => match coordination.mandate() {
-                        None => return self.first_role().map(Some),
-                        mandate => mandate,
-                    },
-                    None => None,
-                };
-                let reigned = headwater_rw_node::reign(
+                let mut lease = None;
+                if let Some(coordination) = &self.coordination {
+                    // Another task of this node may just have released it.
+                    let Some((held, since)) = coordination.leader_lease() else {
+                        return self.first_role().map(Some);
+                    };
+                    (lease, options.quiet_since) = (Some(held), lease_wait_start(options.quiet_since, since));
+                }
+                let reigned = headwater_rw_node::run(
                     &self.host,
                     server,
                     &self.config.rw,
                     standing,
                     &options,
-                    mandate,
+                    lease,
                     self.archive.clone(),
                 )?;
                 match reigned {
@@ -289,6 +290,7 @@ impl Node {
                 return Ok(Role::Ro(self.anew()));
             }
             let identity = LogIdentity::found(&self.config.common.cluster, self.config.rw.segment_bytes());
+            self.set_affiliation(Affiliation::Bootstrapping(identity.cluster_id));
             if !self.may_reign(&identity, Epoch::NONE) && !self.host.stop.is_stopped() {
                 return Err(RunError::AlreadyBootstrapped);
             }
@@ -310,6 +312,7 @@ impl Node {
             return Ok(Role::Rw(keep_tail(dir, Arc::new(log), recovered)?, options));
         }
         let Recovered { identity, applied, tail, .. } = recovered;
+        self.set_affiliation(Affiliation::Member(identity.cluster_id));
         let kept = Some(Kept { dir: dir.clone(), identity: Some(identity) });
         Ok(Role::Ro(Beginning {
             log: Arc::new(log),
@@ -321,11 +324,23 @@ impl Node {
         }))
     }
 
-    /// Whether the coordination service, if there is one, lets this node begin an epoch, `epoch` at least. Waits until that is known.
+    fn set_affiliation(&self, affiliation: Affiliation) {
+        if let Some(coordination) = &self.coordination {
+            coordination.set_affiliation(affiliation);
+        }
+    }
+
+    /// Whether etcd, if configured, lets this node start `epoch` or a later one. Waits until that is known.
     fn may_reign(&self, identity: &LogIdentity, epoch: Epoch) -> bool {
         let Some(coordination) = &self.coordination else { return true };
         let next = identity.history.epoch().next();
-        self.host.runtime.block_on(coordination.may_reign(next.max(epoch), &self.host.stop))
+        let stop = &self.host.stop;
+        self.host.runtime.block_on(async {
+            tokio::select! {
+                granted = coordination.may_reign(next.max(epoch), stop) => granted,
+                () = stop.stopped() => false,
+            }
+        })
     }
 
     /// Recovers the state from the data directory, unless it does not fit in memory.

@@ -1,14 +1,28 @@
-//! The etcd leader lease: withholds responses that only the RW may give once the lease is lost (E3).
+//! The etcd leader lease: withholds responses that only the RW may give once another node could be the RW (E3).
+//!
+//! During an etcd outage the confirmation of every member replaces the lease: see [`headwater_failover::leader_lease`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use headwater_node::Answer;
+use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in};
+use headwater_node::{Answer, lease_clock_us};
+use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Error, Lsn};
+use headwater_protocol::{Consistency, Epoch, Error, Lsn};
+use parking_lot::RwLock;
+use tokio::time::sleep;
+use tracing::{info, warn};
+use uuid::Uuid;
 
-/// The etcd leader lease, as the RW checks it.
+use crate::membership::members::Members;
+use crate::write::commit::Commit;
+use crate::write::condition::position_word;
+
+/// One etcd leader lease, as the RW checks it.
 pub struct Mandate {
     /// Checked before each response that only the RW may give.
     pub holds: Holds,
@@ -19,32 +33,160 @@ pub struct Mandate {
 /// Returns whether the etcd leader lease is valid now, so that no other node can be the RW.
 pub type Holds = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Passes an answer on if nobody can have succeeded this node when it was ready: asked then, and not before. Whoever is held up after that
-/// answers what was true at some moment between the request and its answer.
-pub(crate) fn guarded(holds: &Holds, answer: Answer, visible: impl Fn() -> Lsn + Send + 'static) -> Answer {
-    match answer {
-        Answer::Now(response) => Answer::Now(if holds() { response } else { withheld(response, visible()) }),
-        Answer::Later(later) => {
-            let holds = holds.clone();
-            let guarded = async move {
-                let response = later.await;
-                if holds() { response } else { withheld(response, visible()) }
+/// The etcd leader key, as the RW changes it.
+pub trait LeaderKey: Send + Sync {
+    /// The duration of a leader lease.
+    fn ttl(&self) -> Duration;
+
+    /// Takes the key again for the running `epoch`, however long etcd is unavailable. `None` if another node holds the
+    /// key or has recorded a later epoch.
+    fn reacquire(&self, epoch: Epoch) -> BoxFuture<'_, Option<Mandate>>;
+
+    /// Releases the key. The RW acknowledges nothing more.
+    fn release(&self) -> BoxFuture<'_, ()>;
+}
+
+/// The leader lease with which an epoch starts.
+pub struct LeaderLease {
+    pub(crate) mandate: Mandate,
+    pub(crate) key: Option<Arc<dyn LeaderKey>>,
+}
+
+impl LeaderLease {
+    /// `mandate` is the current lease on `key`.
+    pub fn new(mandate: Mandate, key: Arc<dyn LeaderKey>) -> LeaderLease {
+        LeaderLease { mandate, key: Some(key) }
+    }
+}
+
+/// Decides whether this node is the only RW of a cluster that uses etcd.
+pub(crate) struct Fence {
+    holds: RwLock<Holds>,
+    key: Option<Arc<dyn LeaderKey>>,
+    commit: Arc<Commit>,
+    members: Arc<Members>,
+    node: Uuid,
+    address: String,
+    lease: Duration,
+    /// When every member had last confirmed this RW, on the lease clock; 0 if never. It stays true when a member
+    /// detaches or joins, because either can promise only afterwards.
+    confirmed_us: AtomicU64,
+}
+
+impl Fence {
+    /// Also returns a future that completes when the RW must step down.
+    pub(crate) fn new(
+        LeaderLease { mandate, key }: LeaderLease,
+        commit: &Arc<Commit>,
+        members: &Arc<Members>,
+        own: &Welcome,
+    ) -> (Arc<Fence>, BoxFuture<'static, ()>) {
+        let fence = Arc::new(Fence {
+            holds: RwLock::new(mandate.holds),
+            key,
+            commit: commit.clone(),
+            members: members.clone(),
+            node: own.node,
+            address: own.address.clone(),
+            lease: own.lease(),
+            confirmed_us: AtomicU64::new(0),
+        });
+        (fence.clone(), fence.ride_out_outages(mandate.lost).boxed())
+    }
+
+    /// Whether no other node can be the RW now.
+    pub(crate) fn holds(&self) -> bool {
+        self.holds.read()() || self.is_confirmed()
+    }
+
+    /// The time from which an RO's epoch lease may run; 0 if none. `now_us` was read before this call.
+    pub(crate) fn as_of_us(&self, now_us: u64) -> u64 {
+        if self.holds.read()() { now_us } else { self.confirmed_at().map_or(0, |at| at.as_micros() as u64) }
+    }
+
+    fn is_confirmed(&self) -> bool {
+        let now = now();
+        is_confirmed(instant(self.confirmed_us.load(Ordering::Acquire)), now, self.lease)
+            || is_confirmed(self.confirmed_at(), now, self.lease)
+    }
+
+    fn confirmed_at(&self) -> Option<Duration> {
+        self.key.as_ref()?;
+        let Commit { rules, replicas, wal, .. } = &*self.commit;
+        let word = position_word(rules.default)?;
+        let confirmation = |member: &Member| instant(replicas.echo_us(member.node, word, wal.recovered()));
+        let confirmations =
+            Vec::from_iter(self.members.list().others(self.node, &self.address).map(confirmation));
+        let at = confirmed_at(rules.default.replicas().into(), &confirmations);
+        let at_us = at.map_or(0, |at| at.min(now()).as_micros() as u64);
+        instant(self.confirmed_us.fetch_max(at_us, Ordering::AcqRel).max(at_us))
+    }
+
+    /// Replaces each lost lease, for as long as the members confirm this RW.
+    async fn ride_out_outages(self: Arc<Self>, mut lost: BoxFuture<'static, ()>) {
+        loop {
+            lost.await;
+            let Some(key) = &self.key else { return };
+            let remaining = || step_down_in(self.confirmed_at(), now(), self.lease, key.ttl());
+            let unconfirmed = async {
+                while !remaining().is_zero() {
+                    sleep(remaining()).await;
+                }
             };
-            Answer::Later(guarded.boxed())
+            let reacquired = async {
+                warn!("etcd leader lease lost; serving while every member confirms this RW");
+                let mandate = key.reacquire(self.commit.wal.epoch()).await?;
+                // An etcd that has lost its data does not know whether a member has been the RW in between.
+                while !self.is_confirmed() {
+                    sleep(self.lease / 4).await;
+                }
+                Some(mandate)
+            };
+            let mandate = tokio::select! {
+                biased;
+                () = unconfirmed => None,
+                mandate = reacquired => mandate,
+            };
+            let Some(mandate) = mandate else { return };
+            info!("etcd leader lease restored");
+            (*self.holds.write(), lost) = (mandate.holds, mandate.lost);
+        }
+    }
+}
+
+fn now() -> Duration {
+    Duration::from_micros(lease_clock_us())
+}
+
+fn instant(clock_us: u64) -> Option<Duration> {
+    (clock_us > 0).then(|| Duration::from_micros(clock_us))
+}
+
+/// Passes a response on if no other node can be the RW once it is ready. A thread that stalls after this check still
+/// sends what was true at some moment between the request and the response.
+pub(crate) fn guarded(fence: &Arc<Fence>, answer: Answer) -> Answer {
+    let check = |fence: &Fence, response| {
+        if fence.holds() { response } else { withheld(response, fence.commit.visible().get()) }
+    };
+    match answer {
+        Answer::Now(response) => Answer::Now(check(fence, response)),
+        Answer::Later(later) => {
+            let fence = fence.clone();
+            Answer::Later(later.map(move |response| check(&fence, response)).boxed())
         }
         other => other,
     }
 }
 
-/// Whether a read of that consistency rests on this node's being the RW.
+/// Whether such a read depends on this node being the RW.
 pub(crate) fn needs_leader_lease(consistency: Consistency) -> bool {
     matches!(consistency, Consistency::Strong | Consistency::Bounded(_))
 }
 
-/// What is said instead of an answer.
+/// The error that replaces `response`.
 fn withheld(response: Response, visible: Lsn) -> Response {
     Response::Error(match response {
-        // It is in this log; whether the next RW has it nobody here knows.
+        // The next RW may or may not have it.
         Response::Committed { lsn, .. } | Response::Truncated { lsn, .. } => Error::Unknown(format!(
             "the write is in the log at LSN {lsn}, but this node lost its etcd leader lease"
         )),

@@ -27,7 +27,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::lease::leader::Holds;
+use crate::lease::leader::Fence;
 use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
 use crate::replication::rdma_listener::{RdmaListener, check_tos};
@@ -103,8 +103,8 @@ pub(crate) struct Attacher {
     pub(crate) refused_history: AtomicBool,
     /// Conversations under way.
     pub(crate) conversing: AtomicUsize,
-    /// Whether nobody else can reign now, where a coordination service says so.
-    pub(crate) holds: Option<Holds>,
+    /// `None` without etcd.
+    pub(crate) fence: Option<Arc<Fence>>,
 }
 
 /// Why an RO is not attached.
@@ -435,7 +435,7 @@ impl Attacher {
             heartbeat: self.welcome.lease() / 4,
             stop: self.stop.clone(),
             closing: self.closing.clone(),
-            holds: self.holds.clone(),
+            fence: self.fence.clone(),
         }
     }
 

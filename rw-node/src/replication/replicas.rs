@@ -174,6 +174,14 @@ impl Replicas {
         needed.checked_sub(1).and_then(|at| clocks.get(at)).copied().unwrap_or(0)
     }
 
+    /// The latest clock of this RW that `node` has echoed, if it has reached `from` in that progress word; otherwise 0.
+    pub(crate) fn echo_us(&self, node: Uuid, word: usize, from: Lsn) -> u64 {
+        let attached = self.attached.lock();
+        let replica =
+            attached.iter().find(|replica| replica.node == node && replica.word(word) >= from.get());
+        replica.map_or(0, |replica| replica.word(progress::CLOCK_ECHO))
+    }
+
     /// Writes the commit LSN to every RO (S1), or wakes the RO's shipper if that write could block.
     ///
     /// Between stamping and applying a batch, strong reads need a second timestamp and may wait. On a busy

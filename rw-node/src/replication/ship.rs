@@ -23,7 +23,7 @@ use headwater_rdma::{LinkError, Region, Transport};
 use headwater_wal::Wal;
 use tracing::{info, warn};
 
-use crate::lease::leader::Holds;
+use crate::lease::leader::Fence;
 use crate::membership::members::Members;
 use crate::replication::replicas::Replica;
 use crate::write::commit::Commit;
@@ -46,8 +46,8 @@ pub(crate) struct Shipper {
     pub(crate) stop: Stop,
     /// The log has its last record, so the commit LSN is final.
     pub(crate) closing: Stop,
-    /// Whether this RW holds the etcd leader lease. Only then does it renew the RO's lease (E3).
-    pub(crate) holds: Option<Holds>,
+    /// With etcd: limits the RO's lease (E3).
+    pub(crate) fence: Option<Arc<Fence>>,
 }
 
 impl Shipper {

@@ -1,6 +1,8 @@
 //! Automatic failover through etcd. These tests need `etcd` in PATH: `scripts/install-deps --etcd`.
 
+mod archives;
 mod etcd_operations;
+mod etcd_outages;
 
 use std::process::Command;
 use std::time::Duration;

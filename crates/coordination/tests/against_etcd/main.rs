@@ -1,10 +1,14 @@
 //! Against real etcds, each a process of its own. They need `etcd` in PATH: `scripts/install-deps --etcd`.
 
+mod clusters;
 mod etcd;
+mod eviction;
 mod faults;
 mod members;
+mod preflight;
 mod reign;
 mod security;
+mod slow;
 mod watch;
 
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! This node's ownership of the etcd leader key.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use headwater_coordination::{Coordinator, Error, Holder, NotAcquired, Reign};
-use headwater_failover::election;
+use headwater_coordination::{Affiliation, Coordinator, Error, Holder, Holding, NotAcquired, Reign};
+use headwater_failover::{NodeView, election};
 use headwater_node::Host;
 use headwater_protocol::Epoch;
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ pub(super) struct LeaderKey {
     id: Mutex<Uuid>,
     name: String,
     address: String,
-    lease: Mutex<Option<Arc<Reign>>>,
+    lease: Mutex<Option<(Arc<Reign>, Instant)>>,
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -37,18 +38,44 @@ impl LeaderKey {
         }
     }
 
-    /// A node's id can change while it runs (F3).
-    pub(super) fn set_id(&self, id: Uuid) {
-        *self.id.lock() = id;
+    /// A node's id can change while it runs (F3), and an empty node learns its cluster when it joins.
+    pub(super) fn observe(&self, own: &NodeView) {
+        *self.id.lock() = own.id;
+        if let Some(cluster) = own.cluster_id {
+            self.coordinator.set_affiliation(Affiliation::Member(cluster));
+        }
     }
 
     /// The lease, unless it has ended.
     pub(super) fn held(&self) -> Option<Arc<Reign>> {
-        self.lease.lock().clone().filter(|lease| lease.holds())
+        self.held_since().map(|(lease, _)| lease)
     }
 
-    /// Takes the key in order to serve `epoch`, and records that epoch: the next election may reach no node that knows it.
-    pub(super) async fn claim(self: &Arc<Self>, epoch: Epoch) -> Result<Claim, NotAcquired> {
+    /// The lease, and since when no earlier holder has served.
+    pub(super) fn held_since(&self) -> Option<(Arc<Reign>, Instant)> {
+        self.lease.lock().clone().filter(|(lease, _)| lease.holds())
+    }
+
+    /// Takes the key in order to start `epoch`, and records that epoch: the next election may reach no node that knows it.
+    pub(super) async fn claim(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        evict: Option<Holding>,
+    ) -> Result<Claim, NotAcquired> {
+        self.claim_with(epoch, self.acquire(epoch, evict)).await
+    }
+
+    /// Takes the key again for the running `epoch`.
+    pub(super) async fn reclaim(self: &Arc<Self>, epoch: Epoch) -> Result<Claim, NotAcquired> {
+        // Even in the first epoch, another node may have held a lease since.
+        self.claim_with(epoch, self.take(epoch, epoch.next(), None)).await
+    }
+
+    async fn claim_with(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        acquire: impl Future<Output = Result<Arc<Reign>, NotAcquired>>,
+    ) -> Result<Claim, NotAcquired> {
         let id = *self.id.lock();
         let may_serve =
             |last: Option<&Holder>| election::may_serve(id, epoch, last.map(|last| (last.node, last.epoch)));
@@ -56,7 +83,7 @@ impl LeaderKey {
         if self.held().is_none() && !may_serve(self.coordinator.last().await?.as_ref()) {
             return Ok(Claim::Superseded);
         }
-        let lease = self.acquire(epoch).await?;
+        let lease = acquire.await?;
         if !may_serve(lease.predecessor()) {
             self.release().await;
             return Ok(Claim::Superseded);
@@ -65,8 +92,22 @@ impl LeaderKey {
         Ok(Claim::Granted)
     }
 
-    /// Takes the key unless this node has it. Returns once no earlier holder can be serving.
-    pub(super) async fn acquire(self: &Arc<Self>, epoch: Epoch) -> Result<Arc<Reign>, NotAcquired> {
+    /// Takes the key if it is vacant or still `evict`, unless this node has it. Returns once no earlier holder can be serving.
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        evict: Option<Holding>,
+    ) -> Result<Arc<Reign>, NotAcquired> {
+        self.take(epoch, epoch, evict).await
+    }
+
+    /// Takes the key for `epoch`. `next` is the first epoch that this node has not seen start.
+    async fn take(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        next: Epoch,
+        evict: Option<Holding>,
+    ) -> Result<Arc<Reign>, NotAcquired> {
         let key = self.clone();
         let acquire = async move {
             if let Some(lease) = key.held() {
@@ -74,12 +115,15 @@ impl LeaderKey {
             }
             let holder =
                 Holder { node: *key.id.lock(), name: key.name.clone(), address: key.address.clone(), epoch };
-            let lease = Arc::new(key.coordinator.acquire(holder).await?);
-            if election::must_outwait_lost_lease(epoch, lease.predecessor().map(|last| last.epoch)) {
+            let lease = Arc::new(match &evict {
+                Some(holding) => key.coordinator.replace(holding, holder).await?,
+                None => key.coordinator.acquire(holder).await?,
+            });
+            if election::must_outwait_lost_lease(next, lease.predecessor().map(|last| last.epoch)) {
                 warn!("etcd has no record of this cluster; waiting one TTL");
                 tokio::time::sleep(key.coordinator.ttl()).await;
             }
-            *key.lease.lock() = Some(lease.clone());
+            *key.lease.lock() = Some((lease.clone(), Instant::now()));
             if lease.holds() { Ok(lease) } else { Err(Error::Over.into()) }
         };
         self.change(acquire).await.ok_or(Error::Over)?
@@ -90,7 +134,7 @@ impl LeaderKey {
         let key = self.clone();
         let release = async move {
             let lease = key.lease.lock().take();
-            if let Some(lease) = lease
+            if let Some((lease, _)) = lease
                 && let Err(error) = lease.resign().await
             {
                 warn!(%error, "cannot release the etcd leader lease; leaving it to expire");

@@ -84,7 +84,7 @@ impl Standby<'_> {
             }
             (Action::Follow, _) if view.attached => self.reason = LastReason::default(),
             // A superseded candidate is refused again when it is about to serve.
-            (Action::Claim(epoch), _) => _ = self.node.key.claim(epoch).await?,
+            (Action::Claim(epoch), _) => _ = self.node.key.claim(epoch, None).await?,
             (Action::Campaign, _) => self.campaign(&view).await?,
             (Action::Abstain(why), _) => return Err(Blocked::Ineligible(why)),
             _ => {}
@@ -96,7 +96,7 @@ impl Standby<'_> {
     async fn decide(&mut self, holder: Option<&Holder>) -> Option<(NodeView, Action)> {
         let report = self.node.current.report(LOCAL_TIMEOUT).await?;
         let view = NodeView::of(&self.node.address, &report);
-        self.node.key.set_id(view.id);
+        self.node.key.observe(&view);
         if view.role == NodeRole::Ro && self.node.key.held().is_some() {
             self.node.key.release().await;
         }
@@ -134,7 +134,7 @@ impl Standby<'_> {
         }
         sleep(RANK_DELAY * election::rank(view, &published)).await;
         let Some((view, Action::Campaign)) = self.decide(None).await else { return Ok(()) };
-        let lease = match self.node.key.acquire(view.epoch.next()).await {
+        let lease = match self.node.key.acquire(view.epoch.next(), None).await {
             Err(NotAcquired::Held(_)) => return Ok(()),
             lease => lease?,
         };

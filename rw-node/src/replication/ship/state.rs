@@ -145,9 +145,13 @@ impl ShipState {
     /// The echo of the RO's clock that renews its epoch lease, or 0 (E3).
     fn echo_us(&self, shipper: &Shipper, now: u64, flushed: Lsn) -> u64 {
         // Checked after `now` was read, so the lease starts at a moment when no other node could be the RW.
-        let is_primary = !shipper.stop.is_stopped() && shipper.holds.as_ref().is_none_or(|holds| holds());
+        let only_rw_as_of = shipper.fence.as_ref().map_or(now, |fence| fence.as_of_us(now));
         // A commit LSN that does not cover the recovered log proves no freshness.
-        let renews = is_primary && flushed >= shipper.wal.recovered();
-        echo_us(self.clock, now, if renews { shipper.commit.quorum_lease.as_of_us() } else { 0 })
+        let renews = !shipper.stop.is_stopped() && flushed >= shipper.wal.recovered();
+        echo_us(
+            self.clock,
+            now,
+            if renews { shipper.commit.quorum_lease.as_of_us().min(only_rw_as_of) } else { 0 },
+        )
     }
 }

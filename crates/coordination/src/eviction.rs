@@ -1,0 +1,84 @@
+//! Taking the leader key from its holder.
+//!
+//! A holder learns of its eviction only at its next renewal. It then stops, and revokes its lease. So an eviction is
+//! complete when that lease no longer exists, or a TTL has passed. Until the new holder records an epoch, its key lists
+//! the leases that it waits for, so that a node which evicts it in turn waits for them too.
+
+use etcd_client::{Client, KeyValue};
+use tokio::time::{sleep, timeout};
+
+use crate::record::{Tagged, from_kv};
+use crate::{Boottime, Coordinator, Error, Holder, Reign};
+
+/// Stands for a lease that etcd may have lost with its data. Only a TTL ends the wait for it.
+pub(crate) const LOST_LEASE: i64 = 0;
+
+/// One acquisition of the leader key. A node that acquires the key again has another holding.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Holding {
+    holder: Holder,
+    pub(crate) lease: i64,
+    /// The leases under which a node may still serve.
+    pub(crate) unfenced: Vec<i64>,
+}
+
+impl Holding {
+    fn of(kv: &KeyValue) -> Result<Holding, Error> {
+        let Tagged { value: holder, mut unfenced, .. } = from_kv(kv)?;
+        unfenced.push(kv.lease());
+        Ok(Holding { holder, lease: kv.lease(), unfenced })
+    }
+
+    /// The node that acquired the key.
+    pub fn holder(&self) -> &Holder {
+        &self.holder
+    }
+
+    /// Declares that the holder's process has ended, so that [`Coordinator::replace`] does not wait for it.
+    ///
+    /// The caller must have seen that *after* it read this holding, which could otherwise be a restarted process's.
+    pub fn ended(mut self) -> Holding {
+        self.unfenced.retain(|&lease| lease != self.lease);
+        self
+    }
+}
+
+impl Coordinator {
+    /// The current holding; `None` if the key is vacant.
+    pub async fn holding(&self) -> Result<Option<Holding>, Error> {
+        self.snapshot().await?.leader_keys().next().map(Holding::of).transpose()
+    }
+
+    /// Returns when no node can serve under the `evicted` leases, or when `acquired`, with the lease `own`, has ended.
+    pub(crate) async fn await_fencing(&self, evicted: &[i64], own: i64, acquired: &Reign) {
+        let poll = self.etcd.renewal_interval() / 5;
+        let revoked = async {
+            while evicted.contains(&LOST_LEASE) || !self.are_revoked(evicted, own).await.unwrap_or(false) {
+                sleep(poll).await;
+            }
+        };
+        if evicted.is_empty() || timeout(self.ttl, revoked).await.is_ok() {
+            return;
+        }
+        // Had etcd lost its data meanwhile, the evicted holder could have restored its key. A later renewal shows that.
+        let renewed = self.etcd.valid_until(Boottime::now());
+        while acquired.holds() && acquired.valid_until() < renewed {
+            sleep(poll).await;
+        }
+    }
+
+    async fn are_revoked(&self, evicted: &[i64], own: i64) -> Result<bool, Error> {
+        let exists = |lease| {
+            self.etcd.call(move |client: Client| async move {
+                Ok(client.lease_client().time_to_live(lease, None).await?.granted_ttl() > 0)
+            })
+        };
+        for &lease in evicted {
+            if exists(lease).await? {
+                return Ok(false);
+            }
+        }
+        // An etcd that has lost its data knows no lease at all.
+        exists(own).await
+    }
+}

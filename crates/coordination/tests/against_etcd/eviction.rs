@@ -1,0 +1,67 @@
+//! Taking the key from its holder.
+
+use futures_util::FutureExt;
+use headwater_coordination::{Coordinator, Holding, NotAcquired, Reign};
+use headwater_protocol::Epoch;
+use headwater_tests::cluster::{PATIENCE, eventually};
+use headwater_tests::proxy::{Mode, Proxy};
+use tokio::time::timeout;
+
+use crate::etcd::{Etcd, get, holder};
+use crate::{LONG, acquire, candidate, coordinator, renewed};
+
+async fn serve(coordinator: &Coordinator, name: &str, epoch: u64) -> Reign {
+    let lease = acquire(coordinator, name, epoch).await;
+    lease.set_epoch(Epoch::new(epoch)).await.expect("etcd responds");
+    lease
+}
+
+async fn holding(coordinator: &Coordinator) -> Holding {
+    coordinator.holding().await.expect("etcd responds").expect("the key is held")
+}
+
+#[tokio::test]
+async fn an_ended_holder_is_evicted_at_once_but_its_next_process_is_not() {
+    let etcd = Etcd::start().await;
+    let coordinator = coordinator(&[etcd.endpoint()], PATIENCE * 4).await;
+    let first = serve(&coordinator, "a", 1).await;
+    let stale = holding(&coordinator).await.ended();
+    first.resign().await.unwrap();
+    let second = serve(&coordinator, "a", 1).await;
+    let refused = coordinator.replace(&stale, candidate("b", 2)).await.err();
+    assert!(matches!(refused, Some(NotAcquired::Held(by)) if by == candidate("a", 1)));
+
+    drop(second);
+    let ended = holding(&coordinator).await.ended();
+    let b = timeout(PATIENCE, coordinator.replace(&ended, candidate("b", 2))).await.unwrap().unwrap();
+    assert_eq!(b.predecessor(), Some(&candidate("a", 1)));
+    assert_eq!(holder(&etcd, "rw").await, Some(candidate("b", 2)));
+}
+
+#[tokio::test]
+async fn an_eviction_waits_for_a_live_holder_even_if_the_first_evictor_ends() {
+    let etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let ttl = LONG * 2;
+    let a = serve(&coordinator(&[proxy.address()], ttl).await, "a", 1).await;
+    let others = coordinator(&[etcd.endpoint()], ttl).await;
+    proxy.set(Mode::Held);
+    let is_written = async |name| {
+        let has_key = async || holder(&etcd, "rw").await.filter(|holder| holder.name == name);
+        eventually("the key is replaced", has_key).await;
+        // Long enough for a node that does not wait to return.
+        tokio::time::sleep(LONG / 16).await;
+    };
+    let (live, lease) = (holding(&others).await, get(&etcd, "rw").await.unwrap().lease());
+    tokio::select! {
+        _ = others.replace(&live, candidate("b", 2)) => panic!("b did not wait for a"),
+        () = is_written("b") => {}
+    }
+    let ended = holding(&others).await.ended();
+    let c =
+        others.replace(&ended, candidate("c", 2)).inspect(|_| assert!(!a.holds(), "c did not wait for a"));
+    let (c, ()) = tokio::join!(c, is_written("c").map(|()| proxy.set(Mode::Open)));
+    let left = etcd.connect().await.lease_time_to_live(lease, None).await.unwrap();
+    assert_eq!(left.granted_ttl(), 0, "a has revoked its lease");
+    renewed(&c.unwrap()).await;
+}

@@ -1,0 +1,22 @@
+//! Superseded public items. The product does not call them.
+
+use headwater_archive::Archive;
+use headwater_node::{Host, Server};
+use headwater_wal::{ReignOptions, Standing};
+
+use crate::{Config, Ended, LeaderLease, Mandate, ReignError};
+
+/// Like [`run`](crate::run), for an RW that steps down as soon as it loses `mandate`.
+#[deprecated(note = "use `run`")]
+pub fn reign(
+    host: &Host,
+    server: Server,
+    config: &Config,
+    standing: Standing,
+    options: &ReignOptions,
+    mandate: Option<Mandate>,
+    archive: Option<Archive>,
+) -> Result<Ended, ReignError> {
+    let lease = mandate.map(|mandate| LeaderLease { mandate, key: None });
+    crate::run(host, server, config, standing, options, lease, archive)
+}

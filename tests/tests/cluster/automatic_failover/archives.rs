@@ -1,0 +1,79 @@
+//! Elections in a cluster that has an archive, or was restored from one.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port, program};
+use headwater_tests::etcd::Etcd;
+
+use super::{SHORT_TTL, append, settled};
+
+/// An RW and an RO, with one archived write.
+async fn archived(etcd: &Etcd, ttl: &str, archive: &Path) -> Cluster {
+    fs::create_dir(archive).unwrap();
+    let archive = archive.to_str().unwrap();
+    let flags =
+        [("etcd", etcd.endpoint()), ("etcd-ttl", ttl), ("archive", archive), ("archive-every", "50ms")];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let lsn = append(&cluster.client().await, "one").await;
+    cluster.rw.until("it is archived", |status| status.positions.archived >= Some(lsn)).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_handover_at_shutdown_does_not_wait_for_the_archive() {
+    let (etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut cluster = archived(&etcd, "60s", &dir.path().join("archive")).await;
+    fs::rename(dir.path().join("archive"), dir.path().join("away")).unwrap();
+    append(&cluster.client().await, "two").await;
+    cluster.rw.terminate();
+    settled(&[&cluster.ros[0]], Epoch::new(1)).await;
+    cluster.rw.exited().await;
+    let log = cluster.rw.log();
+    let at = |line| log.find(line).expect(line);
+    assert!(at("etcd leader lease released") < at("the archive is incomplete"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
+    let (etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let archive = dir.path().join("archive");
+    let mut original = archived(&etcd, SHORT_TTL, &archive).await;
+    let mut copy = Node::rw(dir.path(), "copy");
+    let restore = Command::new(program("headwater"))
+        .arg("restore")
+        .arg(&archive)
+        .arg("--to")
+        .arg(copy.data_dir())
+        .output();
+    assert!(restore.unwrap().status.success());
+    copy.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).start().await;
+    let problem =
+        |report: &headwater_protocol::status::NodeReport| report.health.as_ref()?.etcd_error.clone();
+    copy.until_report("it explains", |report| problem(report).is_some_and(|why| why.contains("another id")))
+        .await;
+
+    for node in [&mut original.ros[0], &mut original.rw] {
+        node.terminate();
+        node.exited().await;
+    }
+    copy.until("it serves", |status| status.role == Role::Rw).await;
+    assert!(etcd.connect().await.get("/headwater/headwater/rw", None).await.unwrap().kvs().is_empty());
+    copy.until_report("the original is gone", |report| problem(report).is_none()).await;
+    // This RO can find its RW only through etcd.
+    let mut ro = Node::ro(dir.path(), "ro", &format!("127.0.0.1:{}", free_port()), "tcp");
+    ro.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).start().await;
+    ro.attached().await;
+    append(&copy.client(PATIENCE).await, "only in the copy").await;
+
+    original.rw.start().await;
+    original.ros[0].start().await;
+    settled(&Vec::from_iter(original.nodes()), Epoch::new(1)).await;
+    let head =
+        original.client().await.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "one");
+    settled(&[&copy, &ro], Epoch::NONE).await;
+}

@@ -1,0 +1,75 @@
+//! An RW without its etcd leader lease.
+
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
+use headwater_tests::etcd::Etcd;
+use headwater_tests::proxy::{Mode, Proxy};
+
+use super::{SHORT_TTL, append, settled};
+
+const WITHOUT_LEASE: &str = "serving while every member confirms";
+
+/// Only the first RW reaches etcd through `proxy`.
+async fn cluster(etcd: &Etcd, proxy: &Proxy) -> Cluster {
+    let flags = [("etcd-ttl", SHORT_TTL), ("commit", "flushed 1"), ("lease", "2s")];
+    let mut cluster = Cluster::start(&[&flags[..], &[("etcd", proxy.address())]].concat(), &[]).await;
+    for transport in ["shm", "tcp"] {
+        super::add_ro(&mut cluster, transport, &[&flags[..], &[("etcd", etcd.endpoint())]].concat()).await;
+    }
+    append(&cluster.client().await, "one").await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_serves_through_an_etcd_outage_and_takes_the_key_again() {
+    let mut etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let cluster = cluster(&etcd, &proxy).await;
+    let (client, shard) = (cluster.client().await, ShardName::new("s").unwrap());
+    etcd.kill();
+    cluster.rw.logged(WITHOUT_LEASE).await;
+    // Every epoch lease from before has expired by then.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    append(&client, "two").await;
+    for node in cluster.nodes() {
+        let read = async || node.connect().await.head(&shard, Consistency::Strong, PATIENCE).await.ok();
+        assert_eq!(eventually("a strong read", read).await.entry.unwrap().data, "two");
+    }
+    etcd.restart().await;
+    cluster.rw.logged("etcd leader lease restored").await;
+    append(&client, "three").await;
+    assert_eq!(settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await, ("rw".into(), Epoch::new(1)));
+}
+
+/// The silent member could be promoted with `--force`, which leaves the RW its commit quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_leader_lease_a_commit_quorum_is_not_enough() {
+    let etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let mut cluster = cluster(&etcd, &proxy).await;
+    proxy.set(Mode::Cut);
+    cluster.ros[1].kill();
+    cluster.rw.logged("etcd leader lease lost; stepping down").await;
+    cluster.ros[0].until("it is elected", |status| status.role == Role::Rw).await;
+    append(&cluster.ros[0].client(PATIENCE).await, "two").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_steps_down_if_etcd_has_recorded_a_later_epoch() {
+    let etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let cluster = cluster(&etcd, &proxy).await;
+    proxy.set(Mode::Cut);
+    cluster.rw.logged(WITHOUT_LEASE).await;
+    let (mut keys, key) = (etcd.connect().await, "/headwater/headwater/reign");
+    let mut last: serde_json::Value =
+        serde_json::from_slice(keys.get(key, None).await.unwrap().kvs()[0].value()).unwrap();
+    let later = Epoch::NONE.next_term();
+    last["epoch"] = later.get().into();
+    keys.put(key, last.to_string(), None).await.unwrap();
+    proxy.set(Mode::Open);
+    cluster.rw.logged("epoch superseded in etcd").await;
+    settled(&Vec::from_iter(cluster.nodes()), later).await;
+    append(&cluster.client().await, "two").await;
+}
