@@ -20,6 +20,9 @@ use crate::watch::{Cursor, Watch};
 /// How long a node may take for a read while there is another to ask.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
+/// The longest pause of a write that waits for an RW. It adds to the duration of a failover.
+const RW_POLL_MAX: Duration = Duration::from_millis(150);
+
 /// Which nodes reads go to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadFrom {
@@ -87,7 +90,7 @@ impl Client {
     /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that
     /// it is named first or that the other named nodes occupy addresses of its members. Any other
     /// disagreement, including a tie, is a [`ClientError::NotHeadwater`] that lists the ids. Name several
-    /// nodes: a stray node goes undetected if no other responds within 1 s.
+    /// nodes: a stray node goes undetected if all others are silent for 1 s.
     ///
     /// ```no_run
     /// use headwater_client::{Client, ClientError, Options};
@@ -110,7 +113,7 @@ impl Client {
             let mut errors: Vec<_> = answers.into_iter().filter_map(|(_, status)| status.err()).collect();
             // First what whoever gave the addresses can put right.
             errors.sort_by_key(ClientError::is_transient);
-            // Who is silent may only be slow.
+            // A silent node may only be slow. Its connection set-up continues in the background.
             let may_answer = began.elapsed() >= STATUS_TIMEOUT && Instant::now() < expires;
             match errors.into_iter().next() {
                 Some(error @ ClientError::InvalidArgument(_)) => return Err(error),
@@ -410,10 +413,14 @@ impl Client {
                 error if !may_write_again(error) => return Err(error.clone()),
                 _ => {}
             }
+            let is_overloaded = matches!(error, ClientError::Refused(Error::Overloaded(_)));
+            if !is_overloaded {
+                retries.shorten_to(RW_POLL_MAX);
+            }
             if !retries.pause().await {
                 return Err(error);
             }
-            if !matches!(error, ClientError::Refused(Error::Overloaded(_))) {
+            if !is_overloaded {
                 self.nodes.learn_since(began, expires).await;
             }
             if Instant::now() >= expires {
@@ -461,6 +468,11 @@ impl Retries {
     /// Gives it until then.
     pub(crate) fn prolong(&mut self, expires: Instant) {
         self.expires = expires;
+    }
+
+    /// Limits the next pause.
+    fn shorten_to(&mut self, longest: Duration) {
+        self.pause = self.pause.min(longest);
     }
 
     /// Waits; false, at once, if there is no time for another attempt after it.

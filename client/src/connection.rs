@@ -23,7 +23,7 @@ use tracing::debug;
 use self::outbox::Outbox;
 use crate::ClientError;
 use crate::operation::{self, Cas, Head, Message, Operation, Scan, Shards, Truncated};
-use crate::socket::{self, Frames, Writer, expiry};
+use crate::socket::{self, Frames, Opened, Progress, Writer, expiry};
 use crate::watch::Watch;
 
 /// Requests in flight on a connection are bounded by their bytes together: one of the largest always fits.
@@ -87,7 +87,10 @@ impl Calls {
 }
 
 impl Connection {
-    /// Connects to `host:port` and performs the handshake, all within `timeout`.
+    /// Connects to `host:port` and performs the handshake.
+    ///
+    /// `timeout` limits each step: the name lookup, the TCP connection and each round trip of the handshake. All of them
+    /// together may take eight times as long. A lookup that times out continues, and the next call uses its result.
     ///
     /// Every error is determinate: [`ClientError::Unreachable`], [`ClientError::NotHeadwater`], or
     /// [`ClientError::InvalidArgument`] for a malformed address.
@@ -101,19 +104,30 @@ impl Connection {
         address: &str,
         timeout: Duration,
     ) -> Result<Connection, ClientError> {
-        let (read, write, version) = socket::open(address, identity, expiry(timeout)).await?;
+        Ok(Connection::establish(identity, address, timeout, Progress::default()).await?.0)
+    }
+
+    /// Like [`Connection::open_as`], but reports its progress, and also returns an estimate of the round trip.
+    pub(crate) async fn establish(
+        identity: &Identity,
+        address: &str,
+        timeout: Duration,
+        progress: Progress,
+    ) -> Result<(Connection, Duration), ClientError> {
+        let Opened { reader, writer, version, round_trip } =
+            socket::open(address, identity, timeout, progress).await?;
         let shared = Arc::new(Shared {
             address: address.into(),
             identity: identity.clone(),
             version,
-            socket: write,
+            socket: writer,
             calls: Mutex::default(),
             outbox: Mutex::default(),
             queued: Notify::new(),
             room: Semaphore::new(IN_FLIGHT_BYTES_MAX / ROOM_BYTES),
         });
-        let task = tokio::spawn(drive(Ends(shared.clone()), Frames::new(read)));
-        Ok(Connection(Arc::new(Owner { shared, task })))
+        let task = tokio::spawn(drive(Ends(shared.clone()), Frames::new(reader)));
+        Ok((Connection(Arc::new(Owner { shared, task })), round_trip))
     }
 
     /// The address it was opened with.

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use headwater_protocol::status::NodeStatus;
+use headwater_resolver::resolve;
 use headwater_settings::{Address, DEFAULT_PORT};
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::nodes::STATUS_TIMEOUT;
@@ -31,6 +31,6 @@ async fn leads_to(address: &str, target: Address<'_>) -> bool {
         return true;
     }
     let Ok(target) = target.to_string().parse::<SocketAddr>() else { return false };
-    let Ok(Ok(mut resolved)) = timeout(STATUS_TIMEOUT, lookup_host(address)).await else { return false };
-    resolved.any(|resolved| resolved == target)
+    let Ok(Ok(resolved)) = timeout(STATUS_TIMEOUT, resolve(address)).await else { return false };
+    resolved.contains(&target)
 }

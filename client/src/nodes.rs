@@ -1,5 +1,6 @@
 //! The client's view of the cluster: the known nodes, their roles and which of them respond.
 
+mod link;
 mod node;
 mod pin;
 
@@ -24,11 +25,8 @@ use crate::socket::expiry;
 use node::Node;
 use pin::{ClusterPin, Responder};
 
-/// How long a node may take to say what it is.
+/// How long a survey waits for a node that makes no progress: in each step of the connection's set-up, then for its status.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long asking all of them may take: those known, and then those they speak of.
-const LEARNING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How old what is known may grow before reads have it looked at again, so that nodes that came or came back are used.
 const KNOWN_FOR: Duration = Duration::from_secs(10);
@@ -160,7 +158,8 @@ impl Nodes {
     fn spawn_survey(self: &Arc<Self>, asking: OwnedMutexGuard<()>) -> JoinHandle<()> {
         let nodes = self.clone();
         tokio::spawn(async move {
-            nodes.ask_all(expiry(LEARNING_TIMEOUT)).await;
+            // No overall limit: every step has its own.
+            nodes.ask_all(expiry(Duration::MAX)).await;
             drop(asking);
         })
     }
@@ -181,7 +180,6 @@ impl Nodes {
         while !unasked.is_empty() {
             asked.extend(unasked.iter().map(|node| node.address.clone()));
             let mentioned = unasked.into_iter().map(|node| async {
-                let expires = expires.min(Instant::now() + STATUS_TIMEOUT);
                 let status = node.report(expires).await;
                 (node, status)
             });

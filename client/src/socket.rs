@@ -1,22 +1,36 @@
 //! The socket to a node: connecting, the handshake with its version check and optional TLS, and framing.
 
+mod progress;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use headwater_protocol::frame::{self, CLIENT, Frame, VERSIONS};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::text::Name;
+use headwater_resolver::resolve;
 use headwater_security::{GreetingError, Identity, Stream, negotiate};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsStream;
 
+use self::progress::Reporting;
+pub(crate) use self::progress::{Progress, Step, Watchdog};
 use crate::ClientError;
+
+/// A whole set-up may take this many step timeouts, which bounds a peer that trickles bytes. The lookup, TCP, TLS, the
+/// preambles and authentication need at most seven.
+const STEPS_MAX: u32 = 8;
+
+/// How long one of a name's addresses may be silent before the next is tried as well.
+const STAGGER_MAX: Duration = Duration::from_millis(250);
 
 /// How long a host may be silent while it owes an acknowledgement, before the connection counts as lost: a host that lost
 /// its power ends no connection.
@@ -33,25 +47,37 @@ pub(crate) fn expiry(deadline: Duration) -> Instant {
     Instant::now() + deadline.min(Duration::from_secs(365 * 86_400))
 }
 
-/// Connects to `host:port` and performs the handshake. Also returns the negotiated version. Every error is determinate.
+/// A socket after its handshake.
+pub(crate) struct Opened {
+    pub(crate) reader: Reader,
+    pub(crate) writer: Writer,
+    /// The negotiated protocol version.
+    pub(crate) version: u16,
+    /// An estimate, from the handshake.
+    pub(crate) round_trip: Duration,
+}
+
+/// Connects to `host:port` and performs the handshake. Each step may take `step_timeout`. Every error is determinate.
 pub(crate) async fn open(
     address: &str,
     identity: &Identity,
-    expires: Instant,
-) -> Result<(Reader, Writer, u16), ClientError> {
+    step_timeout: Duration,
+    progress: Progress,
+) -> Result<Opened, ClientError> {
     if !address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
         return Err(ClientError::InvalidArgument(format!("expected host:port, found {}", Name(address))));
     }
-    let unreachable = |why: String| ClientError::Unreachable { address: address.into(), why };
-    let stream = timeout_at(expires, connect(address, expires))
-        .await
-        .map_err(|_| unreachable("the connection timed out".into()))?
-        .map_err(|e| unreachable(e.to_string()))?;
-    let greeted = timeout_at(expires, negotiate(stream, address, CLIENT, identity))
-        .await
-        .map_err(|_| unreachable("the handshake timed out".into()))?;
-    let (stream, version) = greeted.map_err(|error| match error {
-        GreetingError::Io(error) => unreachable(error.to_string()),
+    let steps = progress.subscribe();
+    let set_up = async {
+        let addresses = resolve(address).await?;
+        progress.send_replace(Step::Connect);
+        let socket = connect_to_any(&addresses, step_timeout).await?;
+        progress.send_replace(Step::Handshake(0));
+        negotiate(Reporting { socket, progress: Some(progress) }, address, CLIENT, identity).await
+    };
+    let mut watchdog = Watchdog::new(step_timeout, expiry(step_timeout.saturating_mul(STEPS_MAX)));
+    let (stream, version) = watchdog.guard(address, steps, set_up).await?.map_err(|error| match error {
+        GreetingError::Io(error) => ClientError::Unreachable { address: address.into(), why: error.to_string() },
         GreetingError::NotAdmitted(why) => ClientError::NotAdmitted { address: address.into(), why },
         GreetingError::Stranger(_) => ClientError::NotHeadwater {
             address: address.into(),
@@ -64,19 +90,21 @@ pub(crate) async fn open(
             ClientError::NotHeadwater { address: address.into(), why }
         }
     })?;
-    Ok(match stream {
+    let (reader, writer) = match stream {
         Stream::Plain(stream) => {
-            let (reader, writer) = stream.into_split();
-            (Reader::Plain(reader), Writer::Plain(writer), version)
+            let (reader, writer) = stream.socket.into_split();
+            (Reader::Plain(reader), Writer::Plain(writer))
         }
-        Stream::Encrypted(stream) => {
+        Stream::Encrypted(mut stream) => {
+            stream.get_mut().0.progress = None;
             let (reader, writer) = tokio::io::split(stream);
-            (Reader::Encrypted(reader), Writer::Encrypted(writer.into()), version)
+            (Reader::Encrypted(reader), Writer::Encrypted(writer.into()))
         }
-    })
+    };
+    Ok(Opened { reader, writer, version, round_trip: watchdog.slowest_step() })
 }
 
-type Encrypted = Box<TlsStream<TcpStream>>;
+type Encrypted = Box<TlsStream<Reporting>>;
 
 /// The half of a connection on which answers come.
 pub(crate) enum Reader {
@@ -122,26 +150,25 @@ impl Writer {
     }
 }
 
-async fn connect(address: &str, expires: Instant) -> io::Result<TcpStream> {
-    let addresses: Vec<_> = lookup_host(address).await?.collect();
-    connect_to_any(&addresses, expires).await
-}
-
-/// Each address gets its share of the time, because a host that is down does not respond at all.
-async fn connect_to_any(addresses: &[SocketAddr], expires: Instant) -> io::Result<TcpStream> {
-    let mut connected = Err(io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address"));
-    for (tried, address) in addresses.iter().enumerate() {
-        let left = expires.saturating_duration_since(Instant::now());
-        let share = left / (addresses.len() - tried) as u32;
-        connected = match timeout(share, TcpStream::connect(address)).await {
-            Ok(connected) => connected,
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")),
+/// The first connection that succeeds. A host that is down does not respond at all, so the attempts overlap: all start
+/// within `step_timeout`, and none is cancelled for the next.
+async fn connect_to_any(addresses: &[SocketAddr], step_timeout: Duration) -> io::Result<TcpStream> {
+    let stagger = STAGGER_MAX.min(step_timeout / addresses.len().max(1) as u32);
+    let (mut untried, mut attempts) = (addresses.iter().copied(), FuturesUnordered::new());
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
+    let stream = loop {
+        attempts.extend(untried.next().map(TcpStream::connect));
+        let ended = match untried.len() {
+            0 => Ok(attempts.next().await),
+            _ => timeout(stagger, attempts.next()).await,
         };
-        if connected.is_ok() {
-            break;
+        match ended {
+            Ok(Some(Ok(stream))) => break stream,
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) => return Err(failure),
+            Err(_) => {}
         }
-    }
-    let stream = connected?;
+    };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     socket.set_tcp_user_timeout(Some(SILENCE_MAX))?;

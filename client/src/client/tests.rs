@@ -385,3 +385,23 @@ async fn a_write_past_the_memory_quota_is_not_retried() {
     assert!(error.is_memory_quota(), "{error}");
     assert_eq!(main.seen().len(), 1);
 }
+
+#[tokio::test]
+async fn a_set_up_that_outlasts_the_deadline_serves_a_later_request() {
+    let main = Node::start(rw(&[]), |_, _| Reply::Answer(head(1, 8))).await;
+    let upstream = main.address();
+    let slow = Listener::raw(move |mut client| {
+        let upstream = upstream.clone();
+        async move {
+            tokio::time::sleep(3 * SHORT).await;
+            let mut node = tokio::net::TcpStream::connect(upstream).await.unwrap();
+            let _ = tokio::io::copy_bidirectional(&mut client, &mut node).await;
+        }
+    })
+    .await;
+    let nodes = vec![slow.address.clone()];
+    let client =
+        Client::of(Options { nodes, deadline: SHORT, read_from: ReadFrom::Named, ..Options::default() });
+    let read = async || client.head(&shard(), Consistency::Strong).await;
+    assert_eq!(in_time(Result::is_err, read).await.unwrap().entry, Some(entry(1)));
+}

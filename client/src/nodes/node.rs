@@ -1,27 +1,24 @@
 //! One node: its shared connection and its recent failures.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Error, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
-use tokio::sync::MutexGuard;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tracing::debug;
-use uuid::Uuid;
 
+use super::STATUS_TIMEOUT;
+use super::link::{Connector, Link, STEP_TIMEOUT};
 use super::pin::ClusterPin;
+use crate::ClientError;
 use crate::operation::{Message, Operation};
-use crate::{ClientError, Connection};
 
 /// How long a failed node is tried last. It doubles with each further failure, because each one delays a request.
 const FAILED_FOR: Duration = Duration::from_secs(1);
 const FAILED_FOR_MAX: Duration = Duration::from_secs(32);
-
-/// The connection timeout. It leaves an operation time to discover other nodes.
-const OPEN_MAX: Duration = Duration::from_secs(2);
 
 /// A node that was given less time than this has not failed by not using it.
 const FAIR: Duration = Duration::from_millis(50);
@@ -29,26 +26,9 @@ const FAIR: Duration = Duration::from_millis(50);
 /// One node, and the connection to it that all requests of this client share.
 pub(crate) struct Node {
     pub(crate) address: String,
-    identity: Identity,
     pin: Arc<ClusterPin>,
-    link: tokio::sync::Mutex<Option<Arc<Link>>>,
+    connector: Connector,
     failed: Mutex<Option<Failure>>,
-}
-
-/// A connection, and the cluster id that the node reported on it. A node keeps its id for the life of a connection.
-struct Link {
-    connection: Connection,
-    cluster: OnceLock<Uuid>,
-}
-
-impl Link {
-    async fn report(&self, timeout: Duration) -> Result<NodeReport, ClientError> {
-        let report = self.connection.report(timeout).await?;
-        if let Some(cluster) = report.cluster_id {
-            self.cluster.get_or_init(|| cluster);
-        }
-        Ok(report)
-    }
 }
 
 #[derive(Clone, Copy)]
@@ -64,9 +44,8 @@ impl Node {
     pub(super) fn new(address: &str, identity: &Identity, pin: &Arc<ClusterPin>) -> Arc<Node> {
         Arc::new(Node {
             address: address.into(),
-            identity: identity.clone(),
             pin: pin.clone(),
-            link: Default::default(),
+            connector: Connector::new(address, identity),
             failed: Default::default(),
         })
     }
@@ -96,8 +75,7 @@ impl Node {
     pub(super) async fn report(&self, expires: Instant) -> Result<NodeReport, ClientError> {
         let began = Instant::now();
         let result = async {
-            let (link, _) = self.link(expires).await?;
-            let report = link.report(left(expires)).await?;
+            let report = self.link(STATUS_TIMEOUT, expires).await?.report(STATUS_TIMEOUT, expires).await?;
             self.pin.reject_foreign(&self.address, report.cluster_id).map(|()| report)
         };
         result.await.inspect_err(|error| self.record_failure(error, began, expires))
@@ -127,37 +105,17 @@ impl Node {
     }
 
     async fn checked_link(&self, expires: Instant) -> Result<Arc<Link>, ClientError> {
-        let (link, _lock) = self.link(expires).await?;
-        if link.cluster.get().is_none() {
-            link.report(left(expires).min(OPEN_MAX)).await?;
-        }
-        self.pin.admit(&self.address, link.cluster.get().copied()).map(|()| link)
+        let link = self.link(STEP_TIMEOUT, expires).await?;
+        link.identify(expires).await?;
+        self.pin.admit(&self.address, link.cluster()).map(|()| link)
     }
 
-    /// The open connection or a new one, and the lock that makes concurrent requests share its set-up.
-    async fn link(
-        &self,
-        expires: Instant,
-    ) -> Result<(Arc<Link>, MutexGuard<'_, Option<Arc<Link>>>), ClientError> {
-        let mut slot = timeout_at(expires, self.link.lock()).await.map_err(|_| ClientError::Unreachable {
-            address: self.address.clone(),
-            why: "the connection timed out".into(),
-        })?;
+    async fn link(&self, silence: Duration, expires: Instant) -> Result<Arc<Link>, ClientError> {
         // An address that led to another cluster may resolve to a different node next time.
-        let is_usable = |link: &Arc<Link>| {
-            !link.connection.is_closed()
-                && self.pin.reject_foreign(&self.address, link.cluster.get().copied()).is_ok()
+        let is_usable = |link: &Link| {
+            !link.connection.is_closed() && self.pin.reject_foreign(&self.address, link.cluster()).is_ok()
         };
-        let link = match slot.take().filter(is_usable) {
-            Some(link) => link,
-            None => {
-                let timeout = left(expires).min(OPEN_MAX);
-                let connection = Connection::open_as(&self.identity, &self.address, timeout).await?;
-                Arc::new(Link { connection, cluster: OnceLock::new() })
-            }
-        };
-        *slot = Some(link.clone());
-        Ok((link, slot))
+        self.connector.link(is_usable, silence, expires).await
     }
 
     pub(crate) fn has_failed(&self) -> bool {

@@ -22,10 +22,7 @@ async fn a_silent_address_leaves_time_for_the_next() {
     while let Ok(stream) = timeout(SHORT, TcpStream::connect(addresses[0])).await {
         backlog.push(stream.unwrap());
     }
-    let attempt = async || {
-        let expires = expiry(SHORT * 2);
-        connect_to_any(&addresses, expires).await.ok().filter(|_| Instant::now() < expires)
-    };
+    let attempt = async || timeout(SHORT * 2, connect_to_any(&addresses, SHORT * 2)).await.ok()?.ok();
     let stream = in_time(Option::is_none, attempt).await.expect("it connects before its deadline");
     assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Batch, Cursor};
 use crate::operation::Message;
-use crate::socket::{self, Frames, Writer, expiry};
+use crate::socket::{self, Frames, Opened, Progress, Writer, expiry};
 use crate::{ClientError, operation};
 
 /// Request ids. At most one call and one probe are in flight beside the watch.
@@ -22,7 +22,7 @@ const WATCH_ID: u64 = 1;
 const CALL_ID: u64 = 2;
 const PROBE_ID: u64 = 3;
 
-/// How long a node may take to accept the connection.
+/// How long one step of the connection's set-up may take.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time between status requests. TCP keep-alive cannot detect a frozen process, whose kernel still acknowledges.
@@ -61,9 +61,10 @@ pub(crate) struct Subscription {
 
 impl Subscription {
     pub(crate) async fn open(identity: &Identity, address: &str) -> Result<Subscription, ClientError> {
-        let (read, socket, version) = socket::open(address, identity, expiry(OPEN_TIMEOUT)).await?;
+        let Opened { reader, writer: socket, version, .. } =
+            socket::open(address, identity, OPEN_TIMEOUT, Progress::default()).await?;
         let probe_at = Some(expiry(PROBE_INTERVAL));
-        Ok(Subscription { address: address.into(), version, frames: Frames::new(read), socket, probe_at })
+        Ok(Subscription { address: address.into(), version, frames: Frames::new(reader), socket, probe_at })
     }
 
     /// The node's status. Only before [`Subscription::start`].

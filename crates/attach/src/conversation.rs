@@ -1,7 +1,7 @@
 //! The RO's side of the replication handshake (`headwater_protocol::replication`).
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
 use headwater_protocol::replication::{Hello, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
+use headwater_resolver::resolve_blocking;
 use headwater_security::{Identity, Wire, greet_blocking};
 use serde::Serialize;
 use uuid::Uuid;
@@ -17,7 +18,8 @@ use crate::Peer;
 use crate::choose::layout;
 use crate::error::AttachError;
 
-/// How long a node may take to be there, and to say what it is: one that is gone or stands still must not hold up an RO that could turn to another.
+/// How long the TCP connection, and then each read of the connection handshake, may take. A dead or frozen node must not
+/// delay an RO that could try another.
 const OPENING_MAX: Duration = Duration::from_secs(1);
 
 /// A connection on which the RW has said who it is.
@@ -91,11 +93,13 @@ pub(crate) fn join(peer: &Peer, token: Uuid) -> Result<Wire, AttachError> {
     Ok(stream)
 }
 
-/// Connects, and finds out whether a node is there that lets us in.
+/// Connects and authenticates.
+///
+/// Only the first lookup of a name can be slow, so none delays [`join`] while the RW waits for that connection.
 fn dial(address: &str, identity: &Identity) -> Result<Wire, AttachError> {
     let io = AttachError::io(address);
     let mut failure = io::Error::other("the host name resolves to no address");
-    for resolved in address.to_socket_addrs().map_err(&io)? {
+    for resolved in resolve_blocking(address).map_err(&io)? {
         match TcpStream::connect_timeout(&resolved, OPENING_MAX) {
             Ok(stream) => {
                 stream.set_nodelay(true).map_err(&io)?;

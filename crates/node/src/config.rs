@@ -9,7 +9,7 @@ use headwater_settings::SettingError;
 use thiserror::Error;
 
 pub use common::{Anonymous, Common, Fsync};
-pub use load::{load, load_with_sources};
+pub use load::{load, load_with_sources, set_version};
 pub(crate) use log_filter::LogFilter;
 
 /// An invalid configuration. The text names the setting.

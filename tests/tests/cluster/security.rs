@@ -3,6 +3,7 @@
 mod listing;
 mod page;
 mod rotation;
+mod slow_path;
 mod tls;
 mod user_command;
 

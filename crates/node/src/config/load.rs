@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use clap::{Arg, ArgAction, Command};
 use headwater_protocol::text::Message;
@@ -39,6 +40,15 @@ const SYNTAX: &str = "\
     An empty variable counts as unset, with two exceptions: HEADWATER_ETCD= disables etcd, and \
     HEADWATER_NAME= keeps the empty name if the data directory `headwater-` exists. The node ignores \
     the variables that Kubernetes injects for services, such as HEADWATER_READ_SERVICE_HOST.";
+
+static VERSION: OnceLock<&str> = OnceLock::new();
+
+/// Sets what `--version` prints after the program's name; the default is this crate's version. Only the first call counts.
+///
+/// The program supplies it, so that a new commit rebuilds no library.
+pub fn set_version(version: &'static str) {
+    VERSION.get_or_init(|| version);
+}
 
 /// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, the environment and `args`.
 ///
@@ -116,7 +126,7 @@ fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Co
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
     command
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION")))
         .arg(config.help("TOML file with any of the settings below [env: HEADWATER_CONFIG]"))
         .arg(Arg::new(MAN).long(MAN).hide(true).action(ArgAction::SetTrue).help("Print the man page"))
         .args(flags)

@@ -11,7 +11,8 @@ use tokio::time::timeout;
 use super::Host;
 use crate::config::{Common, ConfigError};
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Outlasts a lookup whose first two name servers are dead, which takes just over 10 s by default.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn parse<'a>(setting: &str, text: &'a str) -> Result<Address<'a>, ConfigError> {
     Address::parse(text).map_err(|error| ConfigError(format!("{setting}: {error}")))

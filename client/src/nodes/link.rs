@@ -1,0 +1,147 @@
+//! The connection to one node that all requests of a client share, and its set-up.
+//!
+//! Invariant: a set-up runs in a task of its own, and ends only if it fails or stalls. A request that stops waiting
+//! leaves it running for the next one, so a set-up may take longer than any single attempt.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use headwater_protocol::status::NodeReport;
+use headwater_security::Identity;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use crate::socket::{Progress, Step, Watchdog};
+use crate::{ClientError, Connection};
+
+/// How long one step of a set-up may take. It leaves an operation time to discover other nodes.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection, and the cluster id that the node reported on it. A node keeps its id for the life of a connection.
+pub(super) struct Link {
+    pub(super) connection: Connection,
+    cluster: OnceLock<Uuid>,
+    /// Makes concurrent requests share the status request for `cluster`.
+    identifying: tokio::sync::Mutex<()>,
+    round_trip: Duration,
+}
+
+impl Link {
+    /// The node's cluster id, if it has reported one.
+    pub(super) fn cluster(&self) -> Option<Uuid> {
+        self.cluster.get().copied()
+    }
+
+    /// Requests the status. Waits for `silence`, or for two round trips if those take longer, but not beyond `expires`.
+    pub(super) async fn report(
+        &self,
+        silence: Duration,
+        expires: Instant,
+    ) -> Result<NodeReport, ClientError> {
+        let left = expires.saturating_duration_since(Instant::now());
+        let report = self.connection.report(silence.max(2 * self.round_trip).min(left)).await?;
+        if let Some(cluster) = report.cluster_id {
+            self.cluster.get_or_init(|| cluster);
+        }
+        Ok(report)
+    }
+
+    /// Requests the cluster id, unless it is known.
+    pub(super) async fn identify(&self, expires: Instant) -> Result<(), ClientError> {
+        if self.cluster().is_some() {
+            return Ok(());
+        }
+        let _turn =
+            timeout_at(expires, self.identifying.lock()).await.map_err(|_| ClientError::Unreachable {
+                address: self.connection.address().into(),
+                why: "the first status request timed out".into(),
+            })?;
+        if self.cluster().is_none() {
+            self.report(STEP_TIMEOUT, expires).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Opens the link to one node, and opens it again when needed.
+pub(super) struct Connector {
+    address: String,
+    identity: Identity,
+    latest: Mutex<Option<SetUp>>,
+}
+
+#[derive(Clone)]
+struct SetUp {
+    steps: watch::Receiver<Step>,
+    /// `None` while it runs.
+    outcome: watch::Receiver<Option<Result<Arc<Link>, ClientError>>>,
+}
+
+impl Connector {
+    pub(super) fn new(address: &str, identity: &Identity) -> Connector {
+        Connector { address: address.into(), identity: identity.clone(), latest: Mutex::default() }
+    }
+
+    /// The current link if it is usable, or else a new one. Waits while the set-up progresses at least once per `silence`.
+    pub(super) async fn link(
+        &self,
+        is_usable: impl Fn(&Link) -> bool,
+        silence: Duration,
+        expires: Instant,
+    ) -> Result<Arc<Link>, ClientError> {
+        let (mut watchdog, mut is_retry) = (None, false);
+        loop {
+            let (mut set_up, began_earlier) = {
+                let mut latest = self.latest.lock();
+                let running = match &*latest {
+                    None => None,
+                    Some(set_up) => match &*set_up.outcome.borrow() {
+                        Some(Ok(link)) if is_usable(link) => return Ok(link.clone()),
+                        Some(_) => None,
+                        // The channel closes without an outcome if the task's runtime shuts down.
+                        None => set_up.outcome.has_changed().is_ok().then(|| set_up.clone()),
+                    },
+                };
+                match running {
+                    Some(set_up) => (set_up, !is_retry),
+                    None => (latest.insert(self.spawn_set_up()).clone(), false),
+                }
+            };
+            let outcome = async { set_up.outcome.wait_for(Option::is_some).await.ok()?.clone() };
+            let watchdog = watchdog.get_or_insert_with(|| Watchdog::new(silence, expires));
+            let outcome = watchdog.guard(&self.address, set_up.steps, outcome).await?.unwrap_or_else(|| {
+                let why = "its tokio runtime has shut down".into();
+                Err(ClientError::Unreachable { address: self.address.clone(), why })
+            });
+            // The failure of a set-up that began before this call may be outdated.
+            if outcome.is_ok() || !began_earlier {
+                return outcome;
+            }
+            is_retry = true;
+        }
+    }
+
+    fn spawn_set_up(&self) -> SetUp {
+        let (address, identity) = (self.address.clone(), self.identity.clone());
+        let (progress, (done, outcome)) = (Progress::default(), watch::channel(None));
+        let steps = progress.subscribe();
+        tokio::spawn(async move {
+            let opened = tokio::select! {
+                biased;
+                () = done.closed() => return,
+                opened = Connection::establish(&identity, &address, STEP_TIMEOUT, progress) => opened,
+            };
+            done.send_replace(Some(opened.map(|(connection, round_trip)| {
+                Arc::new(Link {
+                    connection,
+                    cluster: OnceLock::new(),
+                    identifying: Default::default(),
+                    round_trip,
+                })
+            })));
+        });
+        SetUp { steps, outcome }
+    }
+}
