@@ -1,12 +1,12 @@
-//! Guards that this tree is compatible with release 42e1fe9. `docs/compatibility.md` states the guarantees.
+//! Guards that this tree is compatible with the releases 42e1fe9 and f1d3f16. `docs/compatibility.md` states the guarantees.
 //!
 //! `scripts/test` runs them. File names refer to `tests/compat/fixtures`.
 //!
 //! | Interface | Guard |
 //! | --- | --- |
-//! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz` |
-//! | Log format 2 | `format-2.tar.gz`, and a scripted 0.1.0 RO that tests the refusals |
-//! | Exports, user files | `export/`, `export-2/`, `users.toml` |
+//! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz`, `format-2-f1d3f16.tar.gz` |
+//! | Log format 2 | `format-2.tar.gz`, and a scripted 42e1fe9 RO that tests the refusals |
+//! | Exports, user files | `export/`, `export-2/`, `format-2-f1d3f16.tar.gz`, `users.toml` |
 //! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`) |
 //! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
 //! | JSON fields, exit codes | `commands.txt`, `status.txt` |
@@ -14,9 +14,9 @@
 //! | Client protocol | `client-frames*.txt`, `client-session*.txt` |
 //! | Replication, control commands | `messages*.txt`, `handshake.txt`, `shipped-log.txt`, scripted peers |
 //!
-//! Every stored entry and tombstone is compared, and each directory of format 1 must also open without peers.
+//! Every stored entry and tombstone is compared, and each directory that a release wrote must also open without peers.
 //!
-//! Not covered: the other crates' APIs, default values, the SQL dialect, records in etcd, and the RDMA verbs
+//! Not covered: the other crates' APIs (see `scripts/check-api`), default values, the SQL dialect, records in etcd, and the RDMA verbs
 //! handshake.
 //!
 //! # Extending the guards
@@ -37,6 +37,7 @@ mod support;
 
 mod stored_data;
 mod stored_format_2;
+mod stored_f1d3f16;
 mod frozen_client;
 mod flags;
 mod settings;

@@ -1,4 +1,4 @@
-//! Data directories, an archive and an export that the release wrote.
+//! Data directories, an archive and an export that release 42e1fe9 wrote.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::support::{cli, closed_address, command, fixture, read_json, succeed, unpack};
 
-const NODES: [&str; 3] = ["rw", "ro1", "ro2"];
+pub(crate) const NODES: [&str; 3] = ["rw", "ro1", "ro2"];
 
 /// A node on the data directory `dir/name`. It has no archive to recover from.
 pub(crate) fn node(dir: &Path, name: &str) -> Node {
@@ -57,10 +57,16 @@ fn entry(json: &Value) -> Entry {
 
 /// Checks that the node serves exactly the entries in `expected.json` and has quarantined no file.
 pub(crate) async fn assert_complete(dir: &Path, node: &Node) {
+    assert_shards(dir, node, |_| true).await;
+}
+
+/// Like [`assert_complete`], for a fixture whose `expected.json` has only the `listed` shards.
+pub(crate) async fn assert_shards(dir: &Path, node: &Node, listed: fn(&str) -> bool) {
     let shards = read_json(dir.join("expected.json"))["shards"].take();
     let expected: BTreeMap<String, Vec<Value>> = serde_json::from_value(shards).unwrap();
     let client = node.client(PATIENCE).await;
-    let names = client.shards("", "", 100, Consistency::Strong).await.unwrap().names;
+    let mut names = client.shards("", "", 100, Consistency::Strong).await.unwrap().names;
+    names.retain(|name| listed(name.as_str()));
     assert!(names.iter().map(ShardName::as_str).eq(expected.keys()), "{names:?}");
     for (shard, expected) in names.iter().zip(expected.values()) {
         let found = client.scan(shard, Seqno::ZERO, 1000, Consistency::Strong).await.unwrap().entries;

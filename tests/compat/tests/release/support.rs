@@ -48,7 +48,7 @@ pub(crate) fn fixture_value(name: &str, key: &str) -> String {
     fixture_lines(name).iter().find_map(value).unwrap_or_else(|| panic!("{name} has no line for {key}"))
 }
 
-/// Unpacks the data that the release wrote:
+/// Unpacks the data that release 42e1fe9 wrote:
 ///
 /// - `rw`, `ro1`, `ro2` and `archive`: a cluster that was killed after a switchover to `ro1`.
 /// - `ro3`: an RO that joined a restored copy of that cluster by fetching a checkpoint, so it has a `log.origin`.
