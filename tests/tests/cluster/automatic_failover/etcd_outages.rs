@@ -1,5 +1,7 @@
 //! An RW without its etcd leader lease.
 
+use std::time::Duration;
+
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
@@ -8,6 +10,7 @@ use headwater_tests::proxy::{Mode, Proxy};
 
 use super::{SHORT_TTL, append, settled};
 
+const LEASE: Duration = Duration::from_secs(2);
 const WITHOUT_LEASE: &str = "serving while every member confirms";
 
 /// Only the first RW reaches etcd through `proxy`.
@@ -30,7 +33,7 @@ async fn the_rw_serves_through_an_etcd_outage_and_takes_the_key_again() {
     etcd.kill();
     cluster.rw.logged(WITHOUT_LEASE).await;
     // Every epoch lease from before has expired by then.
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    tokio::time::sleep(LEASE).await;
     append(&client, "two").await;
     for node in cluster.nodes() {
         let read = async || node.connect().await.head(&shard, Consistency::Strong, PATIENCE).await.ok();
@@ -48,11 +51,19 @@ async fn without_the_leader_lease_a_commit_quorum_is_not_enough() {
     let etcd = Etcd::start().await;
     let proxy = Proxy::start(etcd.endpoint()).await;
     let mut cluster = cluster(&etcd, &proxy).await;
+    let (rw, shard) = (cluster.rw.connect().await, ShardName::new("unconfirmed").unwrap());
     proxy.set(Mode::Cut);
+    cluster.rw.logged(WITHOUT_LEASE).await;
     cluster.ros[1].kill();
+    tokio::time::sleep(LEASE).await;
+    rw.head(&shard, Consistency::Strong, PATIENCE).await.expect_err("a strong read is rejected");
+    rw.compare_and_set(&shard, None, "x".into(), PATIENCE).await.expect_err("a write is rejected");
+
     cluster.rw.logged("etcd leader lease lost; stepping down").await;
     cluster.ros[0].until("it is elected", |status| status.role == Role::Rw).await;
-    append(&cluster.ros[0].client(PATIENCE).await, "two").await;
+    let client = cluster.ros[0].client(PATIENCE).await;
+    append(&client, "two").await;
+    assert!(client.head(&shard, Consistency::Strong).await.unwrap().entry.is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
