@@ -29,6 +29,7 @@
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
 //! | `follow` | Attaches, verifies, applies and reports progress. | The log doorbell |
+//! | `handshake`, on demand | Opens a link for the follower. | The network |
 //! | `wal-copy` | Flushes the received log. | Its queue |
 //! | `transport-probe`, on demand | Probes for a better transport. | The network |
 //!
@@ -206,6 +207,8 @@ pub fn follow_v2(
     let stopped = follower.stop();
     // Only now: the follower has closed the read queue, so no read depends on its timer.
     fetcher.abort();
+    // A promise whose request has timed out may still be on its way to the disk, where the next role reads it.
+    drop(host.runtime.block_on(state.control.changing.lock()));
     // Its error is the cause of everything else that went wrong.
     let (held, identity) = match stopped {
         Ok(left) => left,
@@ -239,8 +242,11 @@ fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<C
     let keep = host.common.archive().map(|_| host.common.log_keep_bytes.as_u64());
     let sources = Sources {
         about: Box::new(move || about(&place)),
-        // The first is behind for a moment when a link ends.
-        whole: Box::new(move || whole.place().0.lsn.max(whole.positions.applied.get())),
+        // The first is behind for a moment when a link ends, and both are during a rebuild.
+        whole: Box::new(move || {
+            let applied = whole.place().0.lsn.max(whole.positions.applied.get());
+            applied.max(Lsn::new(whole.positions.whole.load(Ordering::Acquire)))
+        }),
         recycle: Box::new(move |before| match &*retaining.identity.lock() {
             Some(identity) => {
                 let kept = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));

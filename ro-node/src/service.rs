@@ -164,7 +164,7 @@ impl Ro {
                 ))));
             }
         };
-        let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().execute(order));
+        let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().execute(order, deadline));
         let answer = async move {
             match obeyed.await {
                 Ok(Ok(obeyed)) => Response::Obeyed(serde_json::to_vec(&obeyed).unwrap_or_default().into()),
@@ -186,9 +186,10 @@ impl Ro {
 
     fn status(&self) -> Response {
         let state = &self.state;
-        let (about, upstream) = {
+        let (about, upstream, epoch) = {
             let about = state.about.lock();
-            (about.clone(), state.upstream.borrow().clone())
+            let upstream = state.upstream.borrow().clone();
+            (about.clone(), upstream, state.control.epoch())
         };
         let applied = state.positions.applied.get();
         let flushed = Lsn::new(state.positions.flushed.load(Ordering::Relaxed));
@@ -205,7 +206,7 @@ impl Ro {
             cluster_id: about.cluster_id,
             version: env!("CARGO_PKG_VERSION").into(),
             uptime_s: state.timer.seconds(),
-            epoch: about.epoch,
+            epoch,
             positions: Positions {
                 flushed: Some(flushed),
                 received: Some(Lsn::new(state.positions.received.load(Ordering::Relaxed))),

@@ -11,7 +11,7 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::status::FailoverStatus;
-use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
+use headwater_protocol::{CommitMode, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
 use parking_lot::Mutex;
@@ -48,6 +48,8 @@ pub(crate) struct State {
     pub(crate) role_stop: Stop,
     /// The follower's thread, where it may wait between two attempts.
     pub(crate) follower: OnceLock<Thread>,
+    /// A control command has changed something that the follower has not seen yet.
+    wake_up: AtomicBool,
     /// Whether some of what this node received may still be on its way to its own disk, though it follows nobody; or was given up when the role ended.
     pub(crate) copying: watch::Sender<bool>,
     /// The RW while the RO is attached to it.
@@ -68,8 +70,6 @@ pub(crate) struct State {
 #[derive(Clone, Default)]
 pub(crate) struct About {
     pub(crate) cluster_id: Option<Uuid>,
-    /// The epoch of the RW that it last attached to.
-    pub(crate) epoch: Epoch,
     /// Where writes go, as the RW says; as configured before it was met.
     pub(crate) rw_address: String,
     /// What a write waits for that does not say, as the latest RW says that was met; none before the first.
@@ -103,15 +103,10 @@ impl State {
             learning: Mutex::new(()),
             role_stop,
             follower: OnceLock::new(),
+            wake_up: AtomicBool::new(false),
             upstream: watch::Sender::new(None),
             copying: watch::Sender::new(false),
-            about: Mutex::new(About {
-                cluster_id,
-                epoch: received.epoch,
-                rw_address,
-                commit: None,
-                why: "not attached yet".into(),
-            }),
+            about: Mutex::new(About { cluster_id, rw_address, commit: None, why: "not attached yet".into() }),
             counters: Arc::default(),
             lease_reads: AtomicU64::new(0),
             stages: Stages::default(),
@@ -190,7 +185,7 @@ impl State {
         match &*self.upstream.borrow() {
             Some(upstream) => upstream.pipeline.place(),
             None => {
-                let stand = self.control.stand();
+                let stand = self.control.position();
                 // What is still on its way there may never come.
                 let on_disk = if *self.copying.borrow() { Lsn::ZERO } else { stand.received.lsn };
                 (stand.applied, on_disk)
@@ -202,7 +197,7 @@ impl State {
     pub(crate) fn failover_status(&self) -> FailoverStatus {
         // Read first, so that a node that has caught up reports the positions that it reached (F11).
         let catching_up = self.positions.fresh_as_of_us.load(Ordering::Acquire) == 0;
-        let (committed, end) = match self.control.resting_stand() {
+        let (committed, end) = match self.control.detached_position() {
             Some(stand) => (stand.applied.lsn, stand.received.lsn),
             None => (self.positions.applied.get(), Lsn::new(self.positions.received.load(Ordering::Relaxed))),
         };
@@ -214,10 +209,27 @@ impl State {
         status
     }
 
-    /// Has the follower look again, if it waits between two attempts to attach.
+    /// Ends the follower's current or next pause.
     pub(crate) fn wake_follower(&self) {
+        self.wake_up.store(true, Ordering::Release);
         if let Some(follower) = self.follower.get() {
             follower.unpark();
+        }
+    }
+
+    /// Whether the follower was woken since the last call.
+    pub(crate) fn take_wake_up(&self) -> bool {
+        self.wake_up.swap(false, Ordering::AcqRel)
+    }
+
+    /// Closes the link if a promise forbids its epoch. A new promise and a new link each call this after they are
+    /// visible, so at least one of them sees the other.
+    pub(crate) fn close_superseded_link(&self) {
+        let upstream = self.upstream.borrow().clone();
+        if let Some(upstream) =
+            upstream.filter(|upstream| !self.control.may_follow(upstream.pipeline.epoch()))
+        {
+            upstream.link.close();
         }
     }
 

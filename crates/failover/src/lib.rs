@@ -8,6 +8,7 @@
 //! | [`startup`] | Bootstrap or join; whether the last primary (RW) may resume. | F1 to F3 |
 //! | [`quorum`] | Whose promises a promotion needs. | F3, F4 |
 //! | [`promise`] | Whether a read replica (RO) promises, follows or accepts a promotion. | F5 |
+//! | [`follower`] | What an RO keeps at an attach, when it adopts a history, and what it reports in a promise. | E2, F12 |
 //! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
 //! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
@@ -16,6 +17,7 @@
 
 pub mod election;
 pub mod leader_lease;
+pub mod follower;
 pub mod membership;
 pub mod promise;
 pub mod promotion;

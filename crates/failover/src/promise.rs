@@ -28,6 +28,9 @@ pub enum Rejection {
     /// The node cannot be promoted by this attempt.
     #[error("this node's current promise is not to that promotion attempt")]
     NotPromised,
+    /// The node's log can still change.
+    #[error("this node follows an RW")]
+    Following,
 }
 
 /// The promises of one RO. The caller persists [`Promises::current`] before it responds.

@@ -67,10 +67,44 @@ impl Held {
         self.pending.into_iter().try_for_each(|received| apply(received, log, whole))
     }
 
-    /// Where it stands.
+    /// Whether `last` is a pending record.
+    pub(crate) fn has_pending(&self, last: &LastRecord) -> bool {
+        self.pending.iter().any(|received| (received.end, received.chain) == (last.lsn, last.chain))
+    }
+
+    /// Applies the pending records up to `committed`.
+    pub(crate) fn apply_up_to(
+        &mut self,
+        committed: Lsn,
+        log: &ShardLog,
+        whole: Lsn,
+    ) -> Result<(), ApplyError> {
+        while self.pending.front().is_some_and(|record| record.end <= committed)
+            && let Some(received) = self.pending.pop_front()
+        {
+            let last = received.last_record();
+            apply(received, log, whole)?;
+            self.applied = last;
+        }
+        Ok(())
+    }
+
+    /// The replication position.
     pub(crate) fn stand(&self) -> Stand {
         let received = self.pending.back().map_or(self.applied, Received::last_record);
         Stand { applied: self.applied, received }
+    }
+
+    /// The position without the pending records that end after `end`.
+    pub(crate) fn prefix(&self, end: Lsn) -> Stand {
+        let last = self.pending.iter().rfind(|received| received.end <= end);
+        Stand { applied: self.applied, received: last.map_or(self.applied, Received::last_record) }
+    }
+
+    /// Drops the pending records that end after `end`, and returns their number.
+    pub(crate) fn truncate(&mut self, end: Lsn) -> usize {
+        let kept = self.pending.partition_point(|received| received.end <= end);
+        self.pending.drain(kept..).count()
     }
 }
 

@@ -1,12 +1,12 @@
 //! Executes control commands (`headwater_protocol::order`): promises, promotion, redirects and member lists.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order, Pledge};
-use headwater_protocol::replication::{Members, Stand};
-use headwater_protocol::{Epoch, EpochStart, Error, Lsn};
+use headwater_protocol::replication::Members;
+use headwater_protocol::{EpochStart, Error, Lsn};
 use headwater_wal::FileError;
 use tokio::time::{sleep, timeout};
 use tracing::info;
@@ -16,122 +16,149 @@ use crate::state::State;
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_ro_node::orders";
 
-/// How long a node that is to reign may take to have all that it received on its disk.
-const COPIED_MAX: Duration = Duration::from_millis(2500);
+/// How long a promotion waits for a full disk to take the rest of the log.
+const FULL_DISK_TIMEOUT: Duration = Duration::from_millis(2500);
+/// A promotion is refused this long before its deadline. Only a refusal, not a timeout, lets a switchover roll back (F7).
+const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 
 impl State {
-    /// Carries out an order. An error: it is not carried out, and nothing has changed.
-    pub(crate) async fn execute(self: Arc<State>, order: WithFormats<Order>) -> Result<Obeyed, Error> {
+    /// Executes a control command. The caller drops the future at `deadline`.
+    pub(crate) async fn execute(
+        self: Arc<State>,
+        order: WithFormats<Order>,
+        deadline: Instant,
+    ) -> Result<Obeyed, Error> {
         match order.value {
             Order::StandDown(_) => Err(refused("this node is an RO, and cannot step down")),
-            Order::Pledge(pledge) => self.pledge(pledge).await,
-            Order::Release(pledge) => self.release(pledge).await,
+            Order::Pledge(attempt) => self.promise(attempt).await,
+            Order::Release(attempt) => self.release(attempt).await,
             Order::Forget { .. } => Err(refused("this node is an RO; send the command to the RW")),
             Order::Members(members) => self.learn(WithFormats::new(members, order.formats)).await,
             Order::Reign { pledge, handed_out, members } => {
-                let state = self.clone();
-                on_disk(move || {
-                    // A promotion's list has no formats, so this node keeps those that it knows.
-                    let stored = state.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
-                    state.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
-                })
-                .await?;
-                let mut copying = self.copying.subscribe();
-                if timeout(COPIED_MAX, copying.wait_for(|copying| !copying)).await.is_err() {
-                    return Err(refused("this node has not flushed its log yet: its disk is full or slow"));
-                }
-                self.check_room().await?;
+                self.prepare_promotion(members, deadline).await?;
                 let _changing = self.control.changing.lock().await;
                 self.accept_promotion(pledge, handed_out)
             }
             Order::Follow { rw } => {
                 info!(target: LOG_TARGET, %rw, "redirected to an RW");
                 self.about.lock().rw_address.clone_from(&rw);
-                self.control.inner.lock().rw = Some(rw);
+                self.control.redirect(rw);
                 self.wake_follower();
-                Ok(Obeyed { received: self.control.following.borrow().1.received })
+                Ok(self.acknowledgement())
             }
         }
     }
 
-    async fn pledge(self: Arc<State>, pledge: Pledge) -> Result<Obeyed, Error> {
-        let knows = self.about.lock().epoch;
-        let changing = self.control.changing.lock().await;
-        // Every change to the promises holds `changing`, so this copy stays current.
-        let mut promises = self.control.inner.lock().promises.clone();
-        if promises.is_candidate() {
-            self.control.refused_as_candidate(pledge.epoch);
+    fn acknowledgement(&self) -> Obeyed {
+        Obeyed { received: self.control.position().received }
+    }
+
+    /// Runs one change of the promises at a time, and to completion even if its request times out. Writes of the promise
+    /// file thus never overlap, and on a slow disk a repeated request finds the work done.
+    async fn change_promises(
+        self: &Arc<State>,
+        change: impl FnOnce(&State) -> Result<(), Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        let (changing, state) = (self.control.changing.clone().lock_owned().await, self.clone());
+        // The role waits for the lock once it has stopped. After that, the file belongs to the next role.
+        if self.role_stop.is_stopped() {
+            return Err(Error::Stopping);
         }
-        promises.promise(pledge, knows).map_err(refused)?;
-        // On disk first: a restart must not follow what the promise forbids.
-        self.keep(pledge).await?;
-        self.control.inner.lock().promises = promises;
-        drop(changing);
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, "epoch promised; rejecting earlier RWs");
-        // Not if it has come to follow the RW of that epoch while the pledge was written down.
-        let leaves = {
-            let about = self.about.lock();
-            self.upstream.borrow().clone().filter(|_| about.epoch < pledge.epoch)
+        let run = move || {
+            let _changing = changing;
+            change(&state)
         };
-        if let Some(upstream) = leaves {
-            upstream.link.close();
-        }
-        self.wake_follower();
-        let mut following = self.control.following.subscribe();
-        let rests = |(epoch, _): &(Option<Epoch>, Stand)| epoch.is_none_or(|epoch| epoch >= pledge.epoch);
-        let (epoch, stand) = match following.wait_for(rests).await {
-            Ok(following) => *following,
-            Err(_) => return Err(Error::Stopping),
-        };
-        match epoch {
-            None => Ok(Obeyed { received: stand.received }),
-            Some(epoch) => Err(refused(format!("this node follows epoch {epoch} already"))),
+        tokio::task::spawn_blocking(run).await.map_err(|_| Error::Stopping)?
+    }
+
+    async fn promise(self: Arc<State>, attempt: Pledge) -> Result<Obeyed, Error> {
+        self.change_promises(move |state| {
+            state.control.begin_promise(attempt).map_err(refused)?;
+            let is_new = state.control.promise() != attempt;
+            // On disk first: a restart must not follow what the promise forbids.
+            let written = if is_new { state.persist_promise(attempt) } else { Ok(()) };
+            state.control.finish_promise(written.is_ok());
+            written?;
+            if is_new {
+                info!(target: LOG_TARGET, epoch = %attempt.epoch, "epoch promised; rejecting earlier RWs");
+            }
+            state.close_superseded_link();
+            state.wake_follower();
+            Ok(())
+        })
+        .await?;
+        match self.control.report(attempt.epoch).await {
+            Ok(received) => Ok(Obeyed { received }),
+            Err(epoch) => Err(refused(format!("this node follows epoch {epoch} already"))),
         }
     }
 
-    /// The try is given up: what was pledged before holds again, and the RW of then is followed again if it allows for that.
-    async fn release(self: Arc<State>, pledge: Pledge) -> Result<Obeyed, Error> {
-        let _changing = self.control.changing.lock().await;
-        let holds = {
-            let mut inner = self.control.inner.lock();
-            inner.promises.release(pledge).map_err(refused)?;
-            inner.promises.current()
-        };
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, holds = %holds.epoch, "promise released");
-        self.wake_follower();
-        // It may be there of one that was not carried out to its end.
-        self.keep(holds).await?;
-        Ok(Obeyed { received: self.control.stand().received })
+    /// Withdraws the promise to an aborted attempt. The previous promise holds again.
+    async fn release(self: Arc<State>, attempt: Pledge) -> Result<Obeyed, Error> {
+        self.change_promises(move |state| {
+            state.control.release(attempt).map_err(refused)?;
+            let holds = state.control.promise();
+            info!(target: LOG_TARGET, epoch = %attempt.epoch, holds = %holds.epoch, "promise released");
+            state.wake_follower();
+            // Even if nothing has changed in memory: a write that failed may have reached the disk.
+            state.persist_promise(holds)
+        })
+        .await?;
+        Ok(self.acknowledgement())
     }
 
-    async fn keep(&self, pledge: Pledge) -> Result<(), Error> {
-        let Some(dir) = self.dir.clone() else { return Ok(()) };
-        on_disk(move || dir.set_pledge(pledge)).await
+    fn persist_promise(&self, pledge: Pledge) -> Result<(), Error> {
+        self.dir.as_ref().map_or(Ok(()), |dir| dir.set_pledge(pledge)).map_err(cannot_write)
     }
 
     async fn learn(self: Arc<State>, members: WithFormats<Members>) -> Result<Obeyed, Error> {
         let epoch = members.value.epoch;
-        let follows = || match *self.control.following.borrow() {
-            (Some(following), stand) if following == epoch => Ok(Obeyed { received: stand.received }),
-            _ => Err(refused(format!("this node does not follow epoch {epoch}"))),
+        let check_epoch = || match self.control.is_following(epoch) {
+            true => Ok(self.acknowledgement()),
+            false => Err(refused(format!("this node does not follow epoch {epoch}"))),
         };
-        follows()?;
+        check_epoch()?;
         let state = self.clone();
         on_disk(move || state.learn_members(members)).await?;
-        // Who has pledged itself meanwhile may have been asked for its members already: the RW must not count on what it was told since.
-        follows()
+        // A promotion may have read the previous list meanwhile. Then the RW must not count on this one (F10).
+        check_epoch()
     }
 
-    /// An RW begins with a segment of its own; without room for it nobody would reign, and this node would be gone.
-    async fn check_room(self: &Arc<State>) -> Result<(), Error> {
+    /// Persists the promotion's member list, and checks that this node can start an epoch.
+    async fn prepare_promotion(self: &Arc<State>, members: Members, deadline: Instant) -> Result<(), Error> {
+        let state = self.clone();
+        on_disk(move || {
+            // A promotion's list has no formats, so this node keeps those that it knows.
+            let stored = state.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
+            state.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
+        })
+        .await?;
+        self.await_flush(deadline).await?;
+        // An epoch starts with a new segment. Without space for it, the node would exit.
         let state = self.clone();
         let segment_bytes = self.identity.lock().as_ref().map_or(0, |identity| identity.segment_bytes);
         on_disk(move || state.dir.as_ref().map_or(Ok(()), |dir| dir.check_room(segment_bytes))).await
     }
 
+    /// Waits until everything that this node has received is on its disk (W4).
+    async fn await_flush(&self, deadline: Instant) -> Result<(), Error> {
+        let mut copying = self.copying.subscribe();
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now()).saturating_sub(REFUSAL_MARGIN);
+            if timeout(left.min(FULL_DISK_TIMEOUT), copying.wait_for(|copying| !copying)).await.is_ok() {
+                return Ok(());
+            }
+            let is_full = self.dir.as_ref().is_some_and(|dir| dir.health().is_full());
+            if is_full || left <= FULL_DISK_TIMEOUT {
+                let disk = if is_full { "full" } else { "slow" };
+                return Err(refused(format!("this node has not flushed its log yet: its disk is {disk}")));
+            }
+        }
+    }
+
     /// Makes this node the candidate. It stays an RO until the previous epoch's leases have expired (E3), so that
     /// a competing promotion finds it (F5).
-    fn accept_promotion(&self, pledge: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
+    fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
         if self.dir.is_none() {
             return Err(refused("this node keeps no log on disk, and cannot be the RW"));
         }
@@ -140,20 +167,17 @@ impl State {
         let Some(history) = identity.as_ref().map(|identity| &identity.history) else {
             return Err(refused("this node has never attached to an RW, and has no log"));
         };
-        let mut inner = self.control.inner.lock();
-        let Some(Stand { received, .. }) = self.control.resting_stand() else {
-            return Err(refused("this node follows an RW"));
-        };
+        // If the log has changed since the promise, this node has followed a later epoch, and refuses below.
+        let received = self.control.position().received;
         if !self.positions.is_whole(received.lsn) {
             return Err(refused(
                 "this node is being rebuilt from a checkpoint, and lacks the log that completes it",
             ));
         }
-        inner.promises.accept_promotion(pledge, history.epoch()).map_err(refused)?;
-        inner.handed_out = handed_out;
+        self.control.accept_promotion(attempt, handed_out).map_err(refused)?;
         let (wait, role) =
             (history.current().map_or(Duration::ZERO, EpochStart::outlives_rw), self.role_stop.clone());
-        info!(target: LOG_TARGET, epoch = %pledge.epoch, from = %received.lsn, ?wait, "promotion accepted");
+        info!(target: LOG_TARGET, epoch = %attempt.epoch, from = %received.lsn, ?wait, "promotion accepted");
         tokio::spawn(async move {
             sleep(wait).await;
             role.stop();
@@ -163,11 +187,13 @@ impl State {
     }
 }
 
-/// Writes something down, beside the threads that answer.
+/// Writes to the data directory on a blocking thread.
 async fn on_disk(write: impl FnOnce() -> Result<(), FileError> + Send + 'static) -> Result<(), Error> {
-    let written = tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string());
-    let written = written.and_then(|written| written.map_err(|error| error.to_string()));
-    written.map_err(|error| refused(format!("cannot write to the data directory: {error}")))
+    tokio::task::spawn_blocking(write).await.map_err(cannot_write)?.map_err(cannot_write)
+}
+
+fn cannot_write(error: impl std::fmt::Display) -> Error {
+    refused(format!("cannot write to the data directory: {error}"))
 }
 
 fn refused(why: impl ToString) -> Error {

@@ -1,11 +1,15 @@
-//! Failover state: the RO's promises, the epoch it follows, and a pending redirect or promotion.
+//! Failover state: the RO's promises, the epoch that it follows, and a pending redirect or promotion.
 //!
-//! Control commands update this state. The follower checks it before it accepts an epoch's log or checkpoint.
+//! Control commands and the follower thread share it. [`headwater_failover::follower`] makes the decisions, each under
+//! one lock together with the promises that it depends on.
 
-use headwater_failover::promise::Promises;
+use std::sync::Arc;
+
+use headwater_failover::follower::{Follower, LocalLog, Report, Verdict};
+use headwater_failover::promise::{Promises, Rejection};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Stand;
-use headwater_protocol::{Epoch, Lsn};
+use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 use tokio::sync::watch;
 
 /// An accepted command to become the RW.
@@ -17,124 +21,236 @@ pub(crate) struct Promotion {
 
 /// State shared by the follower thread and the control command handlers.
 pub(crate) struct Control {
-    pub(super) inner: parking_lot::Mutex<Inner>,
-    /// Where the RO stands, and the epoch that it follows; none while it follows nobody, and so stays where it stands.
-    pub(super) following: watch::Sender<(Option<Epoch>, Stand)>,
-    /// Held by whoever changes the pledge on disk.
-    pub(super) changing: tokio::sync::Mutex<()>,
+    inner: watch::Sender<Inner>,
+    /// Held for each change of the promises, including its write to the disk.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }
 
-pub(super) struct Inner {
-    pub(super) promises: Promises,
+struct Inner {
+    promises: Promises,
+    /// The promises once a write to the disk has succeeded. No new link may contradict them: it would delay the response.
+    unwritten: Option<Promises>,
+    follower: Follower,
+    /// The log's position when the follower last detached. It is current until the follower follows again.
+    position: Stand,
     /// On a candidate: the previous RW assigned no later LSN.
-    pub(super) handed_out: Lsn,
+    handed_out: Lsn,
     /// On a candidate: the latest epoch that it has refused to promise.
     refused: Epoch,
-    /// The RW to turn to.
-    pub(super) rw: Option<String>,
+    /// A redirect that the follower has not taken yet.
+    redirect: Option<String>,
 }
 
 impl Control {
-    pub(crate) fn new(pledge: Pledge, stand: Stand) -> Control {
-        let inner =
-            Inner { promises: Promises::new(pledge), handed_out: Lsn::ZERO, refused: Epoch::NONE, rw: None };
-        let following = watch::Sender::new((None, stand));
-        Control { inner: parking_lot::Mutex::new(inner), following, changing: Default::default() }
+    pub(crate) fn new(pledge: Pledge, position: Stand) -> Control {
+        let inner = Inner {
+            promises: Promises::new(pledge),
+            unwritten: None,
+            follower: Follower::new(position.received.epoch),
+            position,
+            handed_out: Lsn::ZERO,
+            refused: Epoch::NONE,
+            redirect: None,
+        };
+        Control { inner: watch::Sender::new(inner), changing: Arc::default() }
     }
 
-    /// The earliest epoch that may be followed.
-    pub(crate) fn at_least(&self) -> Epoch {
-        self.inner.lock().promises.current().epoch
+    /// Runs `change` under the lock, and wakes the promises that wait for the follower.
+    fn update<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
+        let mut result = None;
+        self.inner.send_modify(|inner| result = Some(change(inner)));
+        result.expect("`send_modify` runs its closure")
+    }
+
+    /// The promise that holds.
+    pub(crate) fn promise(&self) -> Pledge {
+        self.inner.borrow().promises.current()
+    }
+
+    /// The latest epoch that this node has followed.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.inner.borrow().follower.epoch()
     }
 
     /// The `pledged` of this node's status. A client of version 0.1.0 yields to a candidate only if this has reached
     /// the epoch that the candidate refused it.
     pub(crate) fn reported_promise(&self) -> Epoch {
-        let inner = self.inner.lock();
+        let inner = self.inner.borrow();
         inner.promises.current().epoch.max(inner.refused)
     }
 
-    pub(super) fn refused_as_candidate(&self, epoch: Epoch) {
-        let mut inner = self.inner.lock();
-        inner.refused = inner.refused.max(epoch);
+    /// The log's position when the follower last detached.
+    pub(crate) fn position(&self) -> Stand {
+        self.inner.borrow().position
     }
 
-    /// The follower begins to follow that epoch, by its log or by a checkpoint of it; false if a pledge forbids it, or this node is to reign from where
-    /// it stands. Neither falls between the question and the deed, and a pledge that comes then waits until the follower rests.
-    pub(crate) fn follows(&self, epoch: Epoch) -> bool {
-        let inner = self.inner.lock();
-        let may = inner.promises.may_follow(epoch);
-        if may {
-            self.following.send_modify(|(following, _)| *following = Some(epoch));
-        }
-        may
+    /// The log's position, unless the follower is changing it.
+    pub(crate) fn detached_position(&self) -> Option<Stand> {
+        let inner = self.inner.borrow();
+        (!inner.follower.is_following()).then_some(inner.position)
     }
 
-    /// The follower follows nobody, and stands there.
-    pub(crate) fn rests(&self, stand: Stand) {
-        self.following.send_replace((None, stand));
+    /// Whether this node follows `epoch` now.
+    pub(crate) fn is_following(&self, epoch: Epoch) -> bool {
+        let follower = &self.inner.borrow().follower;
+        follower.is_following() && follower.epoch() == epoch
     }
 
-    /// Whether the follower was told something that it has not taken.
-    pub(crate) fn is_told(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.rw.is_some() || inner.promises.is_candidate()
-    }
-
-    /// Whether the follower was told to leave the RW there, which reigns that epoch.
-    pub(crate) fn leaves(&self, rw: &str, epoch: Epoch) -> bool {
-        let inner = self.inner.lock();
-        !inner.promises.may_follow(epoch) || inner.rw.as_ref().is_some_and(|told| told != rw)
-    }
-
-    /// Whether this node is to reign, from where it stands.
+    /// Whether this node is a candidate.
     pub(crate) fn is_promoted(&self) -> bool {
-        self.inner.lock().promises.is_candidate()
-    }
-
-    /// Where the RO stands, or stood when it began to follow.
-    pub(crate) fn stand(&self) -> Stand {
-        self.following.borrow().1
-    }
-
-    /// The RW that the follower was told to turn to, once.
-    pub(crate) fn take_rw(&self) -> Option<String> {
-        self.inner.lock().rw.take()
-    }
-
-    /// The end of the log, unless the follower is extending it.
-    pub(crate) fn resting_stand(&self) -> Option<Stand> {
-        let (following, stand) = *self.following.borrow();
-        following.is_none().then_some(stand)
+        self.inner.borrow().promises.is_candidate()
     }
 
     /// The promotion that this node has accepted.
     pub(crate) fn promotion(&self) -> Option<Promotion> {
-        let Inner { promises, handed_out, .. } = &*self.inner.lock();
+        let Inner { promises, handed_out, .. } = &*self.inner.borrow();
         promises.is_candidate().then(|| Promotion { pledge: promises.current(), handed_out: *handed_out })
+    }
+}
+
+/// The follower thread's side.
+impl Control {
+    /// See [`Follower::offer`].
+    pub(crate) fn offer(&self, received: Lsn) -> Lsn {
+        self.inner.borrow().follower.offer(received)
+    }
+
+    /// See [`Follower::handshake`]. After [`Verdict::Follow`], promises wait for [`Control::detach`].
+    pub(crate) fn handshake(&self, log: LocalLog<'_>, rw: &History, has_offer: bool) -> Verdict {
+        self.update(|Inner { follower, promises, unwritten, .. }| {
+            follower.handshake(unwritten.as_ref().unwrap_or(promises), log, rw, has_offer)
+        })
+    }
+
+    /// See [`Follower::replace_log`]. After true, promises wait for [`Control::detach`].
+    pub(crate) fn replace_log(&self, epoch: Epoch) -> bool {
+        self.update(|inner| inner.follower.replace_log(&inner.promises, epoch))
+    }
+
+    /// The log stays at `position` until the follower follows again.
+    pub(crate) fn detach(&self, position: Stand) {
+        self.update(|inner| {
+            inner.follower.detach();
+            inner.position = position;
+        });
+    }
+
+    /// Whether this node may still take the log of `epoch`.
+    pub(crate) fn may_follow(&self, epoch: Epoch) -> bool {
+        let inner = self.inner.borrow();
+        inner.follower.may_follow(&inner.promises, epoch)
+    }
+
+    /// Whether this node has promised an epoch, and has not been told the outcome.
+    pub(crate) fn awaits_outcome(&self) -> bool {
+        let Inner { promises, follower, redirect, .. } = &*self.inner.borrow();
+        promises.current().epoch > follower.epoch() && !promises.is_candidate() && redirect.is_none()
+    }
+
+    /// Whether a pending redirect names another RW than `rw`. An RW also sends redirects to itself.
+    pub(crate) fn is_redirected_from(&self, rw: &str) -> bool {
+        self.inner.borrow().redirect.as_ref().is_some_and(|to| to != rw)
+    }
+
+    pub(crate) fn take_redirect(&self) -> Option<String> {
+        self.update(|inner| inner.redirect.take())
+    }
+}
+
+/// The control commands' side. The caller of a method that changes the promises holds [`Control::changing`].
+impl Control {
+    pub(super) fn redirect(&self, rw: String) {
+        self.update(|inner| inner.redirect = Some(rw));
+    }
+
+    /// Checks `attempt`. If it may be promised, [`Control::finish_promise`] must follow.
+    pub(super) fn begin_promise(&self, attempt: Pledge) -> Result<(), Rejection> {
+        self.update(|inner| {
+            if inner.promises.is_candidate() {
+                inner.refused = inner.refused.max(attempt.epoch);
+            }
+            let mut promises = inner.promises.clone();
+            promises.promise(attempt, inner.follower.epoch()).map(|()| inner.unwritten = Some(promises))
+        })
+    }
+
+    /// The promise takes effect if it is on the disk.
+    pub(super) fn finish_promise(&self, is_written: bool) {
+        self.update(|inner| {
+            if let Some(promises) = inner.unwritten.take().filter(|_| is_written) {
+                inner.promises = promises;
+            }
+        });
+    }
+
+    /// Waits until the follower has left the epochs before `promised`, and returns the end of the log. The error is
+    /// the epoch that it has followed instead.
+    pub(super) async fn report(&self, promised: Epoch) -> Result<LastRecord, Epoch> {
+        let mut changes = self.inner.subscribe();
+        let inner = changes.wait_for(|inner| inner.follower.report(promised) != Report::Pending).await;
+        let inner = inner.expect("`self` owns the sender");
+        match inner.follower.report(promised) {
+            Report::Position => Ok(inner.position.received),
+            _ => Err(inner.follower.epoch()),
+        }
+    }
+
+    pub(super) fn release(&self, attempt: Pledge) -> Result<(), Rejection> {
+        self.update(|inner| inner.promises.release(attempt))
+    }
+
+    /// Makes this node the candidate. From then on it follows no RW, so its log and history stay as they are.
+    pub(super) fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn) -> Result<(), Rejection> {
+        self.update(|inner| {
+            inner.follower.accept_promotion(&mut inner.promises, attempt)?;
+            inner.handed_out = handed_out;
+            Ok(())
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     #[test]
-    fn a_checkpoint_is_not_taken_from_an_rw_that_is_to_be_left() {
+    fn a_promise_is_reported_with_the_position_at_which_the_follower_detaches() {
         let (one, two) = (Epoch::new(1), Epoch::new(2));
-        let control = Control::new(Pledge { epoch: one, ..Pledge::default() }, Stand::default());
-        // Who the RW is it says itself, again and again.
-        control.inner.lock().rw = Some("rw".into());
-        assert!(!control.leaves("rw", one) && control.leaves("another", one));
-        assert!(control.follows(one));
-        assert_eq!(control.following.borrow().0, Some(one), "a pledge waits until it rests");
-        control.rests(Stand::default());
+        let control = Control::new(Pledge::default(), Stand::default());
+        assert!(control.replace_log(one));
         let attempt = Pledge { epoch: two, ..Pledge::default() };
-        control.inner.lock().promises.promise(attempt, one).unwrap();
-        assert!(control.leaves("rw", one) && !control.leaves("rw", two));
-        assert!(!control.follows(one));
-        assert_eq!(control.following.borrow().0, None);
-        control.inner.lock().promises.accept_promotion(attempt, one).unwrap();
-        assert!(control.leaves("rw", two) && !control.follows(two), "it is to reign from where it stands");
+        control.begin_promise(attempt).unwrap();
+        control.finish_promise(true);
+        let mut report = Box::pin(control.report(two));
+        assert_eq!((&mut report).now_or_never(), None);
+        assert_eq!(control.accept_promotion(attempt, Lsn::ZERO), Err(Rejection::Following));
+
+        let received = LastRecord { lsn: Lsn::new(800), epoch: one, ..LastRecord::default() };
+        control.detach(Stand { applied: received, received });
+        assert_eq!(report.now_or_never(), Some(Ok(received)));
+        assert!(control.awaits_outcome() && !control.replace_log(one));
+        control.accept_promotion(attempt, Lsn::ZERO).unwrap();
+        assert!(!control.awaits_outcome() && !control.replace_log(two));
+    }
+
+    #[test]
+    fn no_link_starts_while_a_promise_against_it_is_being_written() {
+        let (control, empty) = (Control::new(Pledge::default(), Stand::default()), History::default());
+        let handshake =
+            || control.handshake(LocalLog::new(&empty, Lsn::ZERO, Lsn::ZERO, Lsn::ZERO), &empty, true);
+        control.begin_promise(Pledge { epoch: Epoch::new(2), ..Pledge::default() }).unwrap();
+        assert_eq!(handshake(), Verdict::Leave);
+        control.finish_promise(false);
+        assert_eq!((handshake(), control.promise()), (Verdict::Follow(Lsn::ZERO), Pledge::default()));
+    }
+
+    #[test]
+    fn a_redirect_to_the_current_rw_is_no_reason_to_leave_it() {
+        let control = Control::new(Pledge::default(), Stand::default());
+        control.redirect("rw".into());
+        assert!(!control.is_redirected_from("rw") && control.is_redirected_from("another"));
+        assert_eq!([control.take_redirect(), control.take_redirect()], [Some("rw".into()), None]);
     }
 }

@@ -32,7 +32,7 @@ impl State {
         (own.promised, own.log) = (peer.at_least, Some(self.failover_status()));
         match divergence(&own, &rw) {
             // From here on, no promise reports the log that is about to go.
-            Divergence::Discard => return self.control.follows(rw.epoch),
+            Divergence::Discard => return self.control.replace_log(rw.epoch),
             Divergence::RwRolledBack => {
                 if !self.rollback_detected.swap(true, Ordering::Relaxed) {
                     error!(

@@ -65,6 +65,11 @@ impl ApplyPipeline {
         ApplyPipeline { region, epoch, inner: Mutex::new(inner) }
     }
 
+    /// The epoch of the link's RW.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
     /// One look at the control words and the ring.
     pub(crate) fn step(&self, shards: &ShardLog, positions: &Positions) -> Result<Stepped, ApplyError> {
         let mut inner = self.inner.lock();

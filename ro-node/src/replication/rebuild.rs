@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use crate::initial_state::Kept;
 use crate::replication::apply::Held;
 use crate::replication::quota::{TooSmall, checkpoint_memory};
-use crate::replication::storage::{identity_of, wait_for_room};
+use crate::replication::storage::{identity_of, report_full_disk};
 use crate::state::State;
 
 /// Log filters match this name, so it does not follow the module path.
@@ -26,6 +26,8 @@ const LOG_TARGET: &str = "headwater_ro_node::rebuild";
 
 /// How long the archive may take to say what it has, until the RW is asked instead.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// The pause before a checkpoint is installed again on a full disk.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// Why no checkpoint was taken.
 #[derive(Debug, Error)]
@@ -107,19 +109,24 @@ pub(crate) struct Rebuilder<'a> {
 impl Rebuilder<'_> {
     /// Has an RO that has nothing begin with the archive's newest checkpoint, if there is an archive: the RW then sends only the log since.
     /// If none can be had from there, the RW sends everything.
-    pub(crate) fn begin_from_archive(&self, rw: &Welcome, stop: &Stop) -> Result<Option<Held>, OpenError> {
-        let Some(archive) = self.archive else { return Ok(None) };
+    pub(crate) fn begin_from_archive(
+        &self,
+        rw: &Welcome,
+        held: &mut Held,
+        stop: &Stop,
+    ) -> Result<(), OpenError> {
+        let Some(archive) = self.archive else { return Ok(()) };
         let begun = self.in_folder(|folder| match archive.fetch(folder, rw, Lsn::ZERO, stop)? {
-            Some(file) => self.take(folder, &file, rw).map(Some),
-            None => Ok(None),
+            Some(file) => self.take(folder, &file, rw, held),
+            None => Ok(()),
         });
         match begun {
             Err(RebuildError::State(error)) => Err(error),
             Err(error) => {
                 warn!(target: LOG_TARGET, %error, "cannot fetch a checkpoint from the archive; using the RW");
-                Ok(None)
+                Ok(())
             }
-            Ok(held) => Ok(held),
+            Ok(()) => Ok(()),
         }
     }
 
@@ -129,10 +136,10 @@ impl Rebuilder<'_> {
     pub(crate) fn rebuild(
         &self,
         peer: &Peer,
-        held: &Held,
+        held: &mut Held,
         ask_archive: bool,
         stop: &Stop,
-    ) -> Result<Held, RebuildError> {
+    ) -> Result<(), RebuildError> {
         self.state.about.lock().why = "fetching a checkpoint".into();
         let rw = look(peer)?;
         self.check_history(held, &rw)?;
@@ -150,13 +157,16 @@ impl Rebuilder<'_> {
             let file = match archived {
                 Some(file) => file,
                 None => {
-                    // It is not to be had from an RW that this node is leaving.
-                    let leaves =
-                        || stop.is_stopped() || self.state.control.leaves(&rw.address, rw.history.epoch());
+                    let control = &self.state.control;
+                    let leaves = || {
+                        stop.is_stopped()
+                            || !control.may_follow(rw.history.epoch())
+                            || control.is_redirected_from(&rw.address)
+                    };
                     fetch_checkpoint(peer, folder, &leaves)?
                 }
             };
-            self.take(folder, &file, &rw)
+            self.take(folder, &file, &rw, held)
         })
     }
 
@@ -183,8 +193,8 @@ impl Rebuilder<'_> {
         }
     }
 
-    /// Puts a fetched checkpoint in the place of what this node has. One that is none, or of another log than `rw`'s, is thrown away.
-    fn take(&self, folder: &Path, file: &Path, rw: &Welcome) -> Result<Held, RebuildError> {
+    /// Advances `held` to a fetched checkpoint. Deletes one that is corrupt, or of another cluster than `rw`'s.
+    fn take(&self, folder: &Path, file: &Path, rw: &Welcome, held: &mut Held) -> Result<(), RebuildError> {
         // All of it before any of it is in the state: it may have been damaged where it comes from.
         let verified = checkpoint::verify(file).map_err(RebuildError::Checkpoint);
         let bytes_max = self.state.memory.plan().recovery_max;
@@ -200,8 +210,15 @@ impl Rebuilder<'_> {
                 return Err(error);
             }
         };
-        if !self.state.control.follows(rw.history.epoch()) {
+        if !self.state.control.replace_log(rw.history.epoch()) {
             return Err(RebuildError::Pledged);
+        }
+        self.state.about.lock().rw_address.clone_from(&rw.address);
+        // F12. A checkpoint replaces the whole log, including records after its start that may have been acknowledged. A node
+        // that has received that start needs only to know that it is committed.
+        if held.has_pending(&about.from) {
+            self.apply_pending(held, about.from.lsn)?;
+            return Ok(discard(folder)?);
         }
         // Loading replaces the shards one by one, so for a time the node may hold both states.
         if self.state.log.memory_bytes() > bytes_max - needed {
@@ -221,7 +238,22 @@ impl Rebuilder<'_> {
             target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
             "rebuilt from a checkpoint"
         );
-        Ok(Held { applied: about.from, pending: Default::default() })
+        *held = Held { applied: about.from, pending: Default::default() };
+        Ok(())
+    }
+
+    /// Applies the pending records up to `committed`, outside any link.
+    fn apply_pending(&self, held: &mut Held, committed: Lsn) -> Result<(), RebuildError> {
+        let positions = &self.state.positions;
+        // As for a checkpoint: no lock keeps reads and the checkpointer from a state that is ahead of the applied LSN.
+        let whole = Lsn::new(positions.whole.fetch_max(committed.get(), Ordering::AcqRel));
+        held.apply_up_to(committed, &self.state.log, whole).map_err(|error| {
+            RebuildError::State(OpenError::Replay { lsn: committed, what: error.to_string() })
+        })?;
+        if committed >= whole {
+            positions.applied.advance(committed);
+        }
+        Ok(())
     }
 
     /// Replaces the data directory's log with the checkpoint, and waits for disk space if necessary.
@@ -230,7 +262,8 @@ impl Rebuilder<'_> {
         while let Err(error) = kept.dir.adopt(file, about) {
             match error {
                 OpenError::Io(error) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
-                    wait_for_room(self.state, &error);
+                    report_full_disk(self.state, &error);
+                    std::thread::park_timeout(DISK_FULL_RETRY);
                 }
                 error => return Err(RebuildError::State(error)),
             }
@@ -238,3 +271,6 @@ impl Rebuilder<'_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::time::Duration;
 
 use headwater_protocol::replication::Welcome;
 use headwater_wal::{FileError, LogIdentity};
@@ -12,9 +11,6 @@ use crate::state::State;
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_ro_node::follow";
-
-/// Delay before the follower retries a write that failed for lack of resources.
-const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The identity of the log that the RW offers in its handshake.
 pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
@@ -27,12 +23,11 @@ pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
     }
 }
 
-/// Reports a lack of disk space or file descriptors and pauses the follower. Reads continue.
-pub(crate) fn wait_for_room(state: &State, error: &FileError) {
+/// Reports a lack of disk space or file descriptors. Reads continue.
+pub(crate) fn report_full_disk(state: &State, error: &FileError) {
     warn!(target: LOG_TARGET, %error, "disk full; cannot attach to the RW");
     set_full(state, true);
     state.about.lock().why = error.to_string();
-    std::thread::park_timeout(DISK_FULL_RETRY);
 }
 
 /// Reports why a checkpoint could not be fetched, and whether a full disk caused it.

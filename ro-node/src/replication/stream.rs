@@ -1,5 +1,6 @@
 //! Log streaming over one link: drives the apply pipeline, reports progress, renews leases and probes for a better transport.
 
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region, state};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
 use headwater_rdma::{LinkError, Post, Region, Transport};
+use thiserror::Error;
 
 use crate::lease::ReadLease;
 use crate::lease::requester::Requester;
@@ -29,23 +31,23 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(2);
 const ROOM_PARTS: u64 = 4;
 /// Which of the progress words gives back the RW's clock.
 const CLOCK_ECHO: usize = progress::CLOCK_ECHO - progress::RECEIVED;
-/// Why it leaves an RW that is there.
-pub(crate) const BETTER: &str = "a faster transport is available";
-/// Why it leaves one that stands still.
-pub(crate) const SILENT: &str = "the RW stopped responding";
-/// Why it leaves an RW whose log is complete.
-pub(crate) const SHUT_DOWN: &str = "the RW shut down gracefully";
 
-/// What ended a link against the RO's will.
-pub(crate) enum Lost {
-    Link(LinkError),
-    Apply(ApplyError),
-}
-
-impl From<LinkError> for Lost {
-    fn from(error: LinkError) -> Lost {
-        Lost::Link(error)
-    }
+/// Why a link has ended.
+#[derive(Debug, Error)]
+pub(crate) enum LinkEnd {
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("a faster transport is available")]
+    BetterTransport,
+    #[error("the RW stopped responding")]
+    Silent,
+    /// All of its log is applied.
+    #[error("the RW shut down gracefully")]
+    ShutDown,
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
 }
 
 /// Periodically probes better transports with a trial link, beside the current link.
@@ -134,14 +136,27 @@ impl<'a> LogStream<'a> {
         }
     }
 
-    /// Follows until there is a reason to leave, which it gives.
-    pub(crate) fn run(&mut self, stop: &Stop, mut prober: TransportProber) -> Result<&'static str, Lost> {
+    /// Streams the log until the link ends, releases the read lease, and takes what is left in the ring buffer.
+    pub(crate) fn run(&mut self, stop: &Stop, prober: TransportProber) -> LinkEnd {
+        let Err(end) = self.receive(stop, prober);
+        self.release_read_lease();
+        if !matches!(end, LinkEnd::Link(_) | LinkEnd::Silent) {
+            return end;
+        }
+        match self.drain() {
+            Err(error) => error.into(),
+            Ok(()) if self.is_complete() => LinkEnd::ShutDown,
+            Ok(()) => end,
+        }
+    }
+
+    fn receive(&mut self, stop: &Stop, mut prober: TransportProber) -> Result<Infallible, LinkEnd> {
         let mut looks = 0;
         loop {
             let seen = self.region.rings();
             if stop.is_stopped() {
                 self.report()?;
-                return Ok("this node is stopping");
+                return Err(LinkEnd::Stopping);
             }
             if self.upstream.link.closed() {
                 // The call gives the reason.
@@ -153,16 +168,16 @@ impl<'a> LogStream<'a> {
             }
             if self.is_complete() {
                 self.report()?;
-                return Ok(SHUT_DOWN);
+                return Err(LinkEnd::ShutDown);
             }
             if prober.has_found() {
-                return Ok(BETTER);
+                return Err(LinkEnd::BetterTransport);
             }
             let clock = self.word(log::CLOCK);
             if clock != self.heard.0 {
                 self.heard = (clock, Instant::now());
             } else if self.heard.1.elapsed() > self.silence_max {
-                return Ok(SILENT);
+                return Err(LinkEnd::Silent);
             }
             if looks > 0 {
                 looks -= 1;
@@ -174,7 +189,7 @@ impl<'a> LogStream<'a> {
     }
 
     /// Whether the RW has announced its shutdown, and all of its log is applied.
-    pub(crate) fn is_complete(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.word(log::STATE) == state::STOPPING && self.applied.get() >= self.word(log::TAIL)
     }
 
@@ -198,7 +213,7 @@ impl<'a> LogStream<'a> {
 
     /// Releases the read lease, so that commits need not wait for its expiry (L7). Closing the link could discard
     /// the release, so this waits for the RW to withdraw the grant.
-    pub(crate) fn release_read_lease(&mut self) {
+    fn release_read_lease(&mut self) {
         let Some(lease) = &self.upstream.read_lease else { return };
         let until =
             Instant::now() + Duration::from_micros(lease.remaining_us(lease_clock_us())).min(RELEASE_MAX);
@@ -233,7 +248,7 @@ impl<'a> LogStream<'a> {
     }
 
     /// Takes what had come before the link ended: its writers may have been answered.
-    pub(crate) fn drain(&mut self) -> Result<(), ApplyError> {
+    fn drain(&mut self) -> Result<(), ApplyError> {
         let mut moved_at = Instant::now();
         while moved_at.elapsed() < DRAIN_MAX {
             let stepped = self.upstream.pipeline.step(&self.state.log, &self.state.positions)?;
@@ -255,9 +270,8 @@ impl<'a> LogStream<'a> {
     }
 
     /// One look at the ring and the control words. Says whether anything moved.
-    fn step(&mut self) -> Result<bool, Lost> {
-        let stepped =
-            self.upstream.pipeline.step(&self.state.log, &self.state.positions).map_err(Lost::Apply)?;
+    fn step(&mut self) -> Result<bool, LinkEnd> {
+        let stepped = self.upstream.pipeline.step(&self.state.log, &self.state.positions)?;
         self.upstream.renew(stepped.echo_us);
         (self.received, self.applied, self.persisted) =
             (stepped.received, stepped.applied, stepped.persisted);

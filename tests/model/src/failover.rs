@@ -17,6 +17,7 @@
 //! | Scenario | Members, awaited ROs |
 //! | --- | --- |
 //! | Restarts and up to two promotions, each reaching any set of nodes | 2, 0; 2, 1; 3, 0; 3, 1; 3, 2; 4, 2 |
+//! | Three promotions, with handshakes that take time and RWs that fail before they ship | 3, 1 |
 //! | A joining node, with up to two promotions | 3, 1; 4, 1 |
 //! | Two promotions interleaved request by request | 3, 0; 3, 1; 4, 2 |
 //! | The same with a lost message and dying commands, or with a crash of any node | 3, 1 |
@@ -34,6 +35,7 @@
 //! - Surveys that take time: all responses to one survey describe the same moment.
 
 mod accidents;
+mod attach;
 mod config;
 mod membership;
 mod node;
@@ -94,6 +96,8 @@ pub enum Action {
     Request(usize, usize, Delivery),
     /// A command dies.
     Abandon(usize),
+    /// An RO processes the response to its handshake.
+    FinishHandshake(usize),
 }
 
 impl Model for Failover {
@@ -106,6 +110,7 @@ impl Model for Failover {
         let ros = 1..self.nodes - usize::from(self.joins);
         for ro in ros.clone() {
             self.attach(&mut state, ro, 0);
+            self.finish_handshake(&mut state, ro);
             self.ship(&mut state, ro);
         }
         // The first round makes every member count, and the second distributes that list.
@@ -113,6 +118,9 @@ impl Model for Failover {
             self.send_list(&mut state, ro);
         }
         self.commit_and_apply_all(&mut state);
+        for ro in 0..self.nodes {
+            self.apply(&mut state, ro);
+        }
         self.finish_step(&mut state);
         state.events = 0;
         vec![state]
@@ -134,9 +142,11 @@ impl Model for Failover {
                         actions.extend(detached.map(|peer| Action::Reconcile(host, peer)));
                     }
                 }
+                // The role ends only after its follower.
+                Role::Ro if node.handshake.is_some() => actions.push(Action::FinishHandshake(host)),
                 Role::Ro if node.promises.is_candidate() => actions.push(Action::Serve(host)),
                 Role::Ro => {
-                    if node.attached {
+                    if node.rw().is_some() {
                         actions.extend([Action::Ship(host), Action::Apply(host), Action::SendList(host)]);
                     }
                     let is_new_rw = |rw: &usize| state.nodes[*rw].role == Role::Rw && node.rw() != Some(*rw);
@@ -171,6 +181,7 @@ impl Model for Failover {
             Action::Ship(ro) => self.ship(state, ro)?,
             Action::Apply(ro) => self.apply(state, ro)?,
             Action::Attach(ro, rw) => self.attach(state, ro, rw)?,
+            Action::FinishHandshake(ro) => _ = self.finish_handshake(state, ro)?,
             Action::SendList(ro) => self.send_list(state, ro)?,
             Action::Reconcile(rw, member) => self.reconcile(state, rw, member)?,
             Action::Demote(rw) => state.become_ro(rw),

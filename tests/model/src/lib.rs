@@ -3,7 +3,7 @@
 //! | Model | Covers | Rules |
 //! | --- | --- | --- |
 //! | [`reads`] | one epoch: replication, and strong reads that share timestamps | W1, W3, W4, S3, R1 to R5 |
-//! | [`failover`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4, F1 to F10 |
+//! | [`failover`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4, F1 to F10, F12 |
 //! | [`epochs`] | a subset of the steps of `failover` | a subset of those |
 //! | [`leases`] | clocks and promises: which nodes may serve strong reads | E3 |
 //! | [`leader_lease`] | the etcd leader key: outages, lost data and evictions | E3 |

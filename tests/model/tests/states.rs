@@ -54,6 +54,7 @@ where
 const NO_OTHER_ANSWER: &str = "responses match the abstract log";
 const NOTHING_LOST: &str = "no acknowledged write is lost";
 const ONE_LOG: &str = "all nodes expose the same log";
+const OWN_HISTORY: &str = "every node's history describes its log";
 const NOT_STALE: &str = "no strong read is stale";
 const BOUNDED_PAUSE: &str = "the write pause is bounded";
 
@@ -209,6 +210,14 @@ fn one_log_survives_restarts_and_promotions() {
     );
 }
 
+/// Each node in turn becomes the RW, and may fail before it ships a record.
+const FOUR_EPOCHS: &str = "--batched --handshakes --records 2 --promotions election:1,election:0,election:2";
+
+#[test]
+fn an_ro_keeps_acknowledged_writes_through_abandoned_epochs() {
+    holds_and_reaches(FOUR_EPOCHS, "kept-up-to-fork,promised-during-handshake");
+}
+
 #[test]
 fn one_log_survives_a_joining_node() {
     holds_and_reaches("--joins --records 2 --promotions failover", "joiner-counted,failed-over");
@@ -274,7 +283,8 @@ fn disk_accidents_lose_no_write_within_the_limits() {
 fn every_broken_rule_of_failover_is_caught() {
     use failover::Mutant::*;
     are_caught::<Failover, failover::Mutant>(|mutant| match mutant {
-        AppliedPastPublished | OldBytesBelieved => (ONE_LOG, "--crashes 1"),
+        AppliedPastPublished => (ONE_LOG, "--crashes 1"),
+        OldBytesBelieved => (OWN_HISTORY, "--crashes 1"),
         ShownUnflushed => (NOTHING_LOST, "--crashes 1"),
         NoLeaseWait => (NOT_STALE, "--promotions failover"),
         RecoveredAtOnce | NotTheFurthest | OnePledge => (NOTHING_LOST, "--crashes 1 --promotions failover"),
@@ -291,6 +301,7 @@ fn every_broken_rule_of_failover_is_caught() {
         }
         AlwaysDiscards => ("only a promotion makes an RO drop committed records", "--accident rollback"),
         JoinerCountsAtOnce => (NOTHING_LOST, "--joins --promotions failover"),
+        HistoryAdoptedFirst => (OWN_HISTORY, FOUR_EPOCHS),
         _ => panic!("{mutant:?} has no scenario"),
     });
 }

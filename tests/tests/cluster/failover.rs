@@ -1,8 +1,10 @@
 //! Operator accidents around failover (`docs/failover.md`). None loses an acknowledged write.
 
+mod abandoned_epoch;
 mod bootstrap;
 mod commands;
 mod disks;
+mod gate;
 mod handshakes;
 
 use headwater_protocol::{Consistency, ShardName};

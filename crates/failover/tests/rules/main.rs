@@ -4,6 +4,7 @@
 
 mod candidate;
 mod fixtures;
+mod follower;
 mod log_summary;
 mod membership;
 mod one_winner;

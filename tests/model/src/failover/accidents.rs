@@ -30,6 +30,7 @@ impl State {
         node.log.truncate(records);
         node.committed = node.committed.min(records);
         (node.epoch, node.list.epoch, node.promises) = (epoch, epoch, Promises::new(Pledge::default()));
+        self.reopen(host, Role::Down);
         self.note_rollback(host, &before);
     }
 

@@ -27,6 +27,9 @@ pub struct Failover {
     /// Ship a whole log in one step, and flush, commit and apply at once. This leaves far fewer states.
     #[arg(long)]
     pub batched: bool,
+    /// Make an RO's handshake two steps, after which shipping and applying are further steps even if batched.
+    #[arg(long)]
+    pub handshakes: bool,
     /// The number of crashes.
     #[arg(long, default_value_t = 0)]
     pub crashes: u8,
@@ -137,4 +140,6 @@ pub enum Mutant {
     AlwaysDiscards,
     /// F10: a new RO counts toward the commit quorum at once.
     JoinerCountsAtOnce,
+    /// F12: an RO adopts an RW's history before it has decided to follow.
+    HistoryAdoptedFirst,
 }

@@ -94,7 +94,6 @@ impl Failover {
             state.node(rw).persist_list();
             state.check_limits_of_move(ro);
         }
-        self.send_list(state, ro);
     }
 
     pub(super) fn send_list(&self, state: &mut State, ro: usize) -> Option<()> {

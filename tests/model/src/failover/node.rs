@@ -1,10 +1,12 @@
 //! One host: its disk and its process.
 
+use headwater_failover::follower::Follower;
 use headwater_failover::promise::Promises;
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;
 
 use super::Set;
+use super::attach::Handshake;
 use super::membership::List;
 
 /// A log record. Records are ordered like their LSNs (E2).
@@ -19,6 +21,13 @@ pub struct Record {
 
 pub(super) fn writes(log: &[Record]) -> Set {
     log.iter().filter_map(|record| record.write.map(usize::from)).collect()
+}
+
+/// An epoch history: the first record of each epoch, and its index.
+pub(super) type Starts = Vec<(u8, Record)>;
+
+pub(super) fn starts(log: &[Record]) -> Starts {
+    (0..).zip(log.iter().copied()).filter(|(_, record)| record.write.is_none()).collect()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -61,7 +70,11 @@ pub(super) struct Node {
     pub(super) list: List,
     /// The host of its last RW.
     pub(super) upstream: Option<usize>,
-    pub(super) attached: bool,
+    pub(super) follower: Follower,
+    /// On an RO: the history that it has adopted. Its log may not have reached the last epochs.
+    pub(super) history: Starts,
+    /// On an RO: a response that it has not processed yet.
+    pub(super) handshake: Option<Handshake>,
     pub(super) rollback_detected: bool,
     pub(super) primary: Primary,
 }
@@ -77,7 +90,9 @@ impl Node {
             committed: 0,
             list: List::default(),
             upstream: None,
-            attached: false,
+            follower: Follower::new(Epoch::NONE),
+            history: Starts::new(),
+            handshake: None,
             rollback_detected: false,
             primary: Primary::default(),
         }
@@ -85,10 +100,15 @@ impl Node {
 
     /// A process in `role` that has only this node's disk.
     pub(super) fn reopened(&self, role: Role) -> Node {
+        let log = &self.log[..self.durable()];
+        // A node that has followed an epoch and received none of its records forgets that epoch.
+        let epoch = log.last().map_or(Epoch::NONE, |last| last.epoch);
         Node {
-            epoch: self.epoch,
+            epoch,
+            follower: Follower::new(epoch),
+            history: starts(log),
             promises: Promises::new(self.promises.current()),
-            log: self.log[..self.durable()].to_vec(),
+            log: log.to_vec(),
             committed: self.committed.min(self.durable()),
             list: self.list,
             upstream: self.upstream,
@@ -102,7 +122,7 @@ impl Node {
 
     /// The host that this RO is attached to. Its process may have died.
     pub(super) fn rw(&self) -> Option<usize> {
-        self.upstream.filter(|_| self.attached)
+        self.upstream.filter(|_| self.follower.is_following())
     }
 
     pub(super) fn durable(&self) -> usize {

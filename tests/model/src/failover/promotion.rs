@@ -42,7 +42,9 @@ impl State {
         }
         for host in self.hosts(|node| !node.promises.is_candidate()).iter() {
             let node = &self.nodes[host];
-            let open = Some(node.promises.current().epoch).filter(|promised| *promised > node.epoch);
+            // A restart forgets an epoch of which the node has no record, but not the promise.
+            let recorded = node.log.last().map_or(Epoch::NONE, |last| last.epoch);
+            let open = Some(node.promises.current().epoch).filter(|promised| *promised > recorded);
             let promises = Promises::new(fence(open.unwrap_or(Epoch::NONE)));
             if node.promises != promises {
                 self.node(host).promises = promises;
@@ -54,7 +56,7 @@ impl State {
     fn accept_promotion(&mut self, host: usize, pledge: Pledge, list: List) -> bool {
         let node = self.node(host);
         let can_serve = node.role == Role::Ro && !node.log.is_empty();
-        let accepts = can_serve && node.promises.accept_promotion(pledge, node.epoch).is_ok();
+        let accepts = can_serve && node.follower.accept_promotion(&mut node.promises, pledge).is_ok();
         if accepts {
             node.list = list;
         }

@@ -91,6 +91,9 @@ pub(super) fn of(model: &Failover) -> Vec<Property<Failover>> {
         always("only a promotion makes an RO drop committed records", |_, state| {
             !state.oracle.dropped_silently
         }),
+        always("every node's history describes its log", |_, state| {
+            state.oracle.beyond_limits || state.nodes.iter().all(|node| node.history_matches_log())
+        }),
         always("the cluster is bootstrapped once", |_, state| !state.oracle.bootstrapped_twice),
     ];
     properties.extend(model.reaches.iter().map(|event| event.property()));
@@ -174,6 +177,10 @@ events! {
     Redirected,
     /// F10: a new member starts to count.
     JoinerCounted,
+    /// F12: an RO drops some of its unapplied records, and keeps the others.
+    KeptUpToFork,
+    /// F12: an RO does not follow an RW, because it has promised a later epoch during the handshake.
+    PromisedDuringHandshake,
 }
 
 impl Event {

@@ -1,7 +1,5 @@
 //! The path of a record from the RW to its ROs. A step returns `None` if it cannot be taken.
 
-use headwater_failover::serving::{Divergence, divergence};
-
 use super::node::{Record, Role, writes};
 use super::{Event, Failover, Mutant, State};
 
@@ -10,9 +8,10 @@ impl State {
         (self.nodes[rw].primary.unflushed > 0).then(|| self.node(rw).primary.unflushed = 0)
     }
 
-    fn report_position(&mut self, ro: usize, rw: usize) {
-        let (id, last) = (self.nodes[ro].id, self.nodes[ro].log.last());
-        let received = self.nodes[rw].log.partition_point(|record| Some(record) <= last);
+    /// The RW learns that the log of `ro` ends at `last`.
+    pub(super) fn report_position(&mut self, ro: usize, rw: usize, last: Option<Record>) {
+        let id = self.nodes[ro].id;
+        let received = self.nodes[rw].log.partition_point(|record| Some(*record) <= last);
         self.node(rw).primary.received[id] = received as u8;
     }
 }
@@ -48,7 +47,7 @@ impl Failover {
         let rw = state.nodes[ro].rw().filter(|rw| state.nodes[*rw].is_rw())?;
         let next = *state.nodes[rw].log.iter().find(|record| Some(*record) > state.nodes[ro].log.last())?;
         state.node(ro).log.push(next);
-        state.report_position(ro, rw);
+        state.report_position(ro, rw, Some(next));
         if self.batched {
             self.ship(state, ro);
         }
@@ -66,7 +65,7 @@ impl Failover {
         for rw in state.hosts(|node| node.is_rw()).iter() {
             while self.commit(state, rw).is_some() {}
         }
-        for ro in 0..state.nodes.len() {
+        for ro in (0..state.nodes.len()).filter(|_| !self.handshakes) {
             while self.apply(state, ro).is_some() {}
         }
     }
@@ -81,62 +80,5 @@ impl Failover {
                 state.node(rw).primary.has_lease = true;
             }
         }
-    }
-
-    pub(super) fn attach(&self, state: &mut State, ro: usize, rw: usize) -> Option<()> {
-        let source = state.nodes[rw].clone();
-        if source.epoch < state.nodes[ro].epoch || !state.nodes[ro].promises.may_follow(source.epoch) {
-            return None;
-        }
-        state.node(ro).attached = false;
-        if self.is_duplicate(state, ro, rw) {
-            state.renew_id(ro);
-            state.record(Event::DuplicateRefused);
-            return Some(());
-        }
-        // E1.
-        if !source.log.starts_with(state.nodes[ro].visible()) {
-            return self.diverge(state, ro, rw);
-        }
-        // E2: the RO keeps the common prefix, because a commit may depend on its copy.
-        let node = state.node(ro);
-        let common = node.log.iter().zip(&source.log).take_while(|(own, theirs)| own == theirs).count();
-        match self.mutant {
-            Some(Mutant::OldBytesBelieved) => {}
-            Some(Mutant::DropsAllReceived) if common < node.log.len() => node.log.truncate(node.committed),
-            _ => node.log.truncate(common),
-        }
-        (node.upstream, node.attached, node.epoch, node.rollback_detected) =
-            (Some(rw), true, source.epoch, false);
-        state.report_position(ro, rw);
-        self.join(state, ro, rw);
-        if self.batched {
-            self.ship(state, ro);
-        }
-        Some(())
-    }
-
-    /// F8.
-    fn diverge(&self, state: &mut State, ro: usize, rw: usize) -> Option<()> {
-        state.node(rw).primary.refused_history = true;
-        let decision = divergence(&self.view(state, ro), &self.view(state, rw));
-        match if self.is(Mutant::AlwaysDiscards) { Divergence::Discard } else { decision } {
-            Divergence::Discard => {
-                let last = state.nodes[ro].visible().last()?;
-                let was_promoted =
-                    state.nodes[rw].id != last.rw || state.nodes[rw].epoch >= last.epoch.next_term();
-                state.oracle.dropped_silently |= !was_promoted;
-                let node = state.node(ro);
-                (node.log, node.committed) = (Vec::new(), 0);
-                state.record(Event::LogDiscarded);
-            }
-            Divergence::RwRolledBack => {
-                state.node(ro).rollback_detected = true;
-                state.record(Event::LogKept);
-            }
-            Divergence::Undecided => {}
-            other => panic!("the model does not execute {other:?}"),
-        }
-        Some(())
     }
 }

@@ -1,5 +1,6 @@
 //! Drives [`headwater_failover::startup`] and [`headwater_failover::serving`] as a node does (F1, F2, F9).
 
+use headwater_failover::follower::Report;
 use headwater_failover::promise::Promises;
 use headwater_failover::serving::{self, Reconcile};
 use headwater_failover::startup::{self, Bootstrap, Objection};
@@ -7,7 +8,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;
 use uuid::Uuid;
 
-use super::node::{Primary, Record, Role};
+use super::node::{Primary, Record, Role, starts};
 use super::view::{CLUSTER, address};
 use super::{Event, Failover, Mutant, Set, State};
 
@@ -21,7 +22,10 @@ impl State {
     pub(super) fn reopen(&mut self, host: usize, role: Role) {
         self.nodes[host] = self.nodes[host].reopened(role).into();
         for ro in self.hosts(|ro| ro.rw() == Some(host)).iter() {
-            self.node(ro).attached = false;
+            self.node(ro).follower.detach();
+        }
+        for ro in self.hosts(|ro| ro.handshake.as_ref().is_some_and(|with| with.rw == host)).iter() {
+            self.node(ro).handshake.iter_mut().for_each(|handshake| handshake.is_closed = true);
         }
     }
 
@@ -57,9 +61,14 @@ impl State {
     /// Executes `Pledge`. Returns whether the node accepts it.
     pub(super) fn promise(&mut self, host: usize, pledge: Pledge) -> bool {
         let node = self.node(host);
-        let accepts = node.role == Role::Ro && node.promises.promise(pledge, node.epoch).is_ok();
-        node.attached &= node.promises.may_follow(node.epoch);
-        accepts
+        if node.role != Role::Ro || node.promises.promise(pledge, node.follower.epoch()).is_err() {
+            return false;
+        }
+        // The response waits for the follower, so no other node sees the time in between.
+        if node.follower.report(pledge.epoch) == Report::Pending {
+            node.follower.detach();
+        }
+        node.follower.report(pledge.epoch) == Report::Position
     }
 
     fn supersede(&mut self, rw: usize, epoch: Epoch) {
@@ -73,7 +82,7 @@ impl Failover {
         state.reopen(host, Role::Rw);
         let node = state.node(host);
         node.log.push(Record { epoch, write: None, rw: node.id });
-        (node.epoch, node.upstream) = (epoch, None);
+        (node.epoch, node.upstream, node.history) = (epoch, None, starts(&node.log));
         node.primary.recovered = node.log.len() - usize::from(self.is(Mutant::StartNotAwaited));
         node.open_list(host);
     }
@@ -156,7 +165,7 @@ impl Failover {
             }
             Reconcile::Redirect => {
                 state.promise(member, fence(own.epoch)).then_some(())?;
-                if self.batched {
+                if self.batched && !self.handshakes {
                     self.attach(state, member, rw);
                 }
                 state.record(Event::Redirected);

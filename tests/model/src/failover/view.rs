@@ -54,7 +54,7 @@ impl State {
     pub(super) fn view_key(&self, host: usize) -> impl Hash {
         let node = &self.nodes[host];
         let role = (node.is_rw(), node.promises.is_candidate(), node.epoch, node.promises.current().epoch);
-        let links = (node.upstream, node.attached, node.rollback_detected, self.followers(host).len());
+        let links = (node.upstream, node.rw(), node.rollback_detected, self.followers(host).len());
         (host, node.id, role, links, &node.log, node.committed, node.list)
     }
 }
@@ -80,7 +80,7 @@ impl Failover {
         (view.epoch, view.promised) = (node.epoch, node.promises.current().epoch);
         view.keeps_log = true;
         view.received = Lsn::new(node.log.len() as u64);
-        (view.upstream, view.attached) = (node.upstream.map(address), node.attached);
+        (view.upstream, view.attached) = (node.upstream.map(address), node.rw().is_some());
         view.followers = state.followers(host).len().into();
         view.log = Some(node.failover_status());
         view

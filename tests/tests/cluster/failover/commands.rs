@@ -156,3 +156,13 @@ async fn promote_warns_if_the_new_rw_has_too_few_ros_to_commit() {
         assert_eq!((output.status.code(), warns), (Some(0), is_blocked), "{commit}, {ros} ROs: {output:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn e3_a_candidate_waits_for_the_leases_of_the_previous_epoch() {
+    let mut cluster = start(&[("commit", "flushed 1"), ("lease", "2s")]).await;
+    cluster.rw.kill();
+    let promoted = cluster.client().await.promote(&Promotion::default()).await.unwrap();
+    // A lower bound, which a busy machine cannot break.
+    assert!(promoted.without_rw_ms >= 2500, "{promoted:?}");
+    append(&cluster.ros[0]).await;
+}

@@ -1,0 +1,165 @@
+//! The step that attaches: runs a handshake, and executes the verdict on it (E2, F12).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use headwater_attach::{AttachError, Attached, Peer, attach_with_tos, look};
+use headwater_failover::follower::{LocalLog, Verdict};
+use headwater_node::EXIT_DISK_FAILED;
+use headwater_protocol::formats::{Formats, WithFormats};
+use headwater_protocol::replication::Stand;
+use headwater_protocol::{LastRecord, Lsn};
+use headwater_wal::{FileError, LogCopy, OpenError};
+use tracing::{error, info, warn};
+
+use super::link::Link;
+use super::machine::{Event, Machine};
+use super::{Driver, FollowError, LOG_TARGET};
+use crate::replication::storage::{identity_of, report_full_disk};
+
+type Handshake = Result<(Attached, Formats), AttachError>;
+
+impl Driver {
+    pub(super) fn attach(&mut self, machine: &mut Machine) -> Result<Event, FollowError> {
+        let state = self.task.state.clone();
+        // This handshake sees the effect of every control command so far.
+        state.take_wake_up();
+        if let Some(rw) = state.control.take_redirect() {
+            machine.redirect(rw);
+        }
+        if state.too_small.load(Ordering::Relaxed) {
+            return Ok(Event::TooSmall);
+        }
+        let peer = self.peer(machine.target());
+        let is_empty = self.held.stand().received == LastRecord::default();
+        if is_empty
+            && self.task.archive.is_some()
+            && machine.may_try_archive()
+            && let Ok(rw) = look(&peer)
+        {
+            machine.take_archive_attempt();
+            let rebuilder = Driver::rebuilder(&self.task);
+            rebuilder
+                .begin_from_archive(&rw, &mut self.held, &self.shared.stop)
+                .map_err(FollowError::Rebuild)?;
+            machine.redirect(peer.rw);
+            return Ok(Event::Resumed);
+        }
+        let offer = self.held.prefix(state.control.offer(self.held.stand().received.lsn));
+        match self.handshake(&peer, offer) {
+            None => Ok(Event::Interrupted),
+            Some(Ok((attached, formats))) => self.judge(peer, attached, formats),
+            Some(Err(error)) => Ok(Event::Rejected(Box::new(peer), error)),
+        }
+    }
+
+    /// Reports why this node is not attached, and logs each reason once.
+    pub(super) fn report_failure(&mut self, error: &AttachError) {
+        let text = error.to_string();
+        if text != self.logged_failure {
+            self.task.state.about.lock().why.clone_from(&text);
+            warn!(target: LOG_TARGET, error = %text, "not attached to the RW; retrying");
+            self.logged_failure = text;
+        }
+    }
+
+    /// The handshake with `target`, or else with the next seed address.
+    fn peer(&self, target: Option<&str>) -> Peer {
+        let (mut peer, state) = (self.task.peer.clone(), &self.task.state);
+        peer.rw = target.map(str::to_owned).or_else(|| state.seeds.lock().next()).unwrap_or_default();
+        peer.hello.cluster_id = state.about.lock().cluster_id;
+        peer.hello.pledged = state.control.promise().epoch;
+        peer.at_least = peer.hello.pledged.max(state.control.epoch());
+        peer
+    }
+
+    /// Runs the handshake on its own thread, so that a frozen peer delays neither a redirect nor a promotion. `None`
+    /// after either. A handshake changes nothing on this node, so an abandoned one just runs into its timeouts.
+    fn handshake(&self, peer: &Peer, offer: Stand) -> Option<Handshake> {
+        let (sender, receiver) = sync_channel(1);
+        let (theirs, transport, tos) = (peer.clone(), self.task.transport, self.task.rdma_tos);
+        let follower = std::thread::current();
+        let run = move || {
+            // Without a receiver, this drops the link, which closes it.
+            let _ = sender.send(attach_with_tos(&theirs, offer, transport, tos));
+            follower.unpark();
+        };
+        if let Err(source) = std::thread::Builder::new().name("handshake".into()).spawn(run) {
+            return Some(Err(AttachError::Io { address: peer.rw.clone(), source }));
+        }
+        let mut result = None;
+        self.park(Duration::MAX, |state| {
+            result = receiver.try_recv().ok();
+            result.is_some() || state.control.is_redirected_from(&peer.rw)
+        });
+        // A candidate keeps its log, whatever a peer says about it.
+        result.filter(|_| !self.is_ending())
+    }
+
+    /// Executes the verdict on a new link.
+    fn judge(&mut self, peer: Peer, attached: Attached, formats: Formats) -> Result<Event, FollowError> {
+        let state = self.task.state.clone();
+        let history = state.identity.lock().as_ref().map(|own| own.history.clone()).unwrap_or_default();
+        let Stand { applied, received } = self.held.stand();
+        let consistency_point = Lsn::new(state.positions.whole.load(Ordering::Acquire));
+        let log = LocalLog::new(&history, applied.lsn, received.lsn, consistency_point);
+        let event = match state.control.handshake(log, &attached.welcome.history, attached.keeps) {
+            Verdict::Follow(keep) => match self.adopt(&attached, formats, keep) {
+                Ok(copy) => {
+                    let rw = peer.rw.clone();
+                    return Ok(Event::Attached { rw, link: Box::new(Link { peer, attached, copy }) });
+                }
+                Err(error) if error.is_shortage() => {
+                    report_full_disk(&state, &error);
+                    Ok(Event::DiskFull)
+                }
+                Err(error) => Err(error.into()),
+            },
+            Verdict::Retry => Ok(Event::Forked { rw: peer.rw }),
+            Verdict::Diverged => {
+                let what = "this node's checkpoint contains records that the RW's log lacks".into();
+                let divergence = FollowError::Rebuild(OpenError::Replay { lsn: consistency_point, what });
+                Ok(Event::Diverged(Box::new(peer), divergence))
+            }
+            _ => Ok(Event::Promised),
+        };
+        attached.link.close();
+        event
+    }
+
+    /// Makes the log a prefix of the RW's, and takes over its history, commit mode and member list. Returns the writer of
+    /// the local log.
+    fn adopt(
+        &mut self,
+        attached: &Attached,
+        formats: Formats,
+        keep: Lsn,
+    ) -> Result<Option<LogCopy>, FileError> {
+        let (state, welcome) = (&self.task.state, &attached.welcome);
+        state.about.lock().rw_address.clone_from(&welcome.address);
+        state.learn_commit(welcome.commit)?;
+        state.learn_members(WithFormats::new(welcome.members.clone(), formats))?;
+
+        // Nothing can fail between these changes, so the history always describes the log.
+        let records = self.held.truncate(keep);
+        let end = self.held.stand().received;
+        state.positions.received.store(end.lsn.get(), Ordering::Relaxed);
+        *state.identity.lock() = Some(identity_of(welcome));
+        state.rollback_detected.store(false, Ordering::Relaxed);
+        if records > 0 {
+            info!(target: LOG_TARGET, records, after = %end.lsn, "dropping unapplied records that the RW lacks");
+        }
+
+        let Some(kept) = &self.task.kept else { return Ok(None) };
+        let (region, stop) = (Arc::clone(&attached.log_region), state.role_stop.clone());
+        let on_failed = |error| {
+            error!(target: LOG_TARGET, %error, "WAL write or fsync failed; exiting");
+            std::process::exit(EXIT_DISK_FAILED);
+        };
+        let (on_persisted, gives_up) = (move |_| region.ring(), move || stop.is_stopped());
+        LogCopy::spawn(kept.dir.clone(), identity_of(welcome), end, on_persisted, on_failed, gives_up)
+            .map(Some)
+    }
+}

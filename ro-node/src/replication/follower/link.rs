@@ -1,0 +1,115 @@
+//! The steps of one link: stream its log, then flush what is left.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use headwater_attach::{Attached, Peer, layout};
+use headwater_protocol::Lsn;
+use headwater_protocol::regions::log;
+use headwater_rdma::Transport;
+use headwater_wal::{LogCopy, Receiver};
+use tracing::info;
+
+use super::machine::Event;
+use super::{Driver, FollowError, LOG_TARGET};
+use crate::lease::ReadLease;
+use crate::replication::apply::{Applier, ApplyError};
+use crate::replication::pipeline::ApplyPipeline;
+use crate::replication::stream::{LinkEnd, LogStream, TransportProber};
+use crate::replication::upstream::Upstream;
+use crate::state::About;
+
+/// A link that continues this node's log.
+pub(super) struct Link {
+    pub(super) peer: Peer,
+    pub(super) attached: Attached,
+    /// The writer of the local log, if the node keeps one.
+    pub(super) copy: Option<LogCopy>,
+}
+
+impl Link {
+    pub(super) fn has_better_transport(&self) -> bool {
+        !self.attached.better.is_empty()
+    }
+}
+
+/// A link whose records may not be on the disk yet.
+pub(super) struct EndedLink {
+    end: LinkEnd,
+    lasted: Duration,
+    copy: Option<LogCopy>,
+}
+
+impl Driver {
+    /// Follows one link to its end.
+    pub(super) fn stream(&mut self, link: Link, probe_interval: Duration) -> Event {
+        let Link { peer, attached, copy } = link;
+        let (state, began, position) = (self.task.state.clone(), Instant::now(), self.held.stand());
+        let upstream = self.open_upstream(&attached, copy);
+        let Attached { log_region, welcome, why, better, .. } = attached;
+        info!(
+            target: LOG_TARGET,
+            rw = %welcome.address, transport = %upstream.link.transport(), epoch = %welcome.history.epoch(),
+            from = %position.received.lsn, %why, "attached to the RW"
+        );
+        self.logged_failure.clear();
+        *self.shared.region.lock() = Some(log_region.clone());
+        let (cluster_id, commit) = (Some(welcome.cluster_id), Some(welcome.commit));
+        let about = About { cluster_id, rw_address: welcome.address.clone(), commit, why };
+        state.turn_to(Some(upstream.clone()), |status| *status = about);
+        // A promise since the handshake has found no link to close.
+        state.close_superseded_link();
+
+        let mut stream =
+            LogStream::new(&state, &upstream, &log_region, position, welcome.ring_bytes, welcome.lease());
+        let end = stream.run(&self.shared.stop, TransportProber::new(&peer, better, probe_interval));
+
+        let (held, copy, failed) = upstream.pipeline.close();
+        self.held = held;
+        let end = failed.map_or(end, LinkEnd::Apply);
+        *self.shared.region.lock() = None;
+        if matches!(end, LinkEnd::Apply(ApplyError::TooSmall(_))) {
+            state.stop_as_too_small();
+        }
+        info!(
+            target: LOG_TARGET, why = %end, applied = %self.held.applied.lsn, received = %self.held.stand().received.lsn,
+            "link to the RW closed"
+        );
+        state.copying.send_replace(true);
+        state.turn_to(None, |status| status.why = end.to_string());
+        upstream.link.close();
+        Event::Detached(EndedLink { end, lasted: began.elapsed(), copy })
+    }
+
+    /// Moves the log into a new apply pipeline.
+    fn open_upstream(&mut self, attached: &Attached, copy: Option<LogCopy>) -> Arc<Upstream> {
+        let Attached { link, log_region, welcome, .. } = attached;
+        let (state, held) = (&self.task.state, std::mem::take(&mut self.held));
+        let (end, history, layout) = (held.stand().received, welcome.history.clone(), layout(welcome));
+        let receiver =
+            Receiver::new(log_region.clone(), log::RING, welcome.ring_bytes, history, end.lsn, end.chain);
+        let consistency_point = Lsn::new(state.positions.whole.load(Ordering::Acquire));
+        let mut applier =
+            Applier::new(receiver, held, consistency_point, copy).with_memory(state.memory.clone());
+        let read_lease = (self.task.read_lease && link.transport() != Transport::Shm)
+            .then(|| ReadLease::new(log_region.clone(), applier.track_received(layout)));
+        let pipeline = ApplyPipeline::new(log_region.clone(), welcome.history.epoch(), applier);
+        let lease_us = u64::try_from(welcome.lease().as_micros()).unwrap_or(u64::MAX);
+        Arc::new(Upstream::new(link.clone(), layout, lease_us, pipeline, read_lease))
+    }
+
+    /// W4. The whole log reaches the disk before this node attaches again or becomes the RW. That can take long on a full
+    /// disk, so promises do not wait for it.
+    pub(super) fn flush(&self, EndedLink { end, lasted, copy }: EndedLink) -> Result<Event, FollowError> {
+        let state = &self.task.state;
+        drop(copy);
+        // Once the role has stopped, the writer may have given up.
+        state.copying.send_replace(state.role_stop.is_stopped());
+        if let LinkEnd::Apply(error @ ApplyError::Violation { .. }) = end {
+            return Err(error.into());
+        }
+        self.await_outcome();
+        Ok(Event::Flushed { lasted, left_for_better: matches!(end, LinkEnd::BetterTransport) })
+    }
+}

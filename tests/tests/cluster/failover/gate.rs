@@ -1,0 +1,100 @@
+//! A proxy in front of one node that passes all clients, and decides how far each RO gets.
+
+use std::io;
+use std::sync::Arc;
+
+use headwater_protocol::frame::{OPENING_BYTES, REPLICATION, opening};
+use headwater_protocol::replication::ToRw;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional, sink};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// What new replication connections get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admits {
+    Everything,
+    Nothing,
+    /// The handshake, but none of the log.
+    Handshakes,
+    /// The same, once, and only for the RO with this name.
+    OneHandshake(&'static str),
+}
+
+pub(super) struct Gate {
+    pub(super) address: String,
+    admits: Arc<watch::Sender<Admits>>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Gate {
+    pub(super) async fn start(node: &str) -> Gate {
+        let address = format!("127.0.0.1:{}", headwater_tests::cluster::free_port());
+        let listener = TcpListener::bind(&address).await.unwrap();
+        let admits = Arc::new(watch::Sender::new(Admits::Everything));
+        let (node, shared) = (node.to_owned(), admits.clone());
+        let task = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                connections.spawn(relay(listener.accept().await.unwrap().0, node.clone(), shared.clone()));
+            }
+        });
+        Gate { address, admits, task }
+    }
+
+    pub(super) fn set(&self, admits: Admits) {
+        self.admits.send_replace(admits);
+    }
+}
+
+async fn relay(mut near: TcpStream, node: String, admits: Arc<watch::Sender<Admits>>) -> io::Result<()> {
+    let mut far = TcpStream::connect(node).await?;
+    let mut preamble = [0; OPENING_BYTES];
+    near.read_exact(&mut preamble).await?;
+    far.write_all(&preamble).await?;
+    let mode = *admits.borrow();
+    if mode != Admits::Everything && preamble[..8] == opening(REPLICATION)[..8] {
+        far.read_exact(&mut preamble).await?;
+        near.write_all(&preamble).await?;
+        let first = read_message(&mut near).await?;
+        let hello = match serde_json::from_slice(&first[4..])? {
+            ToRw::Hello(hello) => Some(hello),
+            _ => None,
+        };
+        match (&hello, mode) {
+            (None, _) | (_, Admits::Handshakes) => {}
+            (Some(hello), Admits::OneHandshake(name)) if hello.name == name => {
+                _ = admits.send_replace(Admits::Nothing)
+            }
+            _ => return Ok(()),
+        }
+        far.write_all(&first).await?;
+        if hello.is_some() {
+            // The welcome, the request to attach, and its response. The log follows on this connection.
+            near.write_all(&read_message(&mut far).await?).await?;
+            far.write_all(&read_message(&mut near).await?).await?;
+            near.write_all(&read_message(&mut far).await?).await?;
+            let mut discarded = sink();
+            let ((mut from_ro, _to_ro), (mut from_rw, mut to_rw)) = (near.split(), far.split());
+            return tokio::select! {
+                end = copy(&mut from_rw, &mut discarded) => end.map(drop),
+                end = copy(&mut from_ro, &mut to_rw) => end.map(drop),
+            };
+        }
+    }
+    copy_bidirectional(&mut near, &mut far).await.map(drop)
+}
+
+async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let length = stream.read_u32_le().await?;
+    let mut message = length.to_le_bytes().to_vec();
+    message.resize(4 + length as usize, 0);
+    stream.read_exact(&mut message[4..]).await?;
+    Ok(message)
+}
