@@ -191,6 +191,7 @@ pub fn follow_v2(
         health: HealthProbe::of(host),
         doors: host.doors.clone(),
         read_lease,
+        recovered: Instant::now(),
         state: state.clone(),
         node,
         name: host.common.name.clone(),

@@ -38,6 +38,8 @@ pub(crate) struct Ro {
     pub(crate) cluster: String,
     /// The setting `read_lease`.
     pub(crate) read_lease: bool,
+    /// When recovery ended (F11).
+    pub(crate) recovered: Instant,
 }
 
 impl Service for Ro {
@@ -262,7 +264,8 @@ impl Ro {
         report.health = Some(health);
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
-        report.failover = Some(state.failover_status());
+        let failover = report.failover.insert(state.failover_status());
+        failover.recovered_ms_ago = Some(self.recovered.elapsed().as_millis() as u64);
         match serde_json::to_vec(&report) {
             Ok(json) => Response::Status(json.into()),
             Err(error) => {

@@ -28,7 +28,7 @@ pub enum PromotionError {
     /// The promotion quorum is not met.
     #[error(
         "no promotion quorum: {pledged} of the {needed} required members promised ({}), so an acknowledged write \
-         could be lost. Missing: {}. Start at least {} of them with their data, or pass --force",
+         could be lost. No promise from: {}. Start or repair at least {} of them with their data, or pass --force",
         describe(.commit), .missing.join(", "), .needed.saturating_sub(*.pledged).max(1)
     )]
     TooFewPledges {
@@ -40,7 +40,7 @@ pub enum PromotionError {
         members: usize,
         /// The RW's default commit mode; `None` if no reachable node knows it.
         commit: Option<CommitMode>,
-        /// The names and addresses of the members that did not promise.
+        /// The names and addresses of the members that did not promise, with the error of each one that was asked.
         missing: Vec<String>,
     },
     /// The target is not the most up-to-date node.

@@ -3,12 +3,14 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::{join_all, select_all};
+use futures_util::stream::FuturesUnordered;
 use headwater_failover::promotion::{Attempt, Choice, Mode, Promise, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::ErrorKind;
-use headwater_protocol::order::Order;
-use tokio::net::TcpStream;
+use headwater_protocol::order::{Obeyed, Order};
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -16,8 +18,16 @@ use super::command::{Command, Failure};
 use super::{ControlPlane, Promoted, PromotionError, PromotionReport};
 use crate::ClientError;
 
-/// How long a node may take to respond to a command that it only has to persist.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a node may take to respond to a request that does not wait for its disk.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it may take to persist a promise or a promotion, provided that it responds meanwhile.
+const PERSIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a command whose failure costs only time.
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two checks that a node with a pending command still responds.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a host name lookup may take. Each dead name server costs 5 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the RW may take to commit its pending writes.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it may then take to ship its log, and to return as an RO.
@@ -32,12 +42,14 @@ pub(super) struct Steps<'c, 'a, P> {
     attempt: Attempt,
     voters: Vec<NodeView>,
     promises: Vec<Promise>,
+    /// The voters that were asked and did not promise, and why.
+    failures: Vec<(NodeView, String)>,
 }
 
 impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     pub(super) fn new(command: &'c mut Command<'a, P>, attempt: Attempt) -> Self {
         let voters = attempt.voters().cloned().collect();
-        Steps { command, attempt, voters, promises: Vec::new() }
+        Steps { command, attempt, voters, promises: Vec::new(), failures: Vec::new() }
     }
 
     pub(super) async fn run(mut self) -> Result<(PromotionReport, String), Failure> {
@@ -117,49 +129,65 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         Ok((self.appoint().await?, Some(cause)))
     }
 
-    /// Asks the voters that have not promised yet.
+    /// Asks the voters that have not promised yet, and waits for them as long as that is useful.
     async fn collect_promises(&mut self) -> Result<(), Refusal> {
-        let mut requests = Vec::new();
+        let (mut pending, mut requests) = (Vec::new(), FuturesUnordered::new());
+        let (plane, attempt) = (self.command.plane, &self.attempt);
         for voter in &self.voters {
             if self.promises.iter().all(|promise| promise.node.address != voter.address) {
-                requests.push(self.request_promise(voter));
+                pending.push(voter);
+                requests.push(async move { (voter, request_promise(plane, attempt, voter).await) });
             }
         }
-        for promise in join_all(requests).await {
-            self.promises.extend(promise?);
+        self.failures.clear();
+        while !pending.is_empty() {
+            let patience = attempt.patience(&self.promises, &pending).unwrap_or(Duration::MAX);
+            let Ok(Some((voter, response))) = timeout(patience, requests.next()).await else { break };
+            pending.retain(|other| other.address != voter.address);
+            match response? {
+                Ok(promise) => self.promises.push(promise),
+                Err(error) => self.failures.push((voter.clone(), error)),
+            }
         }
+        for voter in pending {
+            warn!(ro = voter.name, "continuing without the promise of a slow RO");
+            self.failures.push((voter.clone(), "it is still working on its promise".into()));
+        }
+        // Ties between candidates must not depend on the order of the responses.
+        let voters = &self.voters;
+        self.promises.sort_by_key(|promise| voters.iter().position(|ro| ro.address == promise.node.address));
         Ok(())
     }
 
-    async fn request_promise(&self, voter: &NodeView) -> Result<Option<Promise>, Refusal> {
-        let (plane, pledge) = (self.command.plane, self.attempt.pledge());
-        let error = match plane.command(&voter.address, &Order::Pledge(pledge), COMMAND_TIMEOUT).await {
-            Ok(obeyed) => match plane.view(&voter.address, COMMAND_TIMEOUT).await {
-                Ok(node) if node.id == voter.id => return Ok(Some(Promise::new(node, obeyed.received))),
-                Ok(_) => return Ok(None),
-                Err(error) => error,
-            },
-            Err(error) => error,
-        };
-        warn!(ro = voter.name, %error, "an RO did not promise");
-        if matches!(error, ClientError::Refused(_)) && had_no_effect(&error) {
-            // A node that stops responding now may be a candidate that is becoming the RW.
-            let node = plane.view(&voter.address, COMMAND_TIMEOUT).await.ok();
-            if node.is_none_or(|node| self.attempt.is_outbid_at(&node)) {
-                return Err(Refusal::Contested(voter.name.clone()));
+    /// Adds the reasons of the voters that did not promise, which would otherwise appear to be down.
+    fn explain(&self, mut refusal: Refusal) -> Failure {
+        match &mut refusal {
+            Refusal::NoQuorum { missing, .. } => {
+                for (voter, why) in &self.failures {
+                    let listed = format!("{} at {}", voter.name, voter.advertised);
+                    if let Some(member) = missing.iter_mut().find(|member| **member == listed) {
+                        *member = format!("{listed} ({why})");
+                    }
+                }
             }
+            Refusal::NoSuchNode(_) | Refusal::NoCandidate if !self.failures.is_empty() => {
+                let reasons =
+                    self.failures.iter().map(|(ro, why)| format!("{} did not promise: {why}", ro.name));
+                return Failure::Transient(PromotionError::Unfinished(Vec::from_iter(reasons).join("; ")));
+            }
+            _ => {}
         }
-        Ok(None)
+        refusal.into()
     }
 
     /// Chooses the candidate and sends it the promotion. Fails only if it certainly has not accepted.
     async fn appoint(&self) -> Result<Choice, Failure> {
         let suspects = self.attempt.must_be_down(self.promises.iter().map(|promise| &promise.node));
         check_down(suspects).await?;
-        let choice = self.attempt.choose(&self.promises)?;
+        let choice = self.attempt.choose(&self.promises).map_err(|refusal| self.explain(refusal))?;
         let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
         let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
-        match self.command.plane.command(&choice.candidate.node.address, &order, COMMAND_TIMEOUT).await {
+        match execute(self.command.plane, &choice.candidate.node.address, &order, PERSIST_TIMEOUT).await {
             Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
             _ => Ok(choice),
         }
@@ -172,6 +200,30 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         if choice.may_lose_writes {
             warn!(rw = rw.name, %epoch, "the promoted node may lack acknowledged writes");
         }
+        for node in &choice.skipped {
+            warn!(node, "skipped a more up-to-date node that cannot serve");
+        }
+        let mut promoted = Promoted {
+            name: rw.name.clone(),
+            address: rw.advertised.clone(),
+            epoch,
+            from: choice.candidate.last.lsn,
+            whole: choice.lossless,
+            pledged: self.promises.len(),
+            fenced: choice.fenced,
+            without_rw_ms: 0,
+        };
+        if !self.command.request.on_behalf {
+            self.await_rw(rw).await?;
+            promoted.without_rw_ms = self.command.without_rw_since.elapsed().as_millis() as u64;
+            let others = self.promises.iter().map(|promise| &promise.node).filter(|ro| *ro != rw).collect();
+            self.broadcast(others, &Order::Follow { rw: rw.advertised.clone() }).await;
+        }
+        Ok(promoted)
+    }
+
+    async fn await_rw(&self, rw: &NodeView) -> Result<(), Failure> {
+        let epoch = self.attempt.pledge().epoch;
         let unfinished = |what| PromotionError::Unfinished(format!("{} was promoted but {what}", rw.name));
         // The promotion may still be on its way, and a candidate of version 0.1.0 looks like any RO.
         let sent = Instant::now();
@@ -180,33 +232,18 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
             node.role == NodeRole::Rw || (node.role == NodeRole::Ro && !may_yet)
         };
         match self.poll(&rw.address, SERVE_TIMEOUT, is_settled).await {
-            Some(node) if node.role == NodeRole::Rw && node.epoch.next_term() == epoch.next_term() => {}
+            Some(node) if node.role == NodeRole::Rw && node.epoch.next_term() == epoch.next_term() => Ok(()),
             // The promises stay: the promotion may still arrive.
-            Some(_) => {
-                return Err(Failure::Transient(unfinished("did not take over: run the command again")));
-            }
-            None => return Err(Failure::Final(unfinished("does not serve: check `headwater status`"))),
+            Some(_) => Err(Failure::Transient(unfinished("did not take over: run the command again"))),
+            None => Err(Failure::Final(unfinished("does not serve: check `headwater status`"))),
         }
-        let without_rw_ms = self.command.without_rw_since.elapsed().as_millis() as u64;
-        let others = self.promises.iter().map(|promise| &promise.node).filter(|ro| *ro != rw).collect();
-        self.broadcast(others, &Order::Follow { rw: rw.advertised.clone() }).await;
-        Ok(Promoted {
-            name: rw.name.clone(),
-            address: rw.advertised.clone(),
-            epoch,
-            from: choice.candidate.last.lsn,
-            whole: choice.lossless,
-            pledged: self.promises.len(),
-            fenced: choice.fenced,
-            without_rw_ms,
-        })
     }
 
     /// Sends a command whose failure costs only time.
     async fn broadcast(&self, nodes: Vec<&NodeView>, order: &Order) {
         let mut requests = Vec::new();
         for node in &nodes {
-            requests.push(self.command.plane.command(&node.address, order, COMMAND_TIMEOUT));
+            requests.push(execute(self.command.plane, &node.address, order, BROADCAST_TIMEOUT));
         }
         for (response, node) in join_all(requests).await.into_iter().zip(nodes) {
             if let Err(error) = response {
@@ -224,13 +261,68 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     ) -> Option<NodeView> {
         let began = Instant::now();
         while began.elapsed() < limit {
-            match self.command.plane.view(address, COMMAND_TIMEOUT).await {
+            match self.command.plane.view(address, RESPONSE_TIMEOUT).await {
                 Ok(node) if condition(&node) => return Some(node),
                 // Each request is a connection, so a long wait polls less often.
                 _ => sleep(POLL_INTERVAL.max(began.elapsed() / 32)).await,
             }
         }
         None
+    }
+}
+
+/// Returns the voter's promise, or why it gave none. Fails if the voter belongs to another attempt (F5).
+async fn request_promise(
+    plane: &impl ControlPlane,
+    attempt: &Attempt,
+    voter: &NodeView,
+) -> Result<Result<Promise, String>, Refusal> {
+    let error = match execute(plane, &voter.address, &Order::Pledge(attempt.pledge()), PERSIST_TIMEOUT).await
+    {
+        Ok(obeyed) => match plane.view(&voter.address, RESPONSE_TIMEOUT).await {
+            Ok(node) if node.id == voter.id => return Ok(Ok(Promise::new(node, obeyed.received))),
+            Ok(_) => return Ok(Err("its node id has changed".into())),
+            Err(error) => error,
+        },
+        Err(error) => error,
+    };
+    warn!(ro = voter.name, %error, "an RO did not promise");
+    if matches!(error, ClientError::Refused(_)) && had_no_effect(&error) {
+        // A node that stops responding now may be a candidate that is becoming the RW.
+        let node = plane.view(&voter.address, RESPONSE_TIMEOUT).await.ok();
+        if node.is_none_or(|node| attempt.is_outbid_at(&node)) {
+            return Err(Refusal::Contested(voter.name.clone()));
+        }
+    }
+    Ok(Err(error.to_string()))
+}
+
+/// Sends a command once, and waits up to `limit` while the node responds to status requests. A shorter timeout
+/// and a retry would make a slow disk start over each time.
+async fn execute(
+    plane: &impl ControlPlane,
+    address: &str,
+    order: &Order,
+    limit: Duration,
+) -> Result<Obeyed, ClientError> {
+    let began = Instant::now();
+    let falls_silent = async {
+        loop {
+            sleep(LIVENESS_INTERVAL).await;
+            // A node that refuses new connections can still respond on the command's.
+            let responds = plane.view(address, RESPONSE_TIMEOUT).await.is_ok();
+            if !responds && began.elapsed() >= RESPONSE_TIMEOUT {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        response = plane.command(address, order, limit) => response,
+        // The command may have been executed, so this must not be an error that `had_no_effect`.
+        () = falls_silent => {
+            Err(ClientError::Timeout { address: address.into(), after: began.elapsed(), in_flight_write: false })
+        }
     }
 }
 
@@ -248,13 +340,21 @@ fn had_no_effect(error: &ClientError) -> bool {
 /// F4. A node keeps its port open from before it serves until it exits, so a refusal shows that it is down.
 async fn check_down(addresses: Vec<String>) -> Result<(), Failure> {
     for address in addresses {
-        let why = match timeout(COMMAND_TIMEOUT, TcpStream::connect(&address)).await {
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
-            Ok(Err(error)) => error.to_string(),
-            Ok(Ok(_)) => "it accepts connections but does not respond".into(),
-            Err(_) => "the connection timed out".into(),
+        let why = match connect(&address).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
+            Err(error) => error.to_string(),
+            Ok(_) => "it accepts connections but does not respond".into(),
         };
         return Err(Failure::Transient(PromotionError::MayBeAlive { address, why }));
     }
     Ok(())
+}
+
+/// Looks the name up afresh: a refusal at a node's previous address proves nothing.
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    let timed_out = |step| io::Error::new(io::ErrorKind::TimedOut, format!("the {step} timed out"));
+    let found =
+        timeout(LOOKUP_TIMEOUT, lookup_host(address)).await.map_err(|_| timed_out("name lookup"))??;
+    let found = Vec::from_iter(found);
+    timeout(RESPONSE_TIMEOUT, TcpStream::connect(&found[..])).await.map_err(|_| timed_out("connection"))?
 }

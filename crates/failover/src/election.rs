@@ -3,13 +3,17 @@
 //! The key only selects the node that attempts a promotion. The promotion still checks the quorum and the
 //! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
 
+mod eviction;
+
 use std::time::Duration;
 
 use headwater_protocol::{Epoch, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::promotion::{Attempt, Mode, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
+pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
 
 /// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);
@@ -28,7 +32,7 @@ pub enum Action {
     Follow,
     /// Take the vacant key for the epoch it was promoted to, so that no election starts while it waits.
     Claim(Epoch),
-    /// Publish its position, wait for its [`rank`], take the key and attempt a promotion.
+    /// Publish its position, wait for its [`rank`], take the key and promote its [nominee](Elector::nominate).
     Campaign,
     /// Leave the key vacant.
     Abstain(Ineligible),
@@ -42,7 +46,7 @@ pub enum Ineligible {
     #[error("this node has no log")]
     NoLog,
     /// Its primary (RW) serves without the key, so the vacancy does not fence that RW.
-    #[error("this node follows an RW that etcd does not know; set `etcd` on the RW too")]
+    #[error("the ROs follow an RW that etcd does not know: it cannot reach etcd, or `etcd` is not set on it")]
     UnmanagedRw,
     /// It has recently promised an epoch to another attempt.
     #[error("another promotion is in progress")]
@@ -88,6 +92,16 @@ pub fn awaits_handover(address: &str, holder: &str, waited: Duration) -> bool {
     holder == address || waited <= HANDOVER_TIMEOUT
 }
 
+/// The promotion that an RO attempts once it has the key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Nomination {
+    /// The caller sets [`Request::after`] from the key's last holder.
+    pub request: Request,
+    /// How many nodes go first.
+    pub rank: u32,
+}
+
 /// One RO's election state.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -98,12 +112,20 @@ pub struct Elector {
     failed_with: Vec<Position>,
     backoff: Duration,
     retry_at: Duration,
+    /// The addresses of the nodes that it has tried to promote since it last tried itself.
+    tried: Vec<String>,
 }
 
 impl Elector {
     /// The next action. `holder` is the address in the key, which unlike the id tells a node from its clone.
     /// `leased` is whether the node is attached and has an epoch lease.
     pub fn decide(&mut self, node: &NodeView, leased: bool, holder: Option<&str>, now: Duration) -> Action {
+        if self.deferral.0 != node.promised {
+            self.deferral = (node.promised, now + HANDOVER_TIMEOUT);
+        }
+        if leased {
+            self.tried.clear();
+        }
         match (node.role, holder) {
             (NodeRole::Ro, Some(holder)) if !node.is_at(holder) => Action::Follow,
             (NodeRole::Rw, _) | (_, Some(_)) => Action::Wait,
@@ -114,10 +136,55 @@ impl Elector {
         }
     }
 
-    fn ineligible(&mut self, node: &NodeView, leased: bool, now: Duration) -> Option<Ineligible> {
-        if self.deferral.0 != node.promised {
-            self.deferral = (node.promised, now + HANDOVER_TIMEOUT);
+    /// Whether the node, as last passed to [`Elector::decide`], may campaign against a holder that has failed.
+    pub fn may_challenge(&self, node: &NodeView, now: Duration) -> bool {
+        node.role == NodeRole::Ro && self.ineligible(node, false, now).is_none()
+    }
+
+    /// F15. Nominates the most up-to-date of the responding `nodes` that can serve, or else `own`.
+    ///
+    /// Refuses if they are no quorum, so that an isolated node never keeps the key from the others.
+    pub fn nominate(
+        &self,
+        own: &NodeView,
+        nodes: &[NodeView],
+        published: &[Position],
+    ) -> Result<Nomination, Refusal> {
+        let can_serve = |node: &&NodeView| {
+            let reaches_etcd = !node.etcd_failing && published.iter().any(|position| position.id == node.id);
+            reaches_etcd && !node.has_bad_disk() && !node.has_new_id() && !self.tried.contains(&node.address)
+        };
+        let is_rival =
+            |node: &&NodeView| node.role == NodeRole::Ro && node.keeps_log && node.address != own.address;
+        let (fit, unfit): (Vec<_>, Vec<_>) = nodes.iter().filter(is_rival).partition(can_serve);
+        // A node that does not report the end of its log is never nominated, and campaigns for itself.
+        let end = |node: &NodeView| node.end().map(|end| (end.epoch, end.lsn));
+        let better = fit.iter().copied().filter(|node| end(node) > end(own)).max_by_key(|node| end(node));
+
+        let mut request =
+            Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
+        request.unfit = unfit.iter().map(|node| node.address.clone()).collect();
+        request.on_behalf = better.is_some();
+        if let Err(refusal @ (Refusal::NoQuorum { .. } | Refusal::Lost(_))) =
+            Attempt::plan(&request, Survey::new(nodes.to_vec()), own.id)
+        {
+            return Err(refusal);
         }
+        let rivals = Vec::from_iter(fit.iter().map(|node| Position::new(node.id, node.epoch, node.received)));
+        let rank = if own.has_bad_disk() { rivals.len() as u32 } else { rank(own, &rivals) };
+        Ok(Nomination { request, rank })
+    }
+
+    /// Records an attempt. If the nominee does not serve after it, the next nomination treats that node as unfit.
+    pub fn attempts(&mut self, request: &Request) {
+        if request.on_behalf {
+            self.tried.extend(request.target.clone());
+        } else {
+            self.tried.clear();
+        }
+    }
+
+    fn ineligible(&self, node: &NodeView, leased: bool, now: Duration) -> Option<Ineligible> {
         if !node.keeps_log || node.epoch == Epoch::NONE {
             Some(Ineligible::NoLog)
         } else if leased {

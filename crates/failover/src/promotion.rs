@@ -1,9 +1,10 @@
-//! One promotion attempt (F4 to F7, F11). Its driver takes these steps:
+//! One promotion attempt (F4 to F7, F11, F15). Its driver takes these steps:
 //!
 //! 1. Collect a [`Survey`] and call [`Attempt::plan`].
 //! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
 //!    or [`Attempt::rw_unreachable`].
 //! 3. Ask the [`Attempt::voters`] for a [`Promise`]. Abort if one refuses and [`Attempt::is_outbid_at`] it.
+//!    [`Attempt::patience`] limits the wait for slow ones.
 //! 4. Check that the addresses from [`Attempt::must_be_down`] refuse connections.
 //! 5. Call [`Attempt::choose`] and send `Reign` to the chosen node.
 //! 6. If no node can have accepted it, ask [`Attempt::previous_rw`] for its promise too and repeat from step 4;
@@ -24,7 +25,7 @@ pub use attempt::Attempt;
 pub use refusal::Refusal;
 pub use survey::{Contention, Survey};
 
-/// F11. How long after an RO's restart a promotion that depends on it waits for the previous RW.
+/// F11. How long after an RO's recovery a promotion that depends on it waits for the previous RW.
 pub const RESTART_GRACE: Duration = Duration::from_secs(10);
 
 /// Who asks for the promotion, and what fences the previous RW.
@@ -37,7 +38,7 @@ pub enum Mode {
     Forced,
     /// An operator replaces the RW only if the next one has its whole log.
     Switchover,
-    /// The target holds the etcd leader lease, which fences the RW.
+    /// The caller holds the etcd leader lease, and the RW has lost it.
     Election,
     /// The target stepped down for an attempt that was never completed, and takes its role back (F7).
     Recovery,
@@ -53,12 +54,17 @@ pub struct Request {
     pub target: Option<String>,
     /// An epoch that has started, even if no responding node knows it.
     pub after: Epoch,
+    /// F15. The addresses of nodes that cannot serve. The target may be behind them, if the others are a quorum.
+    pub unfit: Vec<String>,
+    /// The caller holds the etcd leader key on behalf of the target, which needs that key to serve. So the command
+    /// ends once it has sent the promotion.
+    pub on_behalf: bool,
 }
 
 impl Request {
-    /// A request with these fields.
+    /// A request with these fields, which considers every node fit and waits until the target serves.
     pub fn new(mode: Mode, target: Option<String>, after: Epoch) -> Request {
-        Request { mode, target, after }
+        Request { mode, target, after, unfit: Vec::new(), on_behalf: false }
     }
 }
 
@@ -99,6 +105,8 @@ pub struct Choice {
     pub fenced: bool,
     /// False if the promotion is lossless, or fenced by ROs that cannot have lost records in a restart (F11).
     pub may_lose_writes: bool,
+    /// F15. The names of the unfit nodes that are more up to date than the candidate.
+    pub skipped: Vec<String>,
 }
 
 /// F7. Whether this RO was the RW and has promised an epoch that it has not seen start.

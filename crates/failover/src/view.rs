@@ -7,6 +7,9 @@ use headwater_protocol::status::{FailoverStatus, LogPosition, NodeReport, Role};
 use headwater_protocol::{CommitMode, Epoch, Lsn};
 use uuid::Uuid;
 
+/// A disk is slow once a single write or flush has taken this long.
+const SLOW_DISK: Duration = Duration::from_secs(1);
+
 /// A node's part in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -48,6 +51,12 @@ pub struct NodeView {
     pub keeps_log: bool,
     /// Whether it runs with `fsync = off`.
     pub fsync_off: bool,
+    /// Whether its log cannot grow.
+    pub disk_full: bool,
+    /// How long its WAL write or flush in progress has taken.
+    pub disk_wait: Duration,
+    /// Whether its requests to etcd fail.
+    pub etcd_failing: bool,
     /// Its member list.
     pub members: Members,
     /// The default commit mode of its last RW.
@@ -76,6 +85,7 @@ impl NodeView {
         };
         let counts = |address: &str| report.members.nodes.iter().any(|m| m.counts && m.address == address);
         let upstream = report.upstream.as_ref();
+        let health = report.health.as_ref();
         NodeView {
             id: report.node,
             name: report.name.clone(),
@@ -89,6 +99,9 @@ impl NodeView {
             promised: report.pledged,
             keeps_log: report.keeps_log,
             fsync_off: report.fsync_off,
+            disk_full: report.disk_full,
+            disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
+            etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
             members: report.members.clone(),
             commit: report.commit,
             received: report.positions.received.unwrap_or_default(),
@@ -119,6 +132,26 @@ impl NodeView {
     /// Whether it has a new id and has not joined with it yet (F3).
     pub(crate) fn has_new_id(&self) -> bool {
         !self.members.nodes.is_empty() && self.members.nodes.iter().all(|member| member.node != self.id)
+    }
+
+    /// Whether it is an RO with an epoch lease, which proves that its RW has a quorum lease.
+    pub fn is_leased(&self) -> bool {
+        self.attached && !self.lease_expired
+    }
+
+    /// The time since recovery ended (F11). Older versions report only the age of their process.
+    pub(crate) fn since_recovery(&self) -> Duration {
+        self.log.as_ref().and_then(|log| log.recovered_ms_ago).map_or(self.uptime, Duration::from_millis)
+    }
+
+    /// Whether its disk is full or slow, so that another node would make a better RW.
+    pub(crate) fn has_bad_disk(&self) -> bool {
+        self.disk_full || self.disk_wait >= SLOW_DISK
+    }
+
+    /// The end of its log, if it reports that.
+    pub(crate) fn end(&self) -> Option<LogPosition> {
+        self.log.as_ref()?.epochs.last().copied()
     }
 
     pub(crate) fn committed(&self) -> Option<LogPosition> {

@@ -236,7 +236,11 @@ fn concurrent_promotions_lose_no_write() {
         ("--promotions election:1,election:2 --crashes 1 --ro-crashes", "outbid,resumed"),
         ("--promotions failover:1,failover:2 --replicas 0", "switched-over"),
         ("--promotions failover:1,failover:2 --replicas 0 --records 0 --crashes 1", "outbid,failed-over"),
-        ("--promotions election:1,election:2 --nodes 4 --replicas 2", "outbid,successor-committed"),
+        (
+            "--promotions election:1,election:2 --nodes 4 --replicas 2",
+            "outbid,successor-committed,unfit-skipped",
+        ),
+        ("--promotions switchover:1,election:2 --abandons", "unfit-skipped"),
         ("--promotions election:1 --nodes 4 --replicas 2 --timeouts 2", "term-contested"),
     ] {
         holds_and_reaches(&format!("--batched --interleaved {scenario}"), events);

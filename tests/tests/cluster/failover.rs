@@ -6,6 +6,7 @@ mod commands;
 mod disks;
 mod gate;
 mod handshakes;
+mod slow_nodes;
 
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};

@@ -1,5 +1,7 @@
 //! The state of one promotion attempt, and the checks between its steps.
 
+use std::time::Duration;
+
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Member;
 use headwater_protocol::{Epoch, LastRecord};
@@ -12,6 +14,11 @@ use crate::{NodeRole, NodeView};
 /// The LSNs that a promotion skips unless the candidate has the previous RW's whole log: 1 TiB. That RW may
 /// have assigned LSNs that no RO received, but none this far ahead (E2). There is room for 16 million skips.
 const UNSEEN_MAX: u64 = 1 << 40;
+
+/// How long an attempt waits for a promise that it does not need, and that would save no write.
+const SPARE_PROMISE_WAIT: Duration = Duration::from_secs(1);
+/// The same if that promise could save writes, or change the outcome.
+const USEFUL_PROMISE_WAIT: Duration = Duration::from_secs(10);
 
 /// What is known about the previous RW.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +43,7 @@ pub struct Attempt {
     target: Option<NodeView>,
     /// Where quorums can be disjoint: the member that owns the term, and must promise it (F5).
     term_owner: Option<Member>,
+    unfit: Vec<String>,
 }
 
 impl Attempt {
@@ -56,8 +64,8 @@ impl Attempt {
             (None, None) => Previous::Absent(survey.silent_rw().map(str::to_owned)),
         };
         let (epoch, term_owner) = next_term(&survey, request.after, id);
-        let attempt =
-            Attempt { mode, pledge: Pledge { epoch, by: id }, survey, previous, target, term_owner };
+        let (pledge, unfit) = (Pledge { epoch, by: id }, request.unfit.clone());
+        let attempt = Attempt { mode, pledge, survey, previous, target, term_owner, unfit };
         attempt.check_feasible()?;
         Ok(attempt)
     }
@@ -122,8 +130,51 @@ impl Attempt {
         suspects
     }
 
+    /// How much longer to wait for the `pending` voters, which are still working on their promises. `None` if the
+    /// attempt needs one of them, and so waits for as long as they respond.
+    pub fn patience(&self, promises: &[Promise], pending: &[&NodeView]) -> Option<Duration> {
+        let choice = match self.choose(promises) {
+            Ok(choice) => choice,
+            Err(Refusal::Behind { .. } | Refusal::Forked(..) | Refusal::Incomplete(_)) => {
+                return Some(USEFUL_PROMISE_WAIT);
+            }
+            Err(_) => return None,
+        };
+        let suspects = self.must_be_down(promises.iter().map(|promise| &promise.node));
+        if pending.iter().any(|voter| suspects.iter().any(|address| voter.is_at(address))) {
+            return None;
+        }
+        let has_more = |voter: &&NodeView| choice.candidate.node.lacks_commits_of(voter);
+        let is_useful = choice.may_lose_writes || pending.iter().any(has_more);
+        Some(if is_useful { USEFUL_PROMISE_WAIT } else { SPARE_PROMISE_WAIT })
+    }
+
     /// Chooses the next RW, if these promises suffice.
     pub fn choose(&self, promises: &[Promise]) -> Result<Choice, Refusal> {
+        match self.choose_among(promises) {
+            Err(behind @ Refusal::Behind { .. }) => self.skip_unfit(promises).ok_or(behind),
+            result => result,
+        }
+    }
+
+    /// F15. Chooses the target without the unfit nodes that are ahead of it. The others must be a quorum that
+    /// has every write acknowledged in the default mode, and F6 protects the writes in weaker modes.
+    fn skip_unfit(&self, promises: &[Promise]) -> Option<Choice> {
+        let target = self.target.as_ref()?;
+        let target = promises.iter().find(|promise| promise.node.address == target.address)?;
+        let (skipped, others): (Vec<_>, Vec<_>) = promises.iter().cloned().partition(|promise| {
+            self.unfit.contains(&promise.node.address) && promise.position() > target.position()
+        });
+        let may_have_more = |node: &NodeView| node.log.is_none() || target.node.lacks_commits_of(node);
+        if skipped.iter().any(|promise| may_have_more(&promise.node)) {
+            return None;
+        }
+        let choice =
+            self.choose_among(&others).ok().filter(|choice| choice.fenced && !choice.may_lose_writes)?;
+        Some(Choice { skipped: skipped.into_iter().map(|promise| promise.node.name).collect(), ..choice })
+    }
+
+    fn choose_among(&self, promises: &[Promise]) -> Result<Choice, Refusal> {
         let (candidate, has_all_commits) =
             candidate::pick(&self.survey, promises, self.target.as_ref(), self.mode)?;
         let promised = promises.iter().map(|promise| &promise.node);
@@ -159,7 +210,8 @@ impl Attempt {
         let is_intact =
             fenced && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
         let (candidate, may_lose_writes) = (candidate.clone(), !lossless && !is_intact);
-        Ok(Choice { candidate, handed_out, members: quorum.members, lossless, fenced, may_lose_writes })
+        let (members, skipped) = (quorum.members, Vec::new());
+        Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped })
     }
 
     /// F7. The RW that has stepped down, if this attempt must not leave the cluster without one.
@@ -255,7 +307,8 @@ impl Attempt {
         quorum: &Quorum,
         promised: impl Iterator<Item = &'a NodeView> + Clone,
     ) -> Result<(), Refusal> {
-        let is_recent = |node: &&NodeView| quorum.may_have_lost_records(node) && node.uptime < RESTART_GRACE;
+        let is_recent =
+            |node: &&NodeView| quorum.may_have_lost_records(node) && node.since_recovery() < RESTART_GRACE;
         let trusted = promised.filter(|node| self.survey.trusts(node));
         match trusted.clone().find(is_recent) {
             Some(ro) if !quorum.is_met_by(trusted.filter(|node| !is_recent(node))) => {

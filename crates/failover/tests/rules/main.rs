@@ -1,12 +1,14 @@
-//! The rules F1 to F11 of `docs/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
+//! The rules F1 to F15 of `docs/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
 mod candidate;
+mod eviction;
 mod fixtures;
 mod follower;
 mod log_summary;
 mod membership;
+mod nomination;
 mod one_winner;
 mod quorum;
 mod restarted;

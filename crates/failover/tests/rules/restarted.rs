@@ -32,6 +32,16 @@ fn f11_a_quorum_with_a_restarted_ro_waits_and_then_guarantees_nothing() {
 }
 
 #[test]
+fn f11_the_wait_counts_from_the_end_of_recovery() {
+    let mut ros = after_restart(3, CommitMode::Received(1)).split_off(1);
+    ros[1].uptime = RESTART_GRACE * 10;
+    log(&mut ros[1]).recovered_ms_ago = Some(0);
+    assert_eq!(plan(Mode::Election, None, &ros), Err(Refusal::Restarted("n2".into())));
+    log(&mut ros[1]).recovered_ms_ago = Some(RESTART_GRACE.as_millis() as u64);
+    assert!(plan(Mode::Election, None, &ros).is_ok());
+}
+
+#[test]
 fn f11_flushed_commits_survive_a_restart() {
     assert!(
         !promote(Mode::Failover, None, &after_restart(3, CommitMode::Flushed(1))[1..])

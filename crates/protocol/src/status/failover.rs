@@ -19,6 +19,8 @@ pub struct FailoverStatus {
     pub rollback_detected: bool,
     /// This RO has not reached an RW's commit LSN since it started, so it may lack records that it had received.
     pub catching_up: bool,
+    /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
+    pub recovered_ms_ago: Option<u64>,
     /// Where the log's latest epochs end, oldest first.
     pub epochs: Vec<LogPosition>,
     /// The end of the last record that the node knows to be committed.

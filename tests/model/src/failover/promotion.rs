@@ -103,7 +103,11 @@ impl Failover {
             return None;
         }
         let requested = if self.is(Mutant::OnePledge) { Mode::Forced } else { mode };
-        let request = Request::new(requested, target.map(address), Epoch::NONE);
+        let mut request = Request::new(requested, target.map(address), Epoch::NONE);
+        if mode == Mode::Election {
+            // F15. Safety must not depend on which nodes an elector takes for unfit.
+            request.unfit = reached.iter().map(address).collect();
+        }
         let id = Uuid::from_u128(command as u128 + 1);
         let attempt = match Attempt::plan(&request, Survey::new(self.views(state, reached)), id) {
             Ok(attempt) => Arc::new(attempt),
@@ -237,6 +241,7 @@ impl Failover {
         };
         self.audit(state, &driver, &choice);
         let event = match driver.mode {
+            _ if !choice.skipped.is_empty() => Event::UnfitSkipped,
             _ if driver.round == Round::RolledBack => Event::SwitchoverRolledBack,
             Mode::Recovery => Event::Recovered,
             _ if choice.lossless => Event::SwitchedOver,

@@ -181,6 +181,8 @@ events! {
     KeptUpToFork,
     /// F12: an RO does not follow an RW, because it has promised a later epoch during the handshake.
     PromisedDuringHandshake,
+    /// F15: a candidate accepts although a more up-to-date node has promised.
+    UnfitSkipped,
 }
 
 impl Event {

@@ -1,0 +1,151 @@
+//! When a node takes the leader key from a holder that cannot commit (F13, F14).
+//!
+//! The ROs decide, because only they know whether they could replace the RW. An RW without its ROs cannot tell
+//! a partition from their crash, and after a crash an election would only lengthen the outage.
+//!
+//! An evicted holder may be alive. So the ROs evict only where the commit mode waits for an RO: their quorum then has
+//! every acknowledged write, and their promises end the RW's quorum lease. A wrong suspicion costs only an election.
+
+use std::time::Duration;
+
+use headwater_protocol::status::LogPosition;
+use headwater_protocol::{Epoch, Lsn};
+use thiserror::Error;
+use uuid::Uuid;
+
+use crate::quorum::Quorum;
+use crate::{NodeRole, NodeView};
+
+/// The most terms that lengthen the wait for a holder that has not served yet.
+const TERMS_MAX: u64 = 16;
+/// How long a holder that takes part in a promotion has to release the key.
+const RELEASE_GRACE: Duration = Duration::from_secs(1);
+
+/// The result of a status request to the holder's address.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Probe<'a> {
+    /// The address refuses connections.
+    Refused,
+    /// The request failed in any other way.
+    Silent,
+    /// This node responded.
+    Responded(&'a NodeView),
+}
+
+/// Why the holder cannot commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum Fault {
+    /// Its address refuses connections, or something other than that RW responds there.
+    #[error("it is no longer running as the RW")]
+    Ended,
+    /// It has not responded for a TTL.
+    #[error("it is unreachable")]
+    Unreachable,
+    /// One of its flushes has taken a TTL.
+    #[error("its disk hangs")]
+    DiskHung,
+    /// The ROs have promised a later epoch to an attempt that never completed.
+    #[error("the ROs have promised a later epoch")]
+    Superseded,
+}
+
+/// One RO's observations of one holder.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Watchdog {
+    id: Uuid,
+    epoch: Epoch,
+    ttl: Duration,
+    /// The RO's received and committed positions at the last check.
+    progress: (Lsn, Option<LogPosition>),
+    /// Every probe since this time has found a fault.
+    failing_since: Option<Duration>,
+}
+
+impl Watchdog {
+    /// Watches the node `id`, which holds the key for `epoch`.
+    pub fn new(id: Uuid, epoch: Epoch, ttl: Duration) -> Watchdog {
+        Watchdog { id, epoch, ttl, progress: Default::default(), failing_since: None }
+    }
+
+    /// Whether the RO `own` must probe the holder: it has no epoch lease, or commits have stalled since the last
+    /// call. A healthy cluster sends no probes.
+    pub fn must_probe(&mut self, own: &NodeView) -> bool {
+        let progress = (own.received, own.committed());
+        let (received, committed) = std::mem::replace(&mut self.progress, progress);
+        // An RO that is catching up has no lease either.
+        if own.is_leased() || own.received != received {
+            self.failing_since = None;
+        }
+        !own.is_leased() || (own.committed() == committed && committed != own.end())
+    }
+
+    /// How much longer the holder may keep failing; `None` unless the last probe found a fault.
+    pub fn time_left(&self, own: &NodeView, now: Duration) -> Option<Duration> {
+        Some((self.failing_since? + self.patience(own)).saturating_sub(now))
+    }
+
+    /// Records a probe that was `sent` earlier and ended `now`. Returns the fault, once it justifies an eviction.
+    pub fn observe(&mut self, own: &NodeView, probe: Probe, sent: Duration, now: Duration) -> Option<Fault> {
+        let is_holder = |node: &NodeView| node.role == NodeRole::Rw && node.id == self.id;
+        let fault = match probe {
+            Probe::Responded(rw) if is_holder(rw) && rw.disk_wait >= self.ttl => {
+                return Some(Fault::DiskHung);
+            }
+            Probe::Responded(rw) if is_holder(rw) => (own.promised > rw.epoch).then_some(Fault::Superseded),
+            _ if own.is_leased() => None,
+            Probe::Refused | Probe::Responded(_) if self.has_served(own) => return Some(Fault::Ended),
+            // It is running its election.
+            Probe::Responded(_) => None,
+            Probe::Refused | Probe::Silent => Some(Fault::Unreachable),
+        };
+        self.failing_since = fault.and(self.failing_since.or(Some(sent)));
+        fault.filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
+    }
+
+    /// Whether `own` has followed the holder in its epoch.
+    fn has_served(&self, own: &NodeView) -> bool {
+        own.epoch == self.epoch && own.end().is_some_and(|end| (end.epoch, end.rw) == (self.epoch, self.id))
+    }
+
+    /// A new holder is silent while it starts its epoch, which takes long on a slow disk. Each election that has
+    /// produced no RW lengthens the wait, so that slow nodes do not evict each other forever.
+    fn patience(&self, own: &NodeView) -> Duration {
+        if self.has_served(own) {
+            return self.ttl;
+        }
+        let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(own.epoch.get() / Epoch::TERM);
+        self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32)
+    }
+}
+
+/// F13, F14. Whether the responding `nodes` may evict the holder of `epoch` for `fault`: the ROs that the fault
+/// affects are a promotion quorum, and the next RW could commit.
+pub fn may_evict(fault: Fault, epoch: Epoch, nodes: &[NodeView]) -> bool {
+    let quorum = Quorum::of(nodes.iter());
+    let is_affected = |ro: &&NodeView| match fault {
+        Fault::Ended => !ro.attached,
+        // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
+        _ if quorum.may_have_lost_records(ro) => false,
+        Fault::Unreachable => !ro.is_leased(),
+        Fault::DiskHung => !ro.has_bad_disk(),
+        Fault::Superseded => ro.promised > epoch,
+    };
+    let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
+    let reachable = quorum.members.nodes.len() - quorum.missing(nodes.iter()).len();
+    // An RW that has stepped down for a switchover passes the key on by itself.
+    let is_switchover = fault == Fault::Ended && nodes.iter().any(|node| node.promised > epoch);
+    quorum.fences()
+        && quorum.is_met_by(ros.filter(is_affected))
+        && reachable >= quorum.commit_size()
+        && !is_switchover
+}
+
+/// F14. Whether a promoted node that last `followed` an epoch, and has `waited` for the key, evicts the holder of the
+/// epoch `held`. The previous RW has missed the promotion, and would keep the key although the ROs may never follow
+/// it again. Any other holder may have been elected since.
+pub fn promoted_may_evict(followed: Epoch, held: Epoch, waited: Duration) -> bool {
+    held == followed && waited >= RELEASE_GRACE
+}

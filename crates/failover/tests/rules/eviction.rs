@@ -1,0 +1,118 @@
+//! Taking the leader key from a holder that has ended or cannot commit (F13, F14).
+
+use std::time::Duration;
+
+use headwater_failover::election::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
+use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::Lsn;
+
+use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, id, log, set_log};
+
+const TTL: Duration = Duration::from_secs(5);
+
+/// The ROs of a cluster, after they have lost their RW.
+fn detached(n: usize, k: usize) -> Vec<NodeView> {
+    cluster(n, k)[1..].iter().map(|ro| changed(ro, |ro| ro.attached = false)).collect()
+}
+
+/// Checks once a second for a minute. Returns the first fault, and its second.
+fn first_fault<'a>(
+    mut watchdog: Watchdog,
+    at: impl Fn(u64) -> (NodeView, Probe<'a>),
+) -> Option<(Fault, u64)> {
+    (0..60).find_map(|second| {
+        let ((own, probe), now) = (at(second), Duration::from_secs(second));
+        watchdog.must_probe(&own).then(|| Some((watchdog.observe(&own, probe, now, now)?, second)))?
+    })
+}
+
+fn watchdog() -> Watchdog {
+    Watchdog::new(id(0), FIRST, TTL)
+}
+
+#[test]
+fn f13_only_an_rw_that_has_ended_forfeits_its_ttl() {
+    let (rw, ro) = (&cluster(3, 1)[0], &detached(3, 1)[0]);
+    let (restarted, other) = (changed(rw, |rw| rw.role = NodeRole::Ro), changed(rw, |rw| rw.id = id(9)));
+    for (probe, expected) in [
+        (Probe::Refused, Some((Fault::Ended, 0))),
+        (Probe::Responded(&restarted), Some((Fault::Ended, 0))),
+        (Probe::Responded(&other), Some((Fault::Ended, 0))),
+        (Probe::Silent, Some((Fault::Unreachable, 5))),
+        (Probe::Responded(rw), None),
+    ] {
+        assert_eq!(first_fault(watchdog(), |_| (ro.clone(), probe)), expected, "{probe:?}");
+    }
+}
+
+#[test]
+fn f14_any_sign_of_life_restarts_the_ttl() {
+    let (healthy, ro) = (cluster(3, 1), &detached(3, 1)[0]);
+    let rarely = |second| second % 5 == 4;
+    let responds =
+        |second| (ro.clone(), if rarely(second) { Probe::Responded(&healthy[0]) } else { Probe::Silent });
+    let renews = |second| (if rarely(second) { healthy[1].clone() } else { ro.clone() }, Probe::Silent);
+    let ships = |second| (changed(ro, |ro| ro.received = Lsn::new(second / 5)), Probe::Silent);
+    assert_eq!(first_fault(watchdog(), responds), None);
+    assert_eq!(first_fault(watchdog(), renews), None);
+    assert_eq!(first_fault(watchdog(), ships), None);
+}
+
+#[test]
+fn f14_a_leased_ro_probes_only_while_commits_stall() {
+    let nodes = cluster(3, 1);
+    let hung = changed(&nodes[0], |rw| rw.disk_wait = TTL);
+    let slow = changed(&nodes[0], |rw| rw.disk_wait = TTL / 2);
+    let at = |committed, end| changed(&nodes[1], |ro| set_log(ro, committed, end));
+    assert_eq!(first_fault(watchdog(), |_| (at(100, 100), Probe::Responded(&hung))), None);
+    assert_eq!(first_fault(watchdog(), |second| (at(second, 200), Probe::Responded(&hung))), None);
+    assert_eq!(first_fault(watchdog(), |_| (at(100, 200), Probe::Responded(&slow))), None);
+    assert_eq!(
+        first_fault(watchdog(), |_| (at(100, 200), Probe::Responded(&hung))),
+        Some((Fault::DiskHung, 1))
+    );
+}
+
+#[test]
+fn f14_a_holder_that_has_not_served_gets_longer_after_each_election() {
+    let ros = detached(3, 1);
+    for (epoch, second) in [(NEXT_TERM, 15), (NEXT_TERM.next_term(), 25)] {
+        let watchdog = || Watchdog::new(id(2), epoch, TTL);
+        let fault = first_fault(watchdog(), |_| (ros[0].clone(), Probe::Refused));
+        assert_eq!(fault, Some((Fault::Unreachable, second)));
+        assert_eq!(first_fault(watchdog(), |_| (ros[0].clone(), Probe::Responded(&ros[1]))), None);
+    }
+}
+
+#[test]
+fn f14_eviction_needs_a_quorum_that_has_every_write_and_can_commit() {
+    for fault in [Fault::Ended, Fault::Unreachable] {
+        let ros = detached(3, 1);
+        assert!(may_evict(fault, FIRST, &ros));
+        assert!(!may_evict(fault, FIRST, &ros[..1]), "one RO is down");
+        assert!(!may_evict(fault, FIRST, &[ros[0].clone(), cluster(3, 1).remove(2)]), "one RO follows");
+        assert!(!may_evict(fault, FIRST, &detached(3, 0)), "`local`");
+        assert!(!may_evict(fault, FIRST, &detached(2, 1)), "the next RW could not commit");
+    }
+    let mut ros = detached(3, 1);
+    log(&mut ros[1]).catching_up = true;
+    assert!(!may_evict(Fault::Unreachable, FIRST, &ros), "a restarted RO");
+}
+
+#[test]
+fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
+    let (rw, mut ros) = (&cluster(3, 1)[0], detached(3, 1));
+    ros[0].promised = NEXT_TERM;
+    assert_eq!(
+        first_fault(watchdog(), |_| (ros[0].clone(), Probe::Responded(rw))),
+        Some((Fault::Superseded, 5))
+    );
+    assert!(!may_evict(Fault::Superseded, FIRST, &ros));
+    ros[1].promised = NEXT_TERM;
+    assert!(may_evict(Fault::Superseded, FIRST, &ros));
+    assert!(!may_evict(Fault::Ended, FIRST, &ros));
+
+    assert!(promoted_may_evict(FIRST, FIRST, TTL));
+    assert!(!promoted_may_evict(FIRST, FIRST, Duration::ZERO));
+    assert!(!promoted_may_evict(FIRST, NEXT_TERM, TTL));
+}

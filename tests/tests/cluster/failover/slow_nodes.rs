@@ -1,0 +1,69 @@
+//! Promotions that need an RO whose disk is slow or full.
+
+use std::time::Duration;
+
+use headwater_client::{Client, ClientError, ControlPlane, Options, PromotionError, run_promotion};
+use headwater_failover::NodeView;
+use headwater_failover::promotion::{Mode, Request};
+use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::{Epoch, Error};
+use headwater_tests::cluster::{Cluster, PATIENCE, connect};
+use tokio::time::sleep;
+
+use super::{append, start};
+
+/// Longer than the timeout of a request that does not wait for the disk.
+const SLOW_WRITE: Duration = Duration::from_secs(4);
+
+/// The cluster, in which one node persists its promise slowly or not at all. A request that times out is not executed.
+struct BadDisk {
+    client: Client,
+    address: String,
+    is_full: bool,
+}
+
+impl ControlPlane for BadDisk {
+    async fn survey(&self) -> Vec<NodeView> {
+        self.client.survey().await
+    }
+
+    async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
+        self.client.view(address, timeout).await
+    }
+
+    async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
+        if address == self.address && matches!(order, Order::Pledge(_)) {
+            if self.is_full {
+                return Err(Error::InvalidArgument("No space left on device".into()).into());
+            }
+            sleep(SLOW_WRITE.min(timeout)).await;
+            if timeout < SLOW_WRITE {
+                return Err(ClientError::Timeout {
+                    address: address.into(),
+                    after: timeout,
+                    in_flight_write: false,
+                });
+            }
+        }
+        self.client.command(address, order, timeout).await
+    }
+}
+
+async fn promote(cluster: &Cluster, target: &str, is_full: bool) -> Result<(), PromotionError> {
+    let nodes = cluster.ros.iter().map(|ro| ro.address().to_owned()).collect();
+    let client = connect(Options { nodes, deadline: PATIENCE, ..Options::default() }).await;
+    let plane = BadDisk { client, address: cluster.ros[1].address().into(), is_full };
+    run_promotion(&plane, &Request::new(Mode::Failover, Some(target.into()), Epoch::NONE)).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_waits_for_a_slow_promise_and_reports_a_refused_one() {
+    let mut cluster = start(&[("commit", "flushed 1")]).await;
+    cluster.rw.kill();
+    for target in ["ro0", "ro1"] {
+        let error = promote(&cluster, target, true).await.unwrap_err().to_string();
+        assert!(error.contains("ro1") && error.contains("No space left"), "{error}");
+    }
+    promote(&cluster, "ro0", false).await.unwrap();
+    append(&cluster.ros[0]).await;
+}
