@@ -2,7 +2,7 @@
 //! checkpoint. The nodes and etcd are local processes.
 //!
 //! ```sh
-//! scripts/measure-recovery [ROUNDS] [--baseline DIR] [--only restart]
+//! scripts/measure-recovery [ROUNDS] [--baseline DIR] [--only restart|failover]
 //! ```
 
 mod failover;
@@ -40,6 +40,8 @@ struct Args {
 enum Part {
     /// Memory and restarts, with one checkpoint and a log that replaces half of its entries
     Restart,
+    /// Failovers after a killed, a frozen and an isolated RW, without data
+    Failover,
 }
 
 async fn first_write(client: &Client) {
@@ -89,6 +91,9 @@ async fn main() {
         ro.attached().await;
         ros.push(ro);
     }
+    if only == Some(Part::Failover) {
+        return failover::measure([rw].into_iter().chain(ros).collect(), rounds.get()).await;
+    }
     let writer = client(&[&rw, &ros[0], &ros[1]], ReadFrom::Replicas);
     let empty = memory(&rw, &ros);
 
@@ -106,6 +111,6 @@ async fn main() {
 
     restart::measure(&mut rw, &mut ros, &writer, baseline, rounds.get()).await;
     if !only_restart {
-        failover::measure([rw].into_iter().chain(ros).collect(), &writer, rounds.get()).await;
+        failover::measure([rw].into_iter().chain(ros).collect(), rounds.get()).await;
     }
 }

@@ -1,5 +1,6 @@
 //! Automatic failover: executes the decisions of [`headwater_failover::election`] against etcd.
 
+mod holder;
 mod leader_key;
 mod membership;
 mod standby;
@@ -75,11 +76,12 @@ impl Coordination {
     }
 
     /// Waits until this node holds the leader key for `epoch`. Returns false if it is superseded or stopped.
-    pub(crate) async fn may_reign(&self, epoch: Epoch, stop: &Stop) -> bool {
+    /// `followed` is the last epoch of its log.
+    pub(crate) async fn may_reign(&self, followed: Epoch, epoch: Epoch, stop: &Stop) -> bool {
         let (started, mut reason) = (Instant::now(), LastReason::default());
         let held = self.key.held();
         while !stop.is_stopped() && held.as_ref().is_none_or(|lease| lease.holds()) {
-            match self.key.claim(epoch, None).await {
+            match self.claim(followed, epoch, started.elapsed()).await {
                 Ok(Claim::Granted) => return true,
                 Ok(Claim::Superseded) => {
                     info!(%epoch, "epoch superseded in etcd");

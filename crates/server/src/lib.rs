@@ -337,7 +337,7 @@ impl Node {
         let stop = &self.host.stop;
         self.host.runtime.block_on(async {
             tokio::select! {
-                granted = coordination.may_reign(next.max(epoch), stop) => granted,
+                granted = coordination.may_reign(identity.history.epoch(), next.max(epoch), stop) => granted,
                 () = stop.stopped() => false,
             }
         })

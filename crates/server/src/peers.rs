@@ -14,7 +14,9 @@ use headwater_security::Identity;
 use tracing::debug;
 
 /// How long a node may take to accept a connection, and then to send its status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same where nothing can proceed without that node.
+pub(crate) const SLOW_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster as this node reaches it.
 #[derive(Clone)]
@@ -25,12 +27,28 @@ pub(crate) struct Peers {
     address: String,
     /// Addresses to survey in addition to the members.
     seeds: Vec<String>,
+    /// An address that surveys leave out.
+    skipped: Option<String>,
+    status_timeout: Duration,
 }
 
 impl Peers {
     pub(crate) fn of(host: &Host) -> Peers {
         let (current, identity) = (host.current.clone(), host.identity.clone());
-        Peers { current, identity, address: host.address.clone(), seeds: Vec::new() }
+        let (address, seeds) = (host.address.clone(), Vec::new());
+        Peers { current, identity, address, seeds, skipped: None, status_timeout: STATUS_TIMEOUT }
+    }
+
+    pub(crate) fn with_seeds(self, seeds: Vec<String>) -> Peers {
+        Peers { seeds, ..self }
+    }
+
+    pub(crate) fn with_timeout(self, status_timeout: Duration) -> Peers {
+        Peers { status_timeout, ..self }
+    }
+
+    pub(crate) fn without(self, skipped: Option<String>) -> Peers {
+        Peers { skipped, ..self }
     }
 
     /// This node; `None` between two roles.
@@ -40,20 +58,16 @@ impl Peers {
 
     /// The nodes at `addresses` that respond.
     pub(crate) async fn ask(&self, addresses: &[String]) -> Vec<NodeView> {
-        let responses = join_all(addresses.iter().map(|address| self.view(address, STATUS_TIMEOUT))).await;
+        let responses =
+            join_all(addresses.iter().map(|address| self.view(address, self.status_timeout))).await;
         let log = |error: &ClientError| debug!(%error, "a peer did not send its status");
         responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
     }
 
-    /// Makes one attempt to promote this node to an epoch later than `after`.
-    pub(crate) async fn promote_self(
-        &self,
-        mode: Mode,
-        after: Epoch,
-        seeds: Vec<String>,
-    ) -> Result<(), PromotionError> {
-        let request = Request::new(mode, Some(self.address.clone()), after);
-        run_promotion(&Peers { seeds, ..self.clone() }, &request).await.map(drop)
+    /// Makes one attempt to take the RW role back (F7).
+    pub(crate) async fn recover_role(&self) -> Result<(), PromotionError> {
+        let request = Request::new(Mode::Recovery, Some(self.address.clone()), Epoch::NONE);
+        run_promotion(self, &request).await.map(drop)
     }
 }
 
@@ -61,6 +75,7 @@ impl ControlPlane for Peers {
     async fn survey(&self) -> Vec<NodeView> {
         let mut nodes = Vec::from_iter(self.own().await);
         let mut asked = BTreeSet::from([self.address.clone()]);
+        asked.extend(self.skipped.clone());
         while let Some(cluster) = nodes.first().map(|own| own.cluster_id) {
             let mut unasked = self.seeds.clone();
             unasked.extend(

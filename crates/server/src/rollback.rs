@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use headwater_failover::promotion::{Mode, awaits_successor};
+use headwater_failover::promotion::awaits_successor;
 use headwater_node::Stop;
 use headwater_protocol::Epoch;
 use tracing::warn;
 
-use crate::peers::Peers;
+use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
 
 /// How long the command has to appoint a candidate, and the pause between attempts.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Runs beside the RO role, until that ends or this node is no longer the last RW that it knows.
 pub(crate) async fn recover_switchover(peers: Peers, mut promised: Epoch, role: Stop) {
+    let peers = peers.with_timeout(SLOW_STATUS_TIMEOUT);
     let recover = async {
         loop {
             tokio::time::sleep(GRACE).await;
@@ -25,7 +26,7 @@ pub(crate) async fn recover_switchover(peers: Peers, mut promised: Epoch, role: 
             let is_stale = std::mem::replace(&mut promised, own.promised) == own.promised;
             if is_stale
                 && awaits_successor(&own)
-                && let Err(error) = peers.promote_self(Mode::Recovery, Epoch::NONE, Vec::new()).await
+                && let Err(error) = peers.recover_role().await
             {
                 warn!(%error, "cannot resume as the RW after an unfinished switchover; retrying");
             }

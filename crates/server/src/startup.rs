@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use crate::RunError;
-use crate::peers::Peers;
+use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
 
 /// The pause between two rounds of status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,7 +23,7 @@ const RW_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// F1. Whether a node with an empty data directory creates the cluster. False if the process stops first.
 pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> bool {
-    let peers = Peers::of(host);
+    let peers = Peers::of(host).with_timeout(SLOW_STATUS_TIMEOUT);
     let decide = async {
         let (began, mut reported) = (Instant::now(), None);
         loop {

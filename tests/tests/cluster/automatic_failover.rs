@@ -1,6 +1,7 @@
 //! Automatic failover through etcd. These tests need `etcd` in PATH: `scripts/install-deps --etcd`.
 
 mod archives;
+mod availability;
 mod etcd_operations;
 mod etcd_outages;
 

@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use headwater_client::PromotionError;
-use headwater_coordination::{Announcement, Holder, Member, NotAcquired};
-use headwater_failover::election::{self, Action, Elector, Ineligible, Position, RANK_DELAY};
-use headwater_failover::promotion::Mode;
+use headwater_client::{ControlPlane, PromotionError, run_promotion};
+use headwater_coordination::{Announcement, Holder, Holding, Member, NotAcquired};
+use headwater_failover::election::{self, Action, Elector, Fault, Ineligible, Position, RANK_DELAY};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Order;
@@ -14,12 +13,14 @@ use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use super::holder::{Monitor, log_eviction};
 use super::{Coordination, LastReason, RETRY};
+use crate::peers::{SLOW_STATUS_TIMEOUT, STATUS_TIMEOUT};
 
 /// The timeout of requests to this node itself.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The poll interval while this node follows the key's holder.
-const IDLE_POLL: Duration = Duration::from_secs(1);
+/// How often this node checks its own status while it follows the key's holder. It bounds the time to notice a crash.
+const IDLE_POLL: Duration = Duration::from_millis(500);
 
 /// Why a step must be retried.
 #[derive(Debug, Error)]
@@ -28,6 +29,8 @@ enum Blocked {
     Ineligible(Ineligible),
     #[error(transparent)]
     Key(#[from] NotAcquired),
+    #[error("the RW seems to have failed ({0}), but no promotion quorum can safely replace it")]
+    Irreplaceable(Fault),
     #[error("promotion failed: {0}")]
     Promotion(#[from] PromotionError),
     #[error("cannot follow the leader key's holder: {0}")]
@@ -42,6 +45,10 @@ pub(super) struct Standby<'a> {
     announcement: Option<(uuid::Uuid, Announcement)>,
     /// The holder that this node was last directed to.
     followed: Option<Holder>,
+    /// The watch on the current holder. It outlasts the key until the next survey.
+    monitor: Option<Monitor>,
+    /// Whether the next survey waits for slow nodes. After a survey without a quorum, every other one does.
+    is_patient: bool,
     reason: LastReason,
 }
 
@@ -53,6 +60,8 @@ impl Standby<'_> {
             started: Instant::now(),
             announcement: None,
             followed: None,
+            monitor: None,
+            is_patient: false,
             reason: LastReason::default(),
         }
     }
@@ -62,30 +71,75 @@ impl Standby<'_> {
         let mut latest = holders.next().await;
         while let Some(holder) = &latest {
             self.followed.take_if(|followed| Some(&*followed) != holder.as_ref());
-            if let Err(why) = self.step(holder.as_ref()).await
-                && self.reason.changes_to(&why)
-            {
-                info!(%why, "automatic failover is waiting");
+            let decision = self.decide(holder.as_ref()).await;
+            if let Some((view, action)) = &decision {
+                let result = self.step(view, *action, holder.as_ref()).await;
+                self.report(result);
             }
-            let poll = if self.followed.is_some() { IDLE_POLL } else { RETRY };
-            if let Ok(changed) = timeout(poll, holders.next()).await {
-                latest = changed;
+            let view = decision.as_ref().map(|(view, _)| view);
+            tokio::select! {
+                biased;
+                changed = holders.next() => latest = changed,
+                fault = self.watch(view, holder.as_ref()) => if let Some(failed) = holder.as_ref().zip(fault) {
+                    let result = self.campaign(Some(failed)).await;
+                    self.report(result);
+                    if let Ok(changed) = timeout(RETRY, holders.next()).await {
+                        latest = changed;
+                    }
+                }
             }
         }
     }
 
-    async fn step(&mut self, holder: Option<&Holder>) -> Result<(), Blocked> {
-        let Some((view, action)) = self.decide(holder).await else { return Ok(()) };
-        self.announce(&view, action == Action::Campaign);
+    fn report(&mut self, result: Result<(), Blocked>) {
+        if let Err(why) = result
+            && self.reason.changes_to(&why)
+        {
+            info!(%why, "automatic failover is waiting");
+        }
+    }
+
+    /// Returns the holder's fault if this node may campaign against it. Otherwise waits for one poll interval.
+    async fn watch(&mut self, own: Option<&NodeView>, holder: Option<&Holder>) -> Option<Fault> {
+        let mut poll = RETRY;
+        if let (Some(own), Some(holder)) = (own.filter(|own| own.role == NodeRole::Ro), holder) {
+            self.monitor.take_if(|monitor| monitor.holder != *holder);
+            let monitor =
+                self.monitor.get_or_insert_with(|| Monitor::new(holder.clone(), self.node.coordinator.ttl()));
+            let fault = monitor.check(&self.node.peers, own).await;
+            if fault.is_some() && self.elector.may_challenge(own, self.started.elapsed()) {
+                return fault;
+            }
+            if self.followed.is_some() && !monitor.is_suspicious(own) {
+                poll = IDLE_POLL;
+                if own.attached {
+                    (self.reason, self.is_patient) = (LastReason::default(), false);
+                }
+            }
+        }
+        sleep(poll).await;
+        None
+    }
+
+    async fn step(
+        &mut self,
+        view: &NodeView,
+        action: Action,
+        holder: Option<&Holder>,
+    ) -> Result<(), Blocked> {
+        self.announce(view, action == Action::Campaign);
         match (action, holder) {
             (Action::Follow, Some(holder)) if self.followed.is_none() => {
                 self.node.current.order(&Order::Follow { rw: holder.address.clone() }, LOCAL_TIMEOUT).await?;
                 self.followed = Some(holder.clone());
             }
-            (Action::Follow, _) if view.attached => self.reason = LastReason::default(),
             // A superseded candidate is refused again when it is about to serve.
             (Action::Claim(epoch), _) => _ = self.node.key.claim(epoch, None).await?,
-            (Action::Campaign, _) => self.campaign(&view).await?,
+            (Action::Campaign, _) => {
+                // Meanwhile the other ROs publish their positions, and a switchover collects its promises.
+                sleep(RANK_DELAY).await;
+                self.campaign(None).await?;
+            }
             (Action::Abstain(why), _) => return Err(Blocked::Ineligible(why)),
             _ => {}
         }
@@ -100,9 +154,8 @@ impl Standby<'_> {
         if view.role == NodeRole::Ro && self.node.key.held().is_some() {
             self.node.key.release().await;
         }
-        let leased = report.upstream.as_ref().is_some_and(|rw| rw.connected && rw.lease_ms > 0);
         let holder = holder.map(|holder| holder.address.as_str());
-        let action = self.elector.decide(&view, leased, holder, self.started.elapsed());
+        let action = self.elector.decide(&view, view.is_leased(), holder, self.started.elapsed());
         Some((view, action))
     }
 
@@ -124,23 +177,85 @@ impl Standby<'_> {
         }
     }
 
-    async fn campaign(&mut self, view: &NodeView) -> Result<(), Blocked> {
-        // Meanwhile the other ROs publish their positions, and a switchover collects its promises.
-        sleep(RANK_DELAY).await;
+    /// Takes the key, which is vacant or has a `failed` holder, and attempts one promotion.
+    async fn campaign(&mut self, failed: Option<(&Holder, Fault)>) -> Result<(), Blocked> {
         let members = self.node.coordinator.members().await.map_err(NotAcquired::Etcd)?;
         let published = Vec::from_iter(members.iter().map(|m| Position::new(m.node, m.epoch, m.received)));
         if !self.elector.may_attempt(&published, self.started.elapsed()) {
             return Ok(());
         }
-        sleep(RANK_DELAY * election::rank(view, &published)).await;
-        let Some((view, Action::Campaign)) = self.decide(None).await else { return Ok(()) };
-        let lease = match self.node.key.acquire(view.epoch.next(), None).await {
-            Err(NotAcquired::Held(_)) => return Ok(()),
-            lease => lease?,
-        };
-        let after = lease.predecessor().map_or(Epoch::NONE, |last| last.epoch);
         let seeds = members.into_iter().map(|member| member.address).collect();
-        let promoted = self.node.peers.promote_self(Mode::Election, after, seeds).await;
-        Ok(promoted.inspect_err(|_| self.elector.failed(published, self.started.elapsed()))?)
+        let limit = if self.is_patient { SLOW_STATUS_TIMEOUT } else { STATUS_TIMEOUT };
+        let peers = self.node.peers.clone().with_seeds(seeds).with_timeout(limit);
+        // This survey only saves futile attempts, so it need not wait for a holder that was just found silent.
+        // The promotion takes its own, of every node.
+        let silent = self.monitor.as_ref().filter(|monitor| monitor.is_silent);
+        let nodes =
+            peers.clone().without(silent.map(|monitor| monitor.holder.address.clone())).survey().await;
+        let Some(own) = nodes.first() else { return Ok(()) };
+        self.is_patient = !self.is_patient;
+        match failed {
+            Some((holder, fault)) if !election::may_evict(fault, holder.epoch, &nodes) => {
+                return Err(Blocked::Irreplaceable(fault));
+            }
+            Some(_) => {}
+            None => {
+                self.monitor = None;
+                if nodes.iter().any(NodeView::is_leased) {
+                    return Err(Blocked::Ineligible(Ineligible::UnmanagedRw));
+                }
+            }
+        }
+        let nomination = self.elector.nominate(own, &nodes, &published).map_err(PromotionError::from)?;
+        self.is_patient = false;
+
+        sleep(RANK_DELAY * nomination.rank).await;
+        let Some(after) = self.take_key(failed).await? else { return Ok(()) };
+        let mut request = nomination.request;
+        request.after = after;
+        self.elector.attempts(&request);
+        let promoted = run_promotion(&peers, &request).await;
+        if request.on_behalf {
+            self.node.key.release().await;
+        }
+        promoted.inspect_err(|_| self.elector.failed(published, self.started.elapsed()))?;
+        Ok(())
+    }
+
+    /// Returns the highest epoch that etcd has recorded, or `None` if this node no longer needs the key or lost the race.
+    async fn take_key(&mut self, failed: Option<(&Holder, Fault)>) -> Result<Option<Epoch>, Blocked> {
+        let Some((view, action)) = self.decide(failed.map(|(holder, _)| holder)).await else {
+            return Ok(None);
+        };
+        let evicted = match failed {
+            None if action == Action::Campaign => None,
+            Some((holder, fault)) if self.elector.may_challenge(&view, self.started.elapsed()) => {
+                let Some(holding) = self.confirm(&view, holder, fault).await? else { return Ok(None) };
+                log_eviction(holder, fault);
+                Some(holding)
+            }
+            _ => return Ok(None),
+        };
+        match self.node.key.acquire(view.epoch.next(), evicted).await {
+            Err(NotAcquired::Held(_)) => Ok(None),
+            lease => Ok(Some(lease?.predecessor().map_or(Epoch::NONE, |last| last.epoch))),
+        }
+    }
+
+    /// The key to evict `holder` from, unless it has changed hands.
+    async fn confirm(
+        &mut self,
+        own: &NodeView,
+        holder: &Holder,
+        fault: Fault,
+    ) -> Result<Option<Holding>, NotAcquired> {
+        let holding = self.node.holding_of(holder).await?;
+        if fault != Fault::Ended {
+            return Ok(holding);
+        }
+        // An ended RW is not waited for. Only a probe after the read shows that this very holder has ended.
+        let Some(monitor) = &mut self.monitor else { return Ok(None) };
+        let has_ended = monitor.check(&self.node.peers, own).await == Some(Fault::Ended);
+        Ok(holding.filter(|_| has_ended).map(Holding::ended))
     }
 }

@@ -1,0 +1,97 @@
+//! Probes the holder of the leader key, to find one that cannot commit (F13, F14).
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use headwater_client::{ClientError, ControlPlane};
+use headwater_coordination::{Error, Holder, Holding, NotAcquired};
+use headwater_failover::NodeView;
+use headwater_failover::election::{self, Fault, Probe, Watchdog};
+use headwater_protocol::Epoch;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::Coordination;
+use super::leader_key::Claim;
+use crate::peers::{Peers, STATUS_TIMEOUT};
+
+/// The shortest timeout of a probe. The last one before an eviction gets only the time that is left.
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// An RO's watch on one holder.
+pub(super) struct Monitor {
+    pub(super) holder: Holder,
+    watchdog: Watchdog,
+    /// The last probe got neither a response nor a refusal.
+    pub(super) is_silent: bool,
+    started: Instant,
+}
+
+impl Monitor {
+    pub(super) fn new(holder: Holder, ttl: Duration) -> Monitor {
+        let watchdog = Watchdog::new(holder.node, holder.epoch, ttl);
+        Monitor { holder, watchdog, is_silent: false, started: Instant::now() }
+    }
+
+    /// Whether the last probe found a fault that has yet to last long enough.
+    pub(super) fn is_suspicious(&self, own: &NodeView) -> bool {
+        self.watchdog.time_left(own, self.started.elapsed()).is_some()
+    }
+
+    /// Probes the holder if the RO `own` has a reason to. Returns a fault that justifies an eviction.
+    pub(super) async fn check(&mut self, peers: &Peers, own: &NodeView) -> Option<Fault> {
+        if !self.watchdog.must_probe(own) {
+            self.is_silent = false;
+            return None;
+        }
+        let (address, sent) = (&self.holder.address, self.started.elapsed());
+        let left = self.watchdog.time_left(own, sent).filter(|left| !left.is_zero());
+        let limit = left.map_or(STATUS_TIMEOUT, |left| left.clamp(PROBE_TIMEOUT_MIN, STATUS_TIMEOUT));
+        let response = peers.view(address, limit).await;
+        let failed_early = self.started.elapsed() - sent < limit;
+        let probe = match &response {
+            Ok(node) => Probe::Responded(node),
+            Err(ClientError::Unreachable { .. }) if failed_early && refuses(address).await => Probe::Refused,
+            Err(_) => Probe::Silent,
+        };
+        self.is_silent = matches!(probe, Probe::Silent);
+        self.watchdog.observe(own, probe, sent, self.started.elapsed())
+    }
+}
+
+pub(super) fn log_eviction(holder: &Holder, fault: Fault) {
+    warn!(rw = holder.name, epoch = %holder.epoch, why = %fault, "evicting the holder of the leader key");
+}
+
+/// F4. A node keeps its port open between roles, so a refusal shows that its process has ended.
+async fn refuses(address: &str) -> bool {
+    let connected = timeout(STATUS_TIMEOUT, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+}
+
+impl Coordination {
+    /// Takes the key to serve `epoch`, if necessary from the RW of the `followed` epoch.
+    pub(super) async fn claim(
+        &self,
+        followed: Epoch,
+        epoch: Epoch,
+        waited: Duration,
+    ) -> Result<Claim, NotAcquired> {
+        match self.key.claim(epoch, None).await {
+            Err(NotAcquired::Held(holder))
+                if election::promoted_may_evict(followed, holder.epoch, waited) =>
+            {
+                let holding = self.holding_of(&holder).await?;
+                log_eviction(&holder, Fault::Superseded);
+                self.key.claim(epoch, holding).await
+            }
+            result => result,
+        }
+    }
+
+    /// The key, in order to evict `holder` from it; `None` if the key has changed.
+    pub(super) async fn holding_of(&self, holder: &Holder) -> Result<Option<Holding>, Error> {
+        Ok(self.coordinator.holding().await?.filter(|holding| holding.holder() == holder))
+    }
+}

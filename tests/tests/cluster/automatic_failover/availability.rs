@@ -1,0 +1,150 @@
+//! Writes resume without an operator if a promotion quorum can reach each other and etcd (F13 to F15).
+
+use std::time::Duration;
+
+use headwater_client::{Options, Promotion};
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
+use headwater_tests::etcd::Etcd;
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::proxy::{Mode, Proxy};
+
+use super::{SHORT_TTL, add_ro, append, cluster, settled};
+
+const FIRST: Epoch = Epoch::new(1);
+/// Longer than a test waits, so only an eviction can free the key.
+const ENDLESS_TTL: &str = "300s";
+
+fn flags<'a>(etcd: &'a str, ttl: &'a str) -> [(&'static str, &'a str); 3] {
+    [("etcd", etcd), ("etcd-ttl", ttl), ("commit", "flushed 1")]
+}
+
+/// Waits until every node knows that all three count, and writes the entry "before".
+async fn prepare(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        node.until("all members count", |status| {
+            status.members.nodes.iter().filter(|m| m.counts).count() == 3
+        })
+        .await;
+    }
+    append(&cluster.client().await, "before").await;
+}
+
+/// A cluster whose ROs reach the RW through the proxy, and etcd directly. The RW reaches etcd at `rw_etcd`.
+async fn behind_proxy(etcd: &Etcd, rw_etcd: &str, ttl: &str) -> (Cluster, Proxy) {
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&flags(rw_etcd, ttl)).await;
+    for name in ["ro0", "ro1"] {
+        let mut ro = cluster.ro(name, proxy.address(), "tcp");
+        for (flag, value) in flags(etcd.endpoint(), ttl) {
+            ro.set(flag, value);
+        }
+        ro.start().await;
+        cluster.ros.push(ro);
+    }
+    prepare(&cluster).await;
+    (cluster, proxy)
+}
+
+/// Waits until one of the ROs is the RW, has the entry "before", and acknowledges another.
+async fn an_ro_takes_over(cluster: &Cluster) {
+    let (name, _) = settled(&Vec::from_iter(&cluster.ros), FIRST).await;
+    let client = cluster.ros.iter().find(|ro| ro.name() == name).unwrap().client(PATIENCE).await;
+    let head = client.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "before");
+    append(&client, "after").await;
+}
+
+/// Starts a write that does not commit.
+async fn write_in_vain(rw: &Node) {
+    let client = rw.client(Duration::from_millis(500)).await;
+    client.append(&ShardName::new("other").unwrap(), "unacknowledged".into()).await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f13_a_killed_rw_is_replaced_before_its_lease_expires() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, ENDLESS_TTL, "flushed 1").await;
+    prepare(&cluster).await;
+    cluster.rw.kill();
+    an_ro_takes_over(&cluster).await;
+}
+
+/// The partition is one-way: the previous RW reaches the ROs, and has the longest log.
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_that_the_ros_cannot_reach_loses_the_key() {
+    let etcd = Etcd::start().await;
+    let (cluster, proxy) = behind_proxy(&etcd, etcd.endpoint(), SHORT_TTL).await;
+    proxy.set(Mode::Held);
+    write_in_vain(&cluster.rw).await;
+    an_ro_takes_over(&cluster).await;
+    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_a_promotion_during_a_partition_takes_the_key() {
+    let etcd = Etcd::start().await;
+    let (cluster, proxy) = behind_proxy(&etcd, etcd.endpoint(), ENDLESS_TTL).await;
+    proxy.set(Mode::Cut);
+    let nodes = cluster.ros.iter().map(|ro| ro.address().to_owned()).collect();
+    let operator = connect(Options { nodes, deadline: PATIENCE, ..Options::default() }).await;
+    operator.promote(&Promotion::default()).await.unwrap();
+    an_ro_takes_over(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_whose_disk_hangs_loses_the_key() {
+    let etcd = Etcd::start().await;
+    let (dir, flags) = (tempfile::tempdir().unwrap(), flags(etcd.endpoint(), SHORT_TTL));
+    let mut rw = Node::rw(dir.path(), "rw");
+    let host = FaultyHost::of(&mut rw, dir.path());
+    for (flag, value) in flags {
+        rw.set(flag, value);
+    }
+    rw.start().await;
+    let mut cluster = Cluster { rw, ros: Vec::new(), dir };
+    for transport in ["shm", "tcp"] {
+        add_ro(&mut cluster, transport, &flags).await;
+    }
+    prepare(&cluster).await;
+    host.set_disk_hangs(true);
+    write_in_vain(&cluster.rw).await;
+    an_ro_takes_over(&cluster).await;
+    host.set_disk_hangs(false);
+    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_keeps_the_key_while_no_quorum_could_replace_it() {
+    let etcd = Etcd::start().await;
+    let (mut cluster, proxy) = behind_proxy(&etcd, etcd.endpoint(), SHORT_TTL).await;
+    cluster.ros[1].kill();
+    proxy.set(Mode::Cut);
+    cluster.ros[0].logged("no promotion quorum can safely replace it").await;
+    proxy.set(Mode::Open);
+    cluster.ros[0].attached().await;
+    cluster.ros[1].start().await;
+    append(&cluster.client().await, "after").await;
+    assert_eq!(cluster.settled(FIRST).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f15_an_election_skips_a_better_node_that_cannot_reach_etcd() {
+    let etcd = Etcd::start().await;
+    let to_etcd = Proxy::start(etcd.endpoint()).await;
+    let (cluster, proxy) = behind_proxy(&etcd, to_etcd.address(), SHORT_TTL).await;
+    proxy.set(Mode::Cut);
+    to_etcd.set(Mode::Cut);
+    write_in_vain(&cluster.rw).await;
+    // The election must find the previous RW, with its longer log.
+    cluster.ros.iter().for_each(Node::pause);
+    let is_ro = async || {
+        let status = cluster.rw.open(PATIENCE).await.ok()?.status(PATIENCE).await.ok()?;
+        (status.role == Role::Ro).then_some(())
+    };
+    eventually("the RW steps down", is_ro).await;
+    proxy.set(Mode::Open);
+    cluster.ros.iter().for_each(Node::resume);
+    an_ro_takes_over(&cluster).await;
+    assert!(cluster.ros.iter().any(|ro| ro.log().contains("skipped a more up-to-date node")));
+}
