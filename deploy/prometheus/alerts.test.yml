@@ -154,6 +154,12 @@ tests:
       - { series: 'headwater_problem{instance="brief", problem="reload-failing"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="certificate-invalid"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="certificate-invalid"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="reserve-missing"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="reserve-missing"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="disk-slow"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="disk-slow"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="certificate-expiring"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="certificate-expiring"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="member-missing"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="member-missing"}', values: 0x14 1 }
     promql_expr_test:
@@ -168,6 +174,9 @@ tests:
           - { labels: '{alertname="HeadwaterEtcdUnavailable", instance="lasting", problem="etcd-unavailable"}', value: 1 }
           - { labels: '{alertname="HeadwaterReloadFailing", instance="lasting", problem="reload-failing"}', value: 1 }
           - { labels: '{alertname="HeadwaterCertificateInvalid", instance="lasting", problem="certificate-invalid"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReserveMissing", instance="lasting", problem="reserve-missing"}', value: 1 }
+          - { labels: '{alertname="HeadwaterDiskSlow", instance="lasting", problem="disk-slow"}', value: 1 }
+          - { labels: '{alertname="HeadwaterCertificateExpiring", instance="lasting", problem="certificate-expiring"}', value: 1 }
           - { labels: '{alertname="HeadwaterMemberMissing", instance="lasting", problem="member-missing"}', value: 1 }
 
   - name: two RWs, a stuck start, an expired quorum lease, and ROs that never caught up or do not count

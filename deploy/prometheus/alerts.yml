@@ -273,6 +273,36 @@ groups:
           description: Check the log collector, or the disk of the log file.
           runbook: docs/monitoring.md#log-output
 
+      - alert: HeadwaterReserveMissing
+        expr: headwater_problem{problem="reserve-missing"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: reserve-missing
+          summary: '{{ $labels.instance }}: No disk space is reserved for a failover'
+          description: Free disk space; until then, this node may be unable to take part in a failover.
+          runbook: docs/runbooks.md#repair-a-disk
+
+      - alert: HeadwaterDiskSlow
+        expr: headwater_problem{problem="disk-slow"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: disk-slow
+          summary: '{{ $labels.instance }}: The disk is slow'
+          description: Check the device and its other load; commits and failovers that need this node wait for it.
+          runbook: docs/runbooks.md#repair-a-disk
+
+      - alert: HeadwaterCertificateExpiring
+        expr: headwater_problem{problem="certificate-expiring"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: certificate-expiring
+          summary: '{{ $labels.instance }}: A TLS certificate needs renewal'
+          description: Replace the named file; with an expired certificate, new connections and failovers fail.
+          runbook: docs/runbooks.md#repair-etcd-or-security-files
+
       - alert: HeadwaterReadLeaseUnstable
         expr: increase(headwater_read_lease_suspensions_total[15m]) > 5 or increase(headwater_read_lease_expirations_total[15m]) > 5
         labels: { severity: ticket }

@@ -1,9 +1,11 @@
 //! Collects the part of a node's health that does not depend on its role.
 
-use std::time::Instant;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
 
 use headwater_protocol::status::HealthStatus;
-use headwater_security::{Guard, Identity, SecurityError};
+use headwater_security::{CertificateExpiry, Guard, Identity, SecurityError};
 
 use crate::counters::TOO_MANY_CONNECTIONS;
 use crate::current::EtcdProbe;
@@ -11,11 +13,34 @@ use crate::logging::stderr::last_drop;
 use crate::memory::Resident;
 use crate::{Counters, Host};
 
+/// The certificate files whose expiry a node reports.
+#[derive(Clone, Default)]
+pub(crate) struct Certificates(Vec<Arc<CertificateExpiry>>);
+
+impl Certificates {
+    fn add(&mut self, chain: Option<&Path>, authorities: Option<&Path>) {
+        self.0.extend(chain.map(CertificateExpiry::of_chain).map(Arc::new));
+        self.0.extend(authorities.map(CertificateExpiry::of_authorities).map(Arc::new));
+    }
+
+    fn warnings(&self) -> Vec<SecurityError> {
+        self.0.iter().filter_map(|file| file.warning(SystemTime::now())).collect()
+    }
+}
+
+impl Host {
+    /// Makes the roles that start later report the expiry of these PEM files, beside `tls_cert` and `tls_ca`.
+    pub fn watch_certificates(&mut self, chain: Option<&Path>, authorities: Option<&Path>) {
+        self.certificates.add(chain, authorities);
+    }
+}
+
 /// Observes the process on demand; it runs no background task.
 pub struct HealthProbe {
     guard: Guard,
     /// The advertised address and the trusted authorities, if nodes verify each other's certificates.
     peer_tls: Option<(String, Identity)>,
+    certificates: Certificates,
     etcd: Option<EtcdProbe>,
     has_archive: bool,
 }
@@ -24,9 +49,12 @@ impl HealthProbe {
     /// A probe for the process that `host` describes.
     pub fn of(host: &Host) -> HealthProbe {
         let peer_tls = host.common.tls_ca.as_ref().map(|_| (host.address.clone(), host.identity.clone()));
+        let (common, mut certificates) = (&host.common, host.certificates.clone());
+        certificates.add(common.tls_cert.as_ref().map(Path::new), common.tls_ca.as_ref().map(Path::new));
         HealthProbe {
             guard: host.guard.clone(),
             peer_tls,
+            certificates,
             etcd: host.current.etcd_probe(),
             has_archive: host.common.archive().is_some(),
         }
@@ -44,6 +72,7 @@ impl HealthProbe {
         if let Some((address, identity)) = &self.peer_tls {
             health.certificate_errors = texts(self.guard.certificate_errors(address, identity));
         }
+        health.expiring_certificates = texts(self.certificates.warnings());
         health.overloaded_ms_ago = counters.last_error("overloaded").map(ms_ago);
         health.connection_rejected_ms_ago = counters.last_error(TOO_MANY_CONNECTIONS).map(ms_ago);
         health.log_dropped_ms_ago = last_drop().map(ms_ago);

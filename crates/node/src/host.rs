@@ -57,6 +57,7 @@ pub struct Host {
     pub stop: Stop,
     /// The uptime.
     pub timer: Timer,
+    pub(crate) certificates: crate::health::Certificates,
     memory: Memory,
     rdma_tos: Option<u8>,
     listen: SocketAddr,
@@ -113,6 +114,7 @@ impl Host {
                 identity,
                 stop,
                 timer,
+                certificates: Default::default(),
                 memory: Memory::default(),
                 rdma_tos: None,
                 listen,

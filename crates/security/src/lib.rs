@@ -24,6 +24,8 @@ mod tls_error;
 mod watched;
 mod wire;
 #[cfg(feature = "server")]
+mod expiry;
+#[cfg(feature = "server")]
 mod guard;
 #[cfg(feature = "server")]
 mod permission;
@@ -32,6 +34,8 @@ mod tls;
 #[cfg(feature = "server")]
 mod users;
 
+#[cfg(feature = "server")]
+pub use expiry::CertificateExpiry;
 pub use file::SecurityError;
 pub use greeting::{GreetingError, greet, greet_blocking, negotiate};
 #[cfg(feature = "server")]

@@ -113,6 +113,8 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let (mut host, server, doors) = Host::start(config.common.clone())?;
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
+    let etcd = config.etcd_security();
+    host.watch_certificates(etcd.cert.as_deref(), etcd.ca.as_deref());
     let doors = Open::start(doors, &host, config.rw.entry_bytes_max());
     let dir = match config.common.data_dir() {
         Some(path) => {

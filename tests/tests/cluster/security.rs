@@ -1,5 +1,6 @@
 //! Authentication, authorization and TLS.
 
+mod expiry;
 mod listing;
 mod page;
 mod rotation;

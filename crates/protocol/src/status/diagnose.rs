@@ -112,6 +112,9 @@ impl Findings<'_> {
             }
             _ => {}
         }
+        if let Some(ms) = report.health.as_ref().and_then(|health| health.disk_slow_ms) {
+            self.add(DiskSlow, format!("consecutive WAL flushes were slow; the latest took {ms} ms"));
+        }
         if report.fsync_off {
             self.add(FsyncOff, "a host crash loses acknowledged writes");
         }
@@ -200,6 +203,8 @@ impl Findings<'_> {
             (EtcdUnavailable, health.etcd_error.as_slice()),
             (ReloadFailing, health.reload_errors.as_slice()),
             (CertificateInvalid, health.certificate_errors.as_slice()),
+            (ReserveMissing, health.reserve_error.as_slice()),
+            (CertificateExpiring, health.expiring_certificates.as_slice()),
         ] {
             errors.iter().for_each(|error| self.add(kind, error));
         }

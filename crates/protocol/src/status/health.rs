@@ -13,6 +13,10 @@ pub struct HealthStatus {
     pub staleness_ms: Option<u64>,
     /// How long the WAL write or flush in progress has taken; 0 if there is none.
     pub disk_wait_ms: u64,
+    /// How long the latest WAL write and flush took, if several in a row were slow recently.
+    pub disk_slow_ms: Option<u64>,
+    /// Why the disk space for a failover is not reserved.
+    pub reserve_error: Option<String>,
     /// On the RW: too few ROs have confirmed it within one lease.
     pub quorum_lease_expired: bool,
     /// Whether the setting `archive` is set; `None` from a version that does not report it.
@@ -25,6 +29,8 @@ pub struct HealthStatus {
     pub reload_errors: Vec<String>,
     /// Why other nodes will reject the loaded certificate.
     pub certificate_errors: Vec<String>,
+    /// The certificate files that have expired or will soon, each with its date.
+    pub expiring_certificates: Vec<String>,
     /// Time since a request was last rejected as `overloaded`.
     pub overloaded_ms_ago: Option<u64>,
     /// Time since a connection was last rejected at the connection limit.

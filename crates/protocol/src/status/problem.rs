@@ -94,6 +94,12 @@ problem_kinds! {
         "Raise `connections_max` or the open file limit.";
     LogLinesDropped, "log-lines-dropped", Warning, "Log lines are dropped",
         "Check the log collector, or the disk of the log file.";
+    ReserveMissing, "reserve-missing", Warning, "No disk space is reserved for a failover",
+        "Free disk space; until then, this node may be unable to take part in a failover.";
+    DiskSlow, "disk-slow", Warning, "The disk is slow",
+        "Check the device and its other load; commits and failovers that need this node wait for it.";
+    CertificateExpiring, "certificate-expiring", Warning, "A TLS certificate needs renewal",
+        "Replace the named file; with an expired certificate, new connections and failovers fail.";
 }
 
 impl ProblemKind {
