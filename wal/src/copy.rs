@@ -10,9 +10,6 @@
 //! as received.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,9 +19,10 @@ use headwater_sync::atomic::{AtomicU64, Ordering};
 use headwater_sync::thread::{self, JoinHandle};
 use headwater_sync::{Condvar, Mutex};
 
-use crate::data_dir::{DataDir, write_durably};
+use crate::data_dir::DataDir;
 use crate::error::{FileError, FlushError};
 use crate::health::DiskHealth;
+use crate::marker::Marker;
 use crate::receive::Received;
 use crate::record::RecordV2;
 use crate::record::{Record, WORD_BYTES};
@@ -81,7 +79,8 @@ pub struct LogCopy {
 
 impl LogCopy {
     /// Continues the log in `dir` after `end`, which is a record's end or zero. First erases anything past
-    /// `end`.
+    /// `end`, which may lie anywhere in any epoch, but not before the last applied record. A crash meanwhile
+    /// leaves a valid log that reaches at least `end`.
     ///
     /// `on_persisted` is called with each new [`LogCopy::persisted`]. `on_failed` is called if the disk
     /// fails, after which nothing more is written or reported as persisted (W5). `gives_up` is polled while
@@ -96,8 +95,14 @@ impl LogCopy {
         gives_up: impl Fn() -> bool + Send + 'static,
     ) -> Result<LogCopy, FileError> {
         let layout = Layout { dir: dir.path().to_owned(), segment_bytes: identity.segment_bytes };
-        let mark = Mark::open(dir.path(), end.lsn)?;
         layout.erase_from(end.lsn)?;
+        // If the epoch ends here, its last segment receives nothing more.
+        if identity.history.next_start(end.lsn) == end.lsn {
+            layout.reserve_after(end.lsn)?;
+        }
+        let marker = Marker::open(dir.path())?;
+        dir.size_reserve(layout.segment_bytes);
+        dir.replenish_reserve();
         dir.health().set_full(false);
         let shared = Arc::new(Shared {
             waiting: Mutex::default(),
@@ -118,7 +123,7 @@ impl LogCopy {
         let run = move || {
             while let Some(stretches) = theirs.take(GATHERING) {
                 writer.dir.health().begin_write(Instant::now());
-                mark.set(writer.end);
+                marker.set(writer.end);
                 let written = stretches.iter().try_for_each(|stretch| writer.write(stretch));
                 let flushed = written.and_then(|()| writer.files.sync());
                 writer.dir.health().end_write();
@@ -254,48 +259,6 @@ impl Shared {
     }
 }
 
-/// The marker file `log.copied`: the log before its LSN is durable on this RO. Relying on the records' commit
-/// LSN instead would mistake a power failure's torn batch for corruption. Tolerating errors within one batch
-/// of the end would mistake corruption for a torn tail.
-///
-/// Each batch's start is written to it before the batch. It needs no flush, because an older value is still
-/// true.
-struct Mark(File);
-
-impl Mark {
-    const FILE: &str = "log.copied";
-
-    /// For a copy that goes on after `end`.
-    fn open(dir: &Path, end: Lsn) -> Result<Mark, FileError> {
-        let path = dir.join(Mark::FILE);
-        if copied(dir) > end {
-            // Part of that copy is about to be erased.
-            write_durably(&path, &Mark::encode(end))?;
-        }
-        let file = File::options().create(true).truncate(false).write(true).open(&path);
-        file.map(Mark).map_err(FileError::of("open", &path))
-    }
-
-    fn set(&self, end: Lsn) {
-        // Where it cannot be written the one before holds.
-        let _ = self.0.write_all_at(&Mark::encode(end), 0);
-    }
-
-    fn encode(end: Lsn) -> [u8; 16] {
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&end.get().to_le_bytes());
-        bytes[8..].copy_from_slice(&(!end.get()).to_le_bytes());
-        bytes
-    }
-}
-
-/// Everything before it in a directory's copy of the log had been durable there; zero if nothing is known to have been.
-pub(crate) fn copied(dir: &Path) -> Lsn {
-    let bytes = fs::read(dir.join(Mark::FILE)).unwrap_or_default();
-    let end = bytes.first_chunk().map(|word| Lsn::new(u64::from_le_bytes(*word)));
-    end.filter(|end| Mark::encode(*end) == *bytes).unwrap_or_default()
-}
-
 struct Writer {
     layout: Layout,
     identity: LogIdentity,
@@ -322,19 +285,21 @@ impl Writer {
             self.files.sync()?;
             self.files = SegmentWriter::new(self.layout.clone());
             self.identity.ring_bytes = stretch.ring_bytes;
-            self.layout.remove_from(self.end)?;
             let room = (self.layout.segment_bytes as usize / WORD_BYTES).min(words.len());
-            self.create(at, stretch.epoch, &words[..room])?;
-            self.layout.cut_file(self.end)?;
+            let header = self.header(at, stretch.epoch);
+            retry(self.dir.health(), &self.gives_up, FileError::is_shortage, || {
+                self.layout.start_epoch(self.end, &header, &words[..room])
+            })?;
+            self.space_end = at.advance(self.layout.segment_bytes);
             at = at.advance((room * WORD_BYTES) as u64);
             words = &words[room..];
             self.files = SegmentWriter::after(self.layout.clone(), at);
         } else if self.space_end <= self.end {
             // A checkpoint's place: its log begins inside a segment.
-            self.create(self.layout.first(at), stretch.epoch, &[])?;
+            self.create(self.layout.first(at), stretch.epoch)?;
         }
         while self.space_end < until {
-            self.create(self.space_end, stretch.epoch, &[])?;
+            self.create(self.space_end, stretch.epoch)?;
         }
         // Only what was not touched can be written again.
         retry(self.dir.health(), &self.gives_up, FileError::is_want_of_files, || {
@@ -344,18 +309,22 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes a segment file, as soon as there is room for it; an error of shortage if nobody waits for that any more.
-    fn create(&mut self, first: Lsn, epoch: Epoch, records: &[u64]) -> Result<(), FileError> {
-        let header = SegmentHeader {
+    fn header(&self, first: Lsn, epoch: Epoch) -> SegmentHeader {
+        SegmentHeader {
             cluster: self.identity.cluster.clone(),
             cluster_id: self.identity.cluster_id,
             first,
             segment_bytes: self.layout.segment_bytes,
             ring_bytes: self.identity.ring_bytes,
             epoch,
-        };
+        }
+    }
+
+    /// Creates an empty segment. Waits for disk space until the caller gives up.
+    fn create(&mut self, first: Lsn, epoch: Epoch) -> Result<(), FileError> {
+        let header = self.header(first, epoch);
         retry(self.dir.health(), &self.gives_up, FileError::is_shortage, || {
-            self.layout.create(&header, records)
+            self.layout.create(&header, &[])
         })?;
         self.space_end = first.advance(self.layout.segment_bytes);
         Ok(())
@@ -383,8 +352,7 @@ fn retry(
     }
     if was_full {
         // The wait for space was not a slow write.
-        health.end_write();
-        health.begin_write(Instant::now());
+        health.restart_write();
         health.set_full(false);
     }
     Ok(())

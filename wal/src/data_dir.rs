@@ -9,13 +9,16 @@
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
+//! | `<from LSN>.adopting` | such a checkpoint while it replaces the log (`data_dir/adopt.rs`) |
 //! | `log.origin` | where the log starts after such a checkpoint |
-//! | `log.copied` | how much of an RO's log is durable (`copy.rs`) |
+//! | `log.copied` | how much of an RO's log is durable (`marker.rs`) |
+//! | `reserve.*` | disk space for a failover (`reserve.rs`) |
 //! | `members` | the member list and the members' log formats, JSON |
 //! | `commit` | the cluster's default commit mode, JSON |
 //! | `<why>-<n>/` | quarantined files |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
+mod adopt;
 mod node_file;
 
 use std::fs::{self, File};
@@ -35,12 +38,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use self::adopt::ADOPTING;
 use self::node_file::NodeFile;
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
-use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, sync_dir};
+use crate::reserve::{self, Reserve};
+use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, remove_unnamed, sync_dir};
 
+const LOCK_FILE: &str = "lock";
 const PLEDGE_FILE: &str = "pledge";
 const MEMBERS_FILE: &str = "members";
 const COMMIT_FILE: &str = "commit";
@@ -56,12 +62,14 @@ pub struct DataDir {
     /// Held by whoever writes one of the small files: each is written beside its place first, and two would do that in the same file. And by who reads
     /// one: what was to be written before then is there.
     writing: Mutex<()>,
+    reserve: Reserve,
     health: DiskHealth,
     _lock: File,
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, locks it, and completes an interrupted quarantine.
+    /// Creates the directory if necessary, locks it, and completes an interrupted quarantine or
+    /// [adoption](DataDir::adopt).
     ///
     /// Returns [`OpenError::InUse`] if another process has locked it, and [`OpenError::Unwritable`] if it is
     /// unusable.
@@ -75,7 +83,7 @@ impl DataDir {
         for parent in missing.iter().filter_map(|folder| folder.parent()) {
             sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
         }
-        let file = File::options().create(true).truncate(false).write(true).open(path.join("lock"));
+        let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE));
         let lock = file.map_err(unwritable)?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
@@ -83,18 +91,22 @@ impl DataDir {
             Err(error) => return Err(unwritable(error.into())),
         }
         let locked = Instant::now();
+        remove_unnamed(path)?;
         for folder in files_with(path, &[MOVING])? {
             move_log(path, &folder)?;
         }
         let node = Mutex::new(NodeFile::read_or_create(path)?);
-        Ok(DataDir {
+        let dir = DataDir {
             path: path.to_owned(),
             node,
             locked,
             writing: Mutex::new(()),
+            reserve: Reserve::default(),
             health: DiskHealth::default(),
             _lock: lock,
-        })
+        };
+        dir.complete_adoption()?;
+        Ok(dir)
     }
 
     /// The state of its disk.
@@ -190,7 +202,7 @@ impl DataDir {
         self.read_json(ORIGIN_FILE)
     }
 
-    pub(crate) fn set_origin(&self, origin: Lsn) -> Result<(), FileError> {
+    fn set_origin(&self, origin: Lsn) -> Result<(), FileError> {
         self.write_json(ORIGIN_FILE, &origin)
     }
 
@@ -214,16 +226,26 @@ impl DataDir {
         write_durably(&path, &json)
     }
 
-    /// Fails with a disk-full error if there is no space for a segment of this size.
+    /// Fails with a disk-full error if a segment of this size is neither reserved nor fits in the free space.
     pub fn check_room(&self, segment_bytes: u64) -> Result<(), FileError> {
-        let disk =
-            rustix::fs::statvfs(&self.path).map_err(FileError::of("read the free space of", &self.path))?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < segment_bytes + BLOCK_BYTES as u64 {
-            return Err(FileError::of("reserve a segment in", &self.path)(io::Error::from(
-                io::ErrorKind::StorageFull,
-            )));
+        let file_bytes = segment_bytes + BLOCK_BYTES as u64;
+        match reserve::segment(&self.path, file_bytes) {
+            Some(_) => Ok(()),
+            None => reserve::check_free(&self.path, file_bytes),
         }
-        Ok(())
+    }
+
+    /// Sets the segment size for the failover reserve. Nothing is reserved until it is known.
+    pub(crate) fn size_reserve(&self, segment_bytes: u64) {
+        self.reserve.set_file_bytes(segment_bytes + BLOCK_BYTES as u64);
+    }
+
+    /// Reserves any missing disk space for a failover, and records the outcome in the disk's health.
+    pub(crate) fn replenish_reserve(&self) {
+        // A directory without its lock file was deleted or replaced, and is no longer this node's.
+        if self.path.join(LOCK_FILE).exists() {
+            self.health.set_reserve_error(self.reserve.replenish(&self.path).err().as_ref());
+        }
     }
 
     /// Whether the directory contains any log or checkpoint files.
@@ -282,8 +304,8 @@ const MOVING: &str = "moving";
 pub(crate) const DAMAGED: &str = "damaged";
 
 /// Extensions of the files that make up a log.
-const KEPT_OF_A_LOG: [&str; 7] =
-    [SEGMENT_EXTENSION, UNNAMED, "checkpoint", DAMAGED, "partial", "origin", "copied"];
+const KEPT_OF_A_LOG: [&str; 8] =
+    [SEGMENT_EXTENSION, UNNAMED, "checkpoint", DAMAGED, "partial", ADOPTING, "origin", "copied"];
 
 fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     files_with(dir, &KEPT_OF_A_LOG)
@@ -307,8 +329,8 @@ pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
     Ok(NodeFile::read(dir)?.map(|node| node.id))
 }
 
-/// Writes a small file, whole or not at all.
-pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+/// Replaces a small file atomically and durably, on a full disk too. Calls for one directory must not overlap.
+fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let unnamed = path.with_extension(UNNAMED);
     let write = || {
         let mut file = File::create(&unnamed)?;
@@ -316,7 +338,13 @@ pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), FileError> 
         flush_all(&file)?;
         fs::rename(&unnamed, path)
     };
-    write().map_err(FileError::of("write", path))?;
+    if let Err(error) = write().map_err(FileError::of("write", path)) {
+        // If this fails, the next start removes the file.
+        let _ = fs::remove_file(&unnamed);
+        if !(error.is_disk_full() && reserve::write_small_file(path, bytes)?) {
+            return Err(error);
+        }
+    }
     path.parent().map_or(Ok(()), sync_dir)
 }
 

@@ -85,8 +85,12 @@ impl FileError {
     /// Whether the disk or its quota is full, or the process is out of file descriptors. The disk is then
     /// healthy, and an operator can free the resource.
     pub fn is_shortage(&self) -> bool {
+        self.is_disk_full() || self.is_want_of_files()
+    }
+
+    /// Whether the disk or its quota is full.
+    pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-            || self.is_want_of_files()
     }
 
     /// Whether a file was not opened because no more can be: it was not touched.

@@ -9,13 +9,49 @@ use crate::error::FileError;
 
 /// Writers retry much sooner than this, so an older shortage belongs to a write that was abandoned.
 const SHORTAGE_VALID: Duration = Duration::from_secs(10);
+/// The disk is slow once this many WAL writes in a row have taken longer than [`SLOW_WRITE`]. A single one may
+/// only show that the process was paused.
+const SLOW_WRITES_MIN: u32 = 2;
+const SLOW_WRITE: Duration = Duration::from_secs(1);
+/// How long the latest slow write counts on an idle node.
+const SLOW_VALID: Duration = Duration::from_secs(60);
+
+/// The timing of WAL writes, each with its flush.
+#[derive(Debug, Default)]
+struct Writes {
+    busy_since: Option<Instant>,
+    /// Set if the latest write was slow.
+    slow: Option<SlowWrites>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SlowWrites {
+    count: u32,
+    latest_took: Duration,
+    latest_ended: Instant,
+}
+
+impl Writes {
+    fn end(&mut self, now: Instant) {
+        let Some(began) = self.busy_since.take() else { return };
+        let (took, count) = (now - began, self.slow.map_or(0, |slow| slow.count).saturating_add(1));
+        self.slow = (took > SLOW_WRITE).then_some(SlowWrites { count, latest_took: took, latest_ended: now });
+    }
+
+    /// The latest write's duration, if the disk is slow.
+    fn slowness(&self, now: Instant) -> Option<Duration> {
+        let slow = self.slow?;
+        (slow.count >= SLOW_WRITES_MIN && now - slow.latest_ended < SLOW_VALID).then_some(slow.latest_took)
+    }
+}
 
 /// What the writers of a [`DataDir`](crate::DataDir) have last observed.
 #[derive(Debug, Default)]
 pub struct DiskHealth {
     shortage_at: Mutex<Option<Instant>>,
-    busy_since: Mutex<Option<Instant>>,
+    writes: Mutex<Writes>,
     checkpoint_error: Mutex<Option<String>>,
+    reserve_error: Mutex<Option<String>>,
 }
 
 impl DiskHealth {
@@ -31,7 +67,11 @@ impl DiskHealth {
 
     /// Fills in the fields that concern the disk.
     pub fn report(&self, health: &mut HealthStatus) {
-        health.disk_wait_ms = self.busy_since.lock().map_or(0, |since| since.elapsed().as_millis() as u64);
+        let writes = self.writes.lock();
+        health.disk_wait_ms = writes.busy_since.map_or(0, |since| since.elapsed().as_millis() as u64);
+        health.disk_slow_ms = writes.slowness(Instant::now()).map(|took| took.as_millis() as u64);
+        drop(writes);
+        health.reserve_error.clone_from(&self.reserve_error.lock());
         health.checkpoint_error.clone_from(&self.checkpoint_error.lock());
     }
 
@@ -39,12 +79,48 @@ impl DiskHealth {
         *self.checkpoint_error.lock() = error.map(ToString::to_string);
     }
 
+    /// Logs only a change, because the caller retries every second.
+    pub(crate) fn set_reserve_error(&self, error: Option<&FileError>) {
+        let before = std::mem::replace(&mut *self.reserve_error.lock(), error.map(ToString::to_string));
+        match (before, error) {
+            (None, Some(error)) => tracing::warn!(%error, "cannot reserve disk space for a failover"),
+            (Some(_), None) => tracing::info!("disk space for a failover reserved"),
+            _ => {}
+        }
+    }
+
     /// Starts timing a WAL write. If two overlap, the end of either shows that the disk responds.
     pub(crate) fn begin_write(&self, now: Instant) {
-        self.busy_since.lock().get_or_insert(now);
+        self.writes.lock().busy_since.get_or_insert(now);
+    }
+
+    /// Discards the time that the write in progress has taken so far.
+    pub(crate) fn restart_write(&self) {
+        self.writes.lock().busy_since = Some(Instant::now());
     }
 
     pub(crate) fn end_write(&self) {
-        *self.busy_since.lock() = None;
+        self.writes.lock().end(Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_recent_consecutive_slow_writes_make_a_slow_disk() {
+        let (mut writes, mut now) = (Writes::default(), Instant::now());
+        for (took_ms, is_slow) in [(9000, false), (5, false), (1600, false), (1600, true), (1000, false)]
+            .into_iter()
+            .chain([(1100, false), (1200, true)])
+        {
+            let took = Duration::from_millis(took_ms);
+            writes.busy_since = Some(now);
+            now += took;
+            writes.end(now);
+            assert_eq!(writes.slowness(now), is_slow.then_some(took));
+        }
+        assert_eq!(writes.slowness(now + SLOW_VALID), None);
     }
 }

@@ -6,8 +6,9 @@
 //!
 //! - A later epoch, whose start records where the recovered log ended.
 //! - A later record of the same epoch whose commit LSN is past that position. This holds only on the RW's
-//!   disk; an RO's copy uses its marker file instead (`copy.rs`).
+//!   disk; an RO's copy uses its marker file instead (`marker.rs`).
 //! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
+//!   [`Found::may_end_short`] is the one exception.
 //!
 //! Corruption in the last batch before a crash has no such proof, and is taken for a torn tail. A graceful
 //! shutdown covers that batch with a close record, unless writes were still waiting for ROs.
@@ -20,10 +21,10 @@ use headwater_protocol::{EpochStart, History, LastRecord, Lsn};
 use uuid::Uuid;
 
 use crate::checkpoint::{self, About};
-use crate::copy::copied;
 use crate::cursor::Cursor;
 use crate::data_dir::read_node_id;
 use crate::error::{Damage, FileError, Flaw, OpenError};
+use crate::marker;
 use crate::record::{
     BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind, Record, RecordInfo,
     RecordInfoV2, RecordV2, WORD_BYTES,
@@ -124,7 +125,8 @@ fn walk_all(
 
 /// One epoch's segment files, by first LSN.
 ///
-/// - They are contiguous from the epoch's start, or the origin, to its end; in the newest epoch all are whole.
+/// - They are contiguous from the epoch's start, or the origin, to its end; in the newest epoch all are whole,
+///   unless [`Found::may_end_short`].
 struct EpochFiles {
     start: EpochStart,
     files: Vec<SegmentFile>,
@@ -133,8 +135,7 @@ struct EpochFiles {
 impl EpochFiles {
     /// The end of the LSN space that its files hold.
     fn end(&self) -> Lsn {
-        let last = &self.files[self.files.len() - 1].header;
-        last.first.advance(last.segment_bytes)
+        self.files[self.files.len() - 1].end()
     }
 }
 
@@ -150,8 +151,8 @@ pub(crate) struct Found {
     pub(crate) origin: LastRecord,
     /// The node whose log this is; none if that cannot be read.
     node: Option<Uuid>,
-    /// How much of it had been durable where it is a copy.
-    copied: Lsn,
+    /// The marker's LSN, if the node has followed an RW since it last started an epoch.
+    copied: Option<Lsn>,
     ring_bytes: u64,
     epochs: Vec<EpochFiles>,
 }
@@ -163,7 +164,7 @@ impl Found {
         let from = origin.map_or(Lsn::ZERO, |origin| origin.from.lsn);
         files.retain(|file| file.header.first.advance(file.header.segment_bytes) > from);
         let header = files.first().map(|file| file.header.clone());
-        let (node, copied) = (read_node_id(dir).ok().flatten(), copied(dir));
+        let (node, copied) = (read_node_id(dir).ok().flatten(), marker::read(dir));
         let mut log = match (origin, &header) {
             (Some(origin), _) => Found {
                 layout: Layout { dir: dir.to_owned(), segment_bytes: origin.segment_bytes },
@@ -283,6 +284,7 @@ impl Found {
                 let whole = self.layout.file_bytes();
                 let needed = match end {
                     Some(end) if end < expected => self.layout.offset(end),
+                    None if self.may_end_short(file) => file.file_bytes.min(whole),
                     _ => whole,
                 };
                 if file.file_bytes < needed || file.file_bytes > whole {
@@ -296,6 +298,29 @@ impl Found {
             }
         }
         Ok(())
+    }
+
+    /// Whether `file` may be short although no later epoch follows.
+    ///
+    /// Version 0.1.0 deletes an abandoned epoch before it extends the previous epoch's last file again, so a kill
+    /// can leave that file short. The node was following an RW then, and the file still holds all that is known to
+    /// be durable. [`Found::check_short_end`] verifies that it does not end inside a record.
+    fn may_end_short(&self, file: &SegmentFile) -> bool {
+        file.end() == self.files_end()
+            && file.file_bytes.is_multiple_of(WORD_BYTES as u64)
+            && file.end() > file.header.first
+            && self.copied.is_some_and(|copied| copied.max(self.origin.lsn) <= file.end())
+    }
+
+    /// A torn tail in a short file is a record that the file has lost.
+    fn check_short_end(&self, torn: Option<&Torn>) -> Result<(), OpenError> {
+        let expected = self.layout.file_bytes();
+        match self.epochs.last().and_then(|epoch| epoch.files.last()) {
+            Some(last) if torn.is_some() && last.file_bytes < expected => {
+                Err(self.damaged(last.header.first, Flaw::FileLength { found: last.file_bytes, expected }))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Where the newest epoch begins of which there is a file; the origin where there is none.
@@ -365,6 +390,7 @@ impl Found {
                 },
             }
         };
+        self.check_short_end(torn.as_ref())?;
         Ok(Report {
             cluster: self.cluster.clone(),
             cluster_id: self.cluster_id,
@@ -383,7 +409,7 @@ impl Found {
     fn judge(&self, end: Lsn, flaw: Flaw) -> Result<Option<Torn>, OpenError> {
         let files_end = self.files_end();
         let is_copy = self.is_copy();
-        if is_copy && end < self.copied {
+        if is_copy && end < self.copied.unwrap_or_default() {
             return Err(self.damaged(end, flaw));
         }
         let mut last_byte = end;
@@ -441,7 +467,7 @@ impl Found {
     /// Bytes that are not known to be flushed are rewritten first. After a failed flush, the kernel may mark
     /// pages clean that never reached the disk, and flushing again would skip them.
     pub(crate) fn make_durable(&self, report: &Report) -> Result<(), FileError> {
-        let flushed = if self.is_copy() { self.copied } else { report.flushed };
+        let flushed = if self.is_copy() { self.copied.unwrap_or_default() } else { report.flushed };
         self.layout.rewrite(flushed.max(self.newest_start()).max(self.origin.lsn), report.end)?;
         self.layout.sync_dir()
     }

@@ -1,8 +1,6 @@
 //! The state that a node recovers from its data directory, in either role.
 
 use std::collections::VecDeque;
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
 use headwater_protocol::{History, LastRecord, Lsn};
@@ -17,7 +15,7 @@ use crate::error::{FileError, OpenError};
 use crate::receive::Received;
 use crate::record::{Record, RecordV2};
 use crate::recover::{Found, later_format};
-use crate::segment::{self, Layout, remove_if_there, sync_dir};
+use crate::segment::{self, Layout};
 
 /// The most records, and about the most log, that are replayed together. Their shards must fit into the CPU's cache.
 const BATCH_RECORDS: usize = 128;
@@ -146,20 +144,6 @@ impl DataDir {
         Ok(loaded.unwrap_or_default())
     }
 
-    /// Installs `file`, a complete checkpoint from elsewhere, in place of this node's log.
-    pub fn adopt(&self, file: &Path, about: &About) -> Result<(), OpenError> {
-        let path = self.path().join(checkpoint::file_name(about.from.lsn));
-        self.set_origin(about.from.lsn)?;
-        fs::rename(file, &path).map_err(FileError::of("rename a file to", &path))?;
-        sync_dir(self.path())?;
-        let layout = Layout { dir: self.path().to_owned(), segment_bytes: about.segment_bytes };
-        layout.remove_from(Lsn::ZERO)?;
-        for (_, other) in checkpoint::list(self.path())?.into_iter().filter(|(_, other)| *other != path) {
-            remove_if_there(&other)?;
-        }
-        Ok(())
-    }
-
     /// Deletes the segments that end at or before `lsn`. A checkpoint must cover them.
     pub fn recycle(&self, segment_bytes: u64, lsn: Lsn) -> Result<(), FileError> {
         let layout = Layout { dir: self.path().to_owned(), segment_bytes };
@@ -214,7 +198,7 @@ impl DataDir {
             let file = found.layout.path(found.origin.lsn);
             return Err(OpenError::OtherCluster { file, found: found.cluster, expected: cluster.to_owned() });
         }
-        found.layout.remove_unnamed()?;
+        segment::remove_unnamed(self.path())?;
         let mut applied = found.origin;
         let mut tail = VecDeque::<Received<R>>::new();
         let mut largest = (0, Lsn::ZERO);
@@ -247,6 +231,7 @@ impl DataDir {
         }
         found.make_durable(&report)?;
         found.cut_ended()?;
+        self.size_reserve(found.layout.segment_bytes);
         let end = tail.back().map_or(applied, Received::last_record);
         Ok(Some(Recovered { identity: found.identity(), applied, tail, end, largest }))
     }

@@ -29,7 +29,7 @@ mod writer;
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use headwater_protocol::limits::{CLUSTER_NAME_BYTES_MAX, SEGMENT_BYTES};
@@ -157,6 +157,13 @@ pub(crate) struct SegmentFile {
     pub(crate) file_bytes: u64,
 }
 
+impl SegmentFile {
+    /// The end of the LSN space that the file holds.
+    pub(crate) fn end(&self) -> Lsn {
+        self.header.first.advance(self.file_bytes - BLOCK_BYTES as u64)
+    }
+}
+
 /// All segment files of a directory by first LSN, their headers verified.
 pub(crate) fn list(dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
     let mut segments = Vec::new();
@@ -254,32 +261,45 @@ impl Layout {
     /// Creates a segment file whose log bytes are `records` and then zeros; durable, name and all, when this returns.
     /// After an error there is no such file.
     pub(crate) fn create(&self, header: &SegmentHeader, records: &[u64]) -> Result<(), FileError> {
+        self.create_with(header, records, |unnamed| allocate(unnamed, self.file_bytes()))
+    }
+
+    /// Like [`Layout::create`], but needs no free space: it consumes `spare`, a preallocated file of zeros.
+    pub(crate) fn create_from(
+        &self,
+        spare: &Path,
+        header: &SegmentHeader,
+        records: &[u64],
+    ) -> Result<(), FileError> {
+        self.create_with(header, records, |unnamed| {
+            fs::rename(spare, unnamed).map_err(FileError::of("rename a file to", unnamed))?;
+            // A power loss must not return the file to its old name with records in it.
+            self.sync_dir()?;
+            File::options().write(true).open(unnamed).map_err(FileError::of("open", unnamed))
+        })
+    }
+
+    fn create_with(
+        &self,
+        header: &SegmentHeader,
+        records: &[u64],
+        allocate: impl FnOnce(&Path) -> Result<File, FileError>,
+    ) -> Result<(), FileError> {
         let path = self.path(header.first);
         let unnamed = path.with_extension(UNNAMED);
-        let created = self
-            .fill(&unnamed, header, records)
-            .and_then(|()| fs::rename(&unnamed, &path).map_err(FileError::of("rename a file to", &path)));
+        let created = allocate(&unnamed).and_then(|file| {
+            file.write_all_at(&header.encode(), 0).map_err(FileError::of("write", &unnamed))?;
+            file.write_all_at(bytemuck::cast_slice(records), self.offset(header.first))
+                .map_err(FileError::of("write", &unnamed))?;
+            flush_all(&file).map_err(FileError::of("flush", &unnamed))?;
+            fs::rename(&unnamed, &path).map_err(FileError::of("rename a file to", &path))
+        });
         if let Err(error) = created {
             // It frees the space that was taken; if it fails, the next start removes the file.
             let _ = fs::remove_file(&unnamed);
             return Err(error);
         }
         self.sync_dir()
-    }
-
-    fn fill(&self, path: &Path, header: &SegmentHeader, records: &[u64]) -> Result<(), FileError> {
-        let file = File::create(path).map_err(FileError::of("create", path))?;
-        match cow::disable(&file).map_err(FileError::of("set NOCOW on", path)) {
-            Err(error) if !error.is_shortage() => {
-                tracing::warn!(%error, "segment is copy-on-write; a full disk can stop this node")
-            }
-            result => result?,
-        }
-        reserve(&file, self.file_bytes()).map_err(FileError::of("reserve space for", path))?;
-        file.write_all_at(&header.encode(), 0).map_err(FileError::of("write", path))?;
-        file.write_all_at(bytemuck::cast_slice(records), self.offset(header.first))
-            .map_err(FileError::of("write", path))?;
-        flush_all(&file).map_err(FileError::of("flush", path))
     }
 
     /// The end of the LSN space that the segment files hold; LSN 0 if there are none.
@@ -294,7 +314,7 @@ impl Layout {
     }
 
     /// The first LSN of every segment file, in no order.
-    fn firsts(&self) -> Result<Vec<Lsn>, FileError> {
+    pub(crate) fn firsts(&self) -> Result<Vec<Lsn>, FileError> {
         let mut firsts = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(FileError::of("list", &self.dir))? {
             let path = entry.map_err(FileError::of("list", &self.dir))?.path();
@@ -305,44 +325,6 @@ impl Layout {
             }
         }
         Ok(firsts)
-    }
-
-    /// Removes the segment files that begin at or after `end`, where the newest epoch ends. Last files first: what is left by a crash
-    /// on the way is still without gaps.
-    pub(crate) fn remove_from(&self, end: Lsn) -> Result<(), FileError> {
-        let mut unused: Vec<_> = self.firsts()?.into_iter().filter(|first| *first >= end).collect();
-        unused.sort();
-        unused.iter().rev().try_for_each(|first| remove_if_there(&self.path(*first)))
-    }
-
-    /// Erases what the files hold from `end` on: files after it go, the rest of the one that holds it becomes zeros, and that is durable.
-    pub(crate) fn erase_from(&self, end: Lsn) -> Result<(), FileError> {
-        self.remove_from(end)?;
-        let path = self.path(end);
-        let erase = || -> std::io::Result<()> {
-            let file = match File::options().read(true).write(true).open(&path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-                opened => opened?,
-            };
-            let mut at = self.offset(end);
-            let mut bytes = vec![0; 1 << 20];
-            let zeros = vec![0; bytes.len()];
-            loop {
-                let read = file.read_at(&mut bytes, at)?;
-                if read == 0 {
-                    break;
-                }
-                if bytes[..read].iter().any(|byte| *byte != 0) {
-                    file.write_all_at(&zeros[..read], at)?;
-                }
-                at += read as u64;
-            }
-            // It may have been cut to the end of an epoch that has not ended there after all, or given its space back.
-            reserve(&file, self.file_bytes())?;
-            flush_all(&file)
-        };
-        erase().map_err(FileError::of("erase the end of", &path))?;
-        self.sync_dir()
     }
 
     /// Removes the segment files that end at or before `lsn`, oldest first. Gives how many.
@@ -387,17 +369,30 @@ impl Layout {
     pub(crate) fn sync_dir(&self) -> Result<(), FileError> {
         sync_dir(&self.dir)
     }
+}
 
-    /// Removes what an interrupted [`Layout::create`] has left.
-    pub(crate) fn remove_unnamed(&self) -> Result<(), FileError> {
-        for entry in fs::read_dir(&self.dir).map_err(FileError::of("list", &self.dir))? {
-            let path = entry.map_err(FileError::of("list", &self.dir))?.path();
-            if path.extension().is_some_and(|extension| extension == UNNAMED) {
-                fs::remove_file(&path).map_err(FileError::of("remove", &path))?;
-            }
+/// Removes the temporary files that interrupted writes have left.
+pub(crate) fn remove_unnamed(dir: &Path) -> Result<(), FileError> {
+    for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
+        let path = entry.map_err(FileError::of("list", dir))?.path();
+        if path.extension().is_some_and(|extension| extension == UNNAMED) {
+            fs::remove_file(&path).map_err(FileError::of("remove", &path))?;
         }
-        Ok(())
     }
+    Ok(())
+}
+
+/// Creates a file of `bytes` zeros that can be overwritten on a full disk.
+pub(crate) fn allocate(path: &Path, bytes: u64) -> Result<File, FileError> {
+    let file = File::create(path).map_err(FileError::of("create", path))?;
+    match cow::disable(&file).map_err(FileError::of("set NOCOW on", path)) {
+        Err(error) if !error.is_shortage() => {
+            tracing::warn!(%error, "segment is copy-on-write; a full disk can stop this node")
+        }
+        result => result?,
+    }
+    reserve(&file, bytes).map_err(FileError::of("reserve space for", path))?;
+    Ok(file)
 }
 
 /// Removes a file, which may be gone already.
@@ -420,7 +415,7 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
 }
 
 /// Takes the space for a new file of `bytes` zeros, so that writing to it later finds no full disk (W5).
-fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
+pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
     match rustix::io::retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
             let zeros = vec![0; 1 << 16];
@@ -432,6 +427,12 @@ fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
             }
             Ok(())
         }
+        // XFS needs free space even if the whole range is allocated already.
+        Err(Errno::NOSPC | Errno::DQUOT) if is_allocated(&file.metadata()?, bytes) => Ok(()),
         other => other.map_err(Into::into),
     }
+}
+
+fn is_allocated(file: &fs::Metadata, bytes: u64) -> bool {
+    file.len() >= bytes && file.blocks() * 512 >= bytes
 }

@@ -15,6 +15,7 @@ use crate::append::Appender;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, Flaw, OpenError, ReadError};
 use crate::flush::Turn;
+use crate::marker;
 use crate::record::{
     COMMIT_KIND, HEADER_BYTES, HEADER_WORDS, Header, Prepared, RecordInfo, RecordInfoV2, WORD_BYTES,
     body_words, now_ms,
@@ -219,17 +220,10 @@ impl Wal {
             ring_bytes,
             epoch: start.epoch,
         };
-        layout.remove_from(end.lsn)?;
-        let records = [&head.encode(), record.body()].concat();
-        match layout.create(&segment, &records) {
-            // The epoch before needs no more than it has: on a disk that stays full this node can start as often as it must.
-            Err(error) if error.is_shortage() && layout.free_after(end.lsn).is_ok() => {
-                layout.create(&segment, &records)?;
-            }
-            created => created?,
-        }
+        layout.start_epoch(end.lsn, &segment, &[&head.encode(), record.body()].concat())?;
+        marker::remove(dir.path())?;
+        dir.size_reserve(segment_bytes);
         ring.append(&head.encode(), record.body());
-        layout.cut_file(start.previous_end)?;
         tracing::info!(dir = %layout.dir.display(), epoch = %start.epoch, start = %start.start, "log opened");
 
         let parker = Parker::new();

@@ -2,6 +2,7 @@
 
 mod btrfs;
 mod direct_io;
+mod reserve;
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt};

@@ -1,4 +1,5 @@
-//! Writes checkpoints when they are due, and deletes the log that they make obsolete.
+//! Writes checkpoints when they are due, and deletes the log that they make obsolete. Also replenishes the
+//! failover reserve.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,6 +62,7 @@ impl Checkpointer {
             wake: Condvar::new(),
             newest: AtomicU64::new(newest.get()),
         });
+        dir.replenish_reserve();
         let theirs = shared.clone();
         let path = dir.path().to_owned();
         let keeper = Keeper { dir, log, log_bytes, sources };
@@ -108,6 +110,7 @@ impl Keeper {
                 return;
             }
             pause = LOOK;
+            self.dir.replenish_reserve();
             let newest = Lsn::new(shared.newest.load(Ordering::Relaxed));
             match (self.sources.about)() {
                 Some(about)

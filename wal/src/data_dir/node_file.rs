@@ -11,7 +11,6 @@ use uuid::Uuid;
 
 use super::{files_of_log, write_durably};
 use crate::error::{FileError, OpenError};
-use crate::segment::{UNNAMED, remove_if_there};
 
 const NAME: &str = "node";
 const FORMAT_PREFIX: &str = "\nlog format ";
@@ -34,8 +33,6 @@ impl NodeFile {
             return Ok(node);
         }
         let file = dir.join(NAME);
-        // An interrupted first start leaves this file, which is not part of a log.
-        remove_if_there(&file.with_extension(UNNAMED))?;
         if !files_of_log(dir)?.is_empty() {
             return Err(OpenError::SmallFile { file, what: "it is missing, but the directory has a log" });
         }

@@ -1,0 +1,84 @@
+//! The failover reserve: an RO takes part in a promotion although another program has filled its disk.
+
+use std::io::Write;
+
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::ProblemKind::ReserveMissing;
+use headwater_tests::promotion::{hand_over, promote};
+
+use super::*;
+
+/// Takes every free block.
+fn fill_up(ballast: &Path) {
+    let mut file = File::options().append(true).open(ballast).unwrap();
+    while file.write_all(&[1; 4096]).is_ok() {}
+}
+
+async fn commit(node: &Node, expected: Option<Seqno>) -> Seqno {
+    let connection = node.connect().await;
+    match connection.compare_and_set(&shard(), expected, vec![5; 10_000].into(), PATIENCE).await {
+        Ok(Cas::Committed(seqno, _)) => seqno,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A cluster with `flushed 1` whose second RO is on `disk`.
+async fn cluster_with(disk: &SmallDisk) -> Cluster {
+    let mut cluster = Cluster::start_of_equals(&[HTTP, ("commit", "flushed 1")], &["tcp"]).await;
+    let mut ro = cluster.ro("full", cluster.rw.address(), "tcp");
+    ro.set(HTTP.0, HTTP.1).set("commit", "flushed 1").set("data-dir", disk.path().join("data").display());
+    ro.start().await;
+    cluster.ros.push(ro);
+    for node in cluster.nodes() {
+        let all_count =
+            |status: &NodeStatus| status.members.nodes.iter().filter(|member| member.counts).count() == 3;
+        node.until("all members count", all_count).await;
+    }
+    let has_log =
+        |status: &NodeStatus| status.replicas.iter().all(|ro| Some(ro.persisted) >= status.positions.flushed);
+    cluster.rw.until("both ROs have flushed the log", has_log).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_ro_promises_and_confirms_the_new_rws_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, ballast)) = small_disk(dir.path()) else { return };
+    let mut cluster = cluster_with(&disk).await;
+    fill_up(&ballast);
+    let head = commit(&cluster.rw, None).await;
+    for ro in &cluster.ros {
+        ro.until("it has the write", |status| status.entries == 1).await;
+    }
+    cluster.rw.kill();
+    promote(&cluster.client().await, &Promotion { to: Some("ro0".into()), ..Promotion::default() }).await;
+    cluster.ros[1].attached().await;
+    // No other RO can confirm this write.
+    commit(&cluster.ros[0], Some(head)).await;
+
+    shown(&cluster.ros[1], ReserveMissing).await;
+    fs::remove_file(&ballast).unwrap();
+    cleared(&cluster.ros[1], ReserveMissing).await;
+    drop(cluster);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_ro_with_the_longest_log_is_promoted_and_ships_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, ballast)) = small_disk(dir.path()) else { return };
+    let mut cluster = cluster_with(&disk).await;
+    fill_up(&ballast);
+    cluster.ros[0].kill();
+    let head = commit(&cluster.rw, None).await;
+    cluster.rw.kill();
+    cluster.ros[0].start().await;
+    promote(&cluster.client().await, &Promotion::default()).await;
+    cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
+
+    fill_up(&ballast);
+    hand_over(&cluster.client().await, "ro0").await;
+    fs::remove_file(&ballast).unwrap();
+    cluster.ros[1].attached().await;
+    commit(&cluster.ros[0], Some(head)).await;
+    drop(cluster);
+}
