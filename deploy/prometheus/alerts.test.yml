@@ -157,7 +157,9 @@ tests:
       - { series: 'headwater_problem{instance="lasting", problem="reserve-missing"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="reserve-missing"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="disk-slow"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="lasting", problem="disk-low"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="disk-slow"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="brief", problem="disk-low"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="certificate-expiring"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="certificate-expiring"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="member-missing"}', values: 1x15 }
@@ -176,6 +178,7 @@ tests:
           - { labels: '{alertname="HeadwaterCertificateInvalid", instance="lasting", problem="certificate-invalid"}', value: 1 }
           - { labels: '{alertname="HeadwaterReserveMissing", instance="lasting", problem="reserve-missing"}', value: 1 }
           - { labels: '{alertname="HeadwaterDiskSlow", instance="lasting", problem="disk-slow"}', value: 1 }
+          - { labels: '{alertname="HeadwaterDiskLow", instance="lasting", problem="disk-low"}', value: 1 }
           - { labels: '{alertname="HeadwaterCertificateExpiring", instance="lasting", problem="certificate-expiring"}', value: 1 }
           - { labels: '{alertname="HeadwaterMemberMissing", instance="lasting", problem="member-missing"}', value: 1 }
 

@@ -283,6 +283,16 @@ groups:
           description: Free disk space; until then, this node may be unable to take part in a failover.
           runbook: docs/runbooks.md#repair-a-disk
 
+      - alert: HeadwaterDiskLow
+        expr: headwater_problem{problem="disk-low"} == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          problem: disk-low
+          summary: '{{ $labels.instance }}: The disk is nearly full'
+          description: Free disk space; the next segment does not fit.
+          runbook: docs/runbooks.md#repair-a-disk
+
       - alert: HeadwaterDiskSlow
         expr: headwater_problem{problem="disk-slow"} == 1
         for: 5m

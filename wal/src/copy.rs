@@ -96,9 +96,10 @@ impl LogCopy {
     ) -> Result<LogCopy, FileError> {
         let layout = Layout { dir: dir.path().to_owned(), segment_bytes: identity.segment_bytes };
         layout.erase_from(end.lsn)?;
-        // If the epoch ends here, its last segment receives nothing more.
-        if identity.history.next_start(end.lsn) == end.lsn {
-            layout.reserve_after(end.lsn)?;
+        match layout.reserve_after(end.lsn) {
+            // The epoch ends here, so its last segment receives nothing more.
+            Err(error) if error.is_disk_full() && identity.history.next_start(end.lsn) > end.lsn => {}
+            reserved => reserved?,
         }
         let marker = Marker::open(dir.path())?;
         dir.size_reserve(layout.segment_bytes);

@@ -240,11 +240,12 @@ impl DataDir {
         self.reserve.set_file_bytes(segment_bytes + BLOCK_BYTES as u64);
     }
 
-    /// Reserves any missing disk space for a failover, and records the outcome in the disk's health.
+    /// Reserves any missing disk space for a failover, and records the outcome and any lack of free space.
     pub(crate) fn replenish_reserve(&self) {
         // A directory without its lock file was deleted or replaced, and is no longer this node's.
         if self.path.join(LOCK_FILE).exists() {
             self.health.set_reserve_error(self.reserve.replenish(&self.path).err().as_ref());
+            self.health.set_low_space(self.reserve.low_space(&self.path));
         }
     }
 

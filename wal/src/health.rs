@@ -52,6 +52,7 @@ pub struct DiskHealth {
     writes: Mutex<Writes>,
     checkpoint_error: Mutex<Option<String>>,
     reserve_error: Mutex<Option<String>>,
+    low_space: Mutex<Option<u64>>,
 }
 
 impl DiskHealth {
@@ -71,12 +72,17 @@ impl DiskHealth {
         health.disk_wait_ms = writes.busy_since.map_or(0, |since| since.elapsed().as_millis() as u64);
         health.disk_slow_ms = writes.slowness(Instant::now()).map(|took| took.as_millis() as u64);
         drop(writes);
+        health.disk_low_bytes = *self.low_space.lock();
         health.reserve_error.clone_from(&self.reserve_error.lock());
         health.checkpoint_error.clone_from(&self.checkpoint_error.lock());
     }
 
     pub(crate) fn set_checkpoint_error(&self, error: Option<&FileError>) {
         *self.checkpoint_error.lock() = error.map(ToString::to_string);
+    }
+
+    pub(crate) fn set_low_space(&self, free_bytes: Option<u64>) {
+        *self.low_space.lock() = free_bytes;
     }
 
     /// Logs only a change, because the caller retries every second.

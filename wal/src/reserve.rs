@@ -44,6 +44,12 @@ impl Reserve {
         state.get_or_insert(State { file_bytes, is_verified: false }).file_bytes = file_bytes;
     }
 
+    /// The free space in `dir`, if another segment does not fit in it.
+    pub(crate) fn low_space(&self, dir: &Path) -> Option<u64> {
+        let file_bytes = self.state.lock().as_ref()?.file_bytes;
+        free_bytes(dir).ok().filter(|free| *free < file_bytes)
+    }
+
     /// Creates the missing spares. Costs one `stat` for each that exists.
     pub(crate) fn replenish(&self, dir: &Path) -> Result<(), FileError> {
         let mut state = self.state.lock();
@@ -101,11 +107,15 @@ pub(crate) fn write_small_file(path: &Path, bytes: &[u8]) -> Result<bool, FileEr
 
 /// Fails with a disk-full error if a segment file of `file_bytes` does not fit in the free space.
 pub(crate) fn check_free(dir: &Path, file_bytes: u64) -> Result<(), FileError> {
-    let disk = rustix::fs::statvfs(dir).map_err(FileError::of("read the free space of", dir))?;
-    if disk.f_bavail.saturating_mul(disk.f_frsize) < file_bytes {
+    if free_bytes(dir)? < file_bytes {
         return Err(FileError::of("reserve a segment in", dir)(io::Error::from(ErrorKind::StorageFull)));
     }
     Ok(())
+}
+
+fn free_bytes(dir: &Path) -> Result<u64, FileError> {
+    let disk = rustix::fs::statvfs(dir).map_err(FileError::of("read the free space of", dir))?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 fn create(spare: &Path, bytes: u64, contents: &[u8]) -> Result<(), FileError> {

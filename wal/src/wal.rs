@@ -392,10 +392,11 @@ impl Wal {
     }
 
     /// How far the log can grow into the reserved space. On a full disk its last segment is left to the next start,
-    /// which needs one for its epoch.
+    /// which needs one for its epoch. A promoted RW uses its first segment in any case, so that writes resume.
     pub(crate) fn usable_end(&self) -> Lsn {
-        let kept = if self.disk_full() { self.layout.segment_bytes } else { 0 };
-        Lsn::new(self.space_end().get() - kept)
+        let (end, segment_bytes) = (self.space_end(), self.layout.segment_bytes);
+        let is_first = self.start.epoch.begins_term() && end == self.start.start.advance(segment_bytes);
+        if self.disk_full() && !is_first { Lsn::new(end.get() - segment_bytes) } else { end }
     }
 
     /// The bytes that can be appended within the reserved disk space. More is reserved in advance.

@@ -112,6 +112,10 @@ impl Findings<'_> {
             }
             _ => {}
         }
+        let low_bytes = report.health.as_ref().and_then(|health| health.disk_low_bytes);
+        if let Some(bytes) = low_bytes.filter(|_| !report.disk_full) {
+            self.add(DiskLow, format!("{} KiB free", bytes >> 10));
+        }
         if let Some(ms) = report.health.as_ref().and_then(|health| health.disk_slow_ms) {
             self.add(DiskSlow, format!("consecutive WAL flushes were slow; the latest took {ms} ms"));
         }

@@ -15,6 +15,8 @@ pub struct HealthStatus {
     pub disk_wait_ms: u64,
     /// How long the latest WAL write and flush took, if several in a row were slow recently.
     pub disk_slow_ms: Option<u64>,
+    /// The free disk space, if it is less than one segment.
+    pub disk_low_bytes: Option<u64>,
     /// Why the disk space for a failover is not reserved.
     pub reserve_error: Option<String>,
     /// On the RW: too few ROs have confirmed it within one lease.

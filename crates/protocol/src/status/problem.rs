@@ -96,6 +96,8 @@ problem_kinds! {
         "Check the log collector, or the disk of the log file.";
     ReserveMissing, "reserve-missing", Warning, "No disk space is reserved for a failover",
         "Free disk space; until then, this node may be unable to take part in a failover.";
+    DiskLow, "disk-low", Warning, "The disk is nearly full",
+        "Free disk space; the next segment does not fit.";
     DiskSlow, "disk-slow", Warning, "The disk is slow",
         "Check the device and its other load; commits and failovers that need this node wait for it.";
     CertificateExpiring, "certificate-expiring", Warning, "A TLS certificate needs renewal",

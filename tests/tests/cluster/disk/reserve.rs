@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::status::ProblemKind::ReserveMissing;
+use headwater_protocol::status::ProblemKind::{DiskLow, ReserveMissing};
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::*;
@@ -46,6 +46,7 @@ async fn a_full_ro_promises_and_confirms_the_new_rws_writes() {
     let Some((disk, ballast)) = small_disk(dir.path()) else { return };
     let mut cluster = cluster_with(&disk).await;
     fill_up(&ballast);
+    shown(&cluster.ros[1], DiskLow).await;
     let head = commit(&cluster.rw, None).await;
     for ro in &cluster.ros {
         ro.until("it has the write", |status| status.entries == 1).await;
@@ -59,11 +60,12 @@ async fn a_full_ro_promises_and_confirms_the_new_rws_writes() {
     shown(&cluster.ros[1], ReserveMissing).await;
     fs::remove_file(&ballast).unwrap();
     cleared(&cluster.ros[1], ReserveMissing).await;
+    cleared(&cluster.ros[1], DiskLow).await;
     drop(cluster);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_ro_with_the_longest_log_is_promoted_and_ships_it() {
+async fn a_full_ro_with_the_longest_log_is_promoted_ships_it_and_commits() {
     let dir = tempfile::tempdir().unwrap();
     let Some((disk, ballast)) = small_disk(dir.path()) else { return };
     let mut cluster = cluster_with(&disk).await;
@@ -74,6 +76,10 @@ async fn a_full_ro_with_the_longest_log_is_promoted_and_ships_it() {
     cluster.ros[0].start().await;
     promote(&cluster.client().await, &Promotion::default()).await;
     cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
+    cluster.ros[1].until("it is the RW on a full disk", |status| status.disk_full).await;
+    let counts = |status: &NodeStatus| status.replicas.iter().any(|ro| ro.uncounted.is_empty());
+    cluster.ros[1].until("its RO counts", counts).await;
+    let head = commit(&cluster.ros[1], Some(head)).await;
 
     fill_up(&ballast);
     hand_over(&cluster.client().await, "ro0").await;
