@@ -51,10 +51,12 @@ pub struct NodeView {
     pub keeps_log: bool,
     /// Whether it runs with `fsync = off`.
     pub fsync_off: bool,
-    /// Whether its log cannot grow.
+    /// Whether its log cannot grow, or no further segment fits.
     pub disk_full: bool,
     /// How long its WAL write or flush in progress has taken.
     pub disk_wait: Duration,
+    /// Whether its latest WAL flushes were slow.
+    pub disk_slow: bool,
     /// Whether its requests to etcd fail.
     pub etcd_failing: bool,
     /// Its member list.
@@ -99,8 +101,9 @@ impl NodeView {
             promised: report.pledged,
             keeps_log: report.keeps_log,
             fsync_off: report.fsync_off,
-            disk_full: report.disk_full,
+            disk_full: report.disk_full || health.is_some_and(|health| health.disk_low_bytes.is_some()),
             disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
+            disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
             etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
             members: report.members.clone(),
             commit: report.commit,
@@ -146,7 +149,7 @@ impl NodeView {
 
     /// Whether its disk is full or slow, so that another node would make a better RW.
     pub(crate) fn has_bad_disk(&self) -> bool {
-        self.disk_full || self.disk_wait >= SLOW_DISK
+        self.disk_full || self.disk_slow || self.disk_wait >= SLOW_DISK
     }
 
     /// The end of its log, if it reports that.

@@ -36,9 +36,10 @@ fn winner(elector: &Elector, nodes: &[NodeView]) -> String {
 fn f15_a_better_node_wins_unless_it_cannot_serve() {
     let mut elector = Elector::default();
     assert_eq!(winner(&elector, &after_step_down(1)), "n0");
-    let faults: [fn(&mut NodeView); 3] = [
+    let faults: [fn(&mut NodeView); 4] = [
         |node| node.etcd_failing = true,
         |node| node.disk_full = true,
+        |node| node.disk_slow = true,
         |node| node.disk_wait = Duration::MAX,
     ];
     for fault in faults {
