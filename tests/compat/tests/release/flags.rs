@@ -24,3 +24,17 @@ fn every_command_line_parses() {
         }
     }
 }
+
+/// Scripts take the version from the second word.
+#[test]
+fn every_program_prints_its_version_and_commit() {
+    let dir = tempfile::tempdir().unwrap();
+    for program in ["headwater", "rw-node", "ro-node"] {
+        let text =
+            String::from_utf8(succeed(&mut command(dir.path(), &format!("{program} --version")))).unwrap();
+        let rest = text.strip_prefix(&format!("{program} {} (", env!("CARGO_PKG_VERSION")));
+        let commit = rest.and_then(|rest| rest.strip_suffix(")\n")).expect(&text);
+        let is_hash = commit.len() == 7 && commit.bytes().all(|digit| digit.is_ascii_hexdigit());
+        assert!(is_hash || commit == "unknown commit", "{text}");
+    }
+}
