@@ -16,7 +16,7 @@ use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::info;
 
 use crate::ClientError;
@@ -164,9 +164,11 @@ impl Nodes {
         })
     }
 
-    /// Asks every node what it is, and every node that they speak of; learns from it.
+    /// Surveys the known nodes, and those that they mention, until `expires`.
     pub(crate) async fn learn(&self, expires: Instant) -> Answers {
-        let _asking = self.asking.lock().await;
+        // A running survey has no deadline. If it is slow, this one runs beside it.
+        let patience = STATUS_TIMEOUT.min(expires.saturating_duration_since(Instant::now()) / 2);
+        let _asking = timeout(patience, self.asking.lock()).await;
         self.ask_all(expires).await
     }
 
@@ -199,7 +201,8 @@ impl Nodes {
     fn take_in(&self, answers: &mut Answers, began: Instant) {
         if answers.iter().all(|(_, status)| status.is_err()) {
             // It is the network that is away: nothing is known of them that was not before.
-            self.known.lock().asked = began;
+            let mut known = self.known.lock();
+            known.asked = known.asked.max(began);
             return;
         }
         let statuses = || answers.iter().filter_map(|(node, status)| Some((node, status.as_ref().ok()?)));
@@ -232,6 +235,10 @@ impl Nodes {
         answers.retain(|(node, _)| nodes.iter().any(|other| Arc::ptr_eq(other, node)));
 
         let mut known = self.known.lock();
+        if known.asked > began {
+            // A later survey has finished first.
+            return;
+        }
         let address = |rw: &Option<Arc<Node>>| rw.as_ref().map(|node| node.address.clone());
         if address(&known.rw) != address(&rw) {
             info!(before = address(&known.rw), now = address(&rw), "RW changed");

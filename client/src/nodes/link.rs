@@ -25,7 +25,8 @@ pub(super) struct Link {
     cluster: OnceLock<Uuid>,
     /// Makes concurrent requests share the status request for `cluster`.
     identifying: tokio::sync::Mutex<()>,
-    round_trip: Duration,
+    /// The slowest step of the set-up, or the fastest status request since, whichever is shorter.
+    round_trip: Mutex<Duration>,
 }
 
 impl Link {
@@ -40,8 +41,10 @@ impl Link {
         silence: Duration,
         expires: Instant,
     ) -> Result<NodeReport, ClientError> {
-        let left = expires.saturating_duration_since(Instant::now());
-        let report = self.connection.report(silence.max(2 * self.round_trip).min(left)).await?;
+        let (began, round_trip) = (Instant::now(), *self.round_trip.lock());
+        let timeout = silence.max(2 * round_trip).min(expires.saturating_duration_since(began));
+        let report = self.connection.report(timeout).await?;
+        *self.round_trip.lock() = round_trip.min(began.elapsed());
         if let Some(cluster) = report.cluster_id {
             self.cluster.get_or_init(|| cluster);
         }
@@ -138,7 +141,7 @@ impl Connector {
                     connection,
                     cluster: OnceLock::new(),
                     identifying: Default::default(),
-                    round_trip,
+                    round_trip: Mutex::new(round_trip),
                 })
             })));
         });
