@@ -16,7 +16,7 @@ use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
     SERVED_BY_LEASE, UpstreamStatus,
 };
-use headwater_protocol::{Consistency, Error, Lsn, Served, v2};
+use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served, v2};
 use headwater_security::Wire;
 use headwater_timestamp::Nanos;
 use headwater_wal::flushing_is_off;
@@ -191,7 +191,8 @@ impl Ro {
         let (about, upstream, epoch) = {
             let about = state.about.lock();
             let upstream = state.upstream.borrow().clone();
-            (about.clone(), upstream, state.control.epoch())
+            // A node that is loading its first checkpoint has not joined yet, and must not campaign.
+            (about.clone(), upstream, about.cluster_id.map_or(Epoch::NONE, |_| state.control.epoch()))
         };
         let applied = state.positions.applied.get();
         let flushed = Lsn::new(state.positions.flushed.load(Ordering::Relaxed));

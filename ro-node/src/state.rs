@@ -167,6 +167,12 @@ impl State {
         Ok(())
     }
 
+    /// Like [`State::learn_members`], for a list that comes without log formats. The known ones stay.
+    pub(crate) fn learn_members_without_formats(&self, members: Members) -> Result<(), FileError> {
+        let stored = self.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
+        self.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
+    }
+
     /// Keeps what a write waits for that does not say: who promotes must know, also after this node has been started again (E4).
     pub(crate) fn learn_commit(&self, commit: CommitMode) -> Result<(), FileError> {
         if self.about.lock().commit == Some(commit) {

@@ -95,15 +95,11 @@ impl State {
 
     /// Withdraws the promise to an aborted attempt. The previous promise holds again.
     async fn release(self: Arc<State>, attempt: Pledge) -> Result<Obeyed, Error> {
-        self.change_promises(move |state| {
-            state.control.release(attempt).map_err(refused)?;
-            let holds = state.control.promise();
-            info!(target: LOG_TARGET, epoch = %attempt.epoch, holds = %holds.epoch, "promise released");
-            state.wake_follower();
-            // Even if nothing has changed in memory: a write that failed may have reached the disk.
-            state.persist_promise(holds)
-        })
-        .await?;
+        self.control.release(attempt).map_err(refused)?;
+        info!(target: LOG_TARGET, epoch = %attempt.epoch, holds = %self.control.promise().epoch, "promise released");
+        self.wake_follower();
+        // Even if nothing has changed in memory: a write that failed may have reached the disk.
+        self.change_promises(|state| state.persist_promise(state.control.promise())).await?;
         Ok(self.acknowledgement())
     }
 
@@ -127,12 +123,7 @@ impl State {
     /// Persists the promotion's member list, and checks that this node can start an epoch.
     async fn prepare_promotion(self: &Arc<State>, members: Members, deadline: Instant) -> Result<(), Error> {
         let state = self.clone();
-        on_disk(move || {
-            // A promotion's list has no formats, so this node keeps those that it knows.
-            let stored = state.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
-            state.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
-        })
-        .await?;
+        on_disk(move || state.learn_members_without_formats(members)).await?;
         self.await_flush(deadline).await?;
         // An epoch starts with a new segment. Without space for it, the node would exit.
         let state = self.clone();

@@ -22,7 +22,7 @@ pub(crate) struct Promotion {
 /// State shared by the follower thread and the control command handlers.
 pub(crate) struct Control {
     inner: watch::Sender<Inner>,
-    /// Held for each change of the promises, including its write to the disk.
+    /// Held for each write of the promise file, together with the decision that leads to it.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -157,7 +157,7 @@ impl Control {
     }
 }
 
-/// The control commands' side. The caller of a method that changes the promises holds [`Control::changing`].
+/// The control commands' side. The caller holds [`Control::changing`] for a promise and for a promotion.
 impl Control {
     pub(super) fn redirect(&self, rw: String) {
         self.update(|inner| inner.redirect = Some(rw));
@@ -195,8 +195,12 @@ impl Control {
         }
     }
 
+    /// Also withdraws a promise that is being written, so it need not wait for the disk.
     pub(super) fn release(&self, attempt: Pledge) -> Result<(), Rejection> {
-        self.update(|inner| inner.promises.release(attempt))
+        self.update(|inner| {
+            inner.promises.release(attempt)?;
+            inner.unwritten.as_mut().map_or(Ok(()), |promises| promises.release(attempt))
+        })
     }
 
     /// Makes this node the candidate. From then on it follows no RW, so its log and history stay as they are.
@@ -244,6 +248,16 @@ mod tests {
         assert_eq!(handshake(), Verdict::Leave);
         control.finish_promise(false);
         assert_eq!((handshake(), control.promise()), (Verdict::Follow(Lsn::ZERO), Pledge::default()));
+    }
+
+    #[test]
+    fn a_promise_that_is_released_while_it_is_being_written_never_holds() {
+        let control = Control::new(Pledge::default(), Stand::default());
+        let attempt = Pledge { epoch: Epoch::new(2), ..Pledge::default() };
+        control.begin_promise(attempt).unwrap();
+        control.release(attempt).unwrap();
+        control.finish_promise(true);
+        assert!(control.may_follow(Epoch::new(1)));
     }
 
     #[test]

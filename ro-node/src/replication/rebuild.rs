@@ -9,7 +9,7 @@ use headwater_attach::{AttachError, Partial, Peer, discard, fetch_checkpoint, lo
 use headwater_node::Stop;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::{EpochStart, Lsn};
-use headwater_wal::{OpenError, checkpoint};
+use headwater_wal::{FileError, OpenError, checkpoint};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -44,6 +44,8 @@ pub(crate) enum RebuildError {
     Stopping,
     #[error("cannot store the checkpoint: {0}")]
     NoPlace(#[from] std::io::Error),
+    #[error("cannot store the member list: {0}")]
+    File(#[from] FileError),
     #[error("this node has since promised a later epoch")]
     Pledged,
     #[error(transparent)]
@@ -214,6 +216,9 @@ impl Rebuilder<'_> {
             return Err(RebuildError::Pledged);
         }
         self.state.about.lock().rw_address.clone_from(&rw.address);
+        // Before the checkpoint: a log without a member list is a restored cluster's, and needs no promotion quorum.
+        self.state.learn_commit(rw.commit)?;
+        self.state.learn_members_without_formats(rw.members.clone())?;
         // F12. A checkpoint replaces the whole log, including records after its start that may have been acknowledged. A node
         // that has received that start needs only to know that it is committed.
         if held.has_pending(&about.from) {

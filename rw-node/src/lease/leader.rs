@@ -14,7 +14,7 @@ use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use parking_lot::RwLock;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -125,8 +125,11 @@ impl Fence {
     /// Replaces each lost lease, for as long as the members confirm this RW.
     async fn ride_out_outages(self: Arc<Self>, mut lost: BoxFuture<'static, ()>) {
         loop {
-            lost.await;
-            let Some(key) = &self.key else { return };
+            let Some(key) = &self.key else { return lost.await };
+            // An RO that is detached just when the lease ends gets its TTL from its last confirmation.
+            while timeout(key.ttl() / 8, &mut lost).await.is_err() {
+                self.confirmed_at();
+            }
             let remaining = || step_down_in(self.confirmed_at(), now(), self.lease, key.ttl());
             let unconfirmed = async {
                 while !remaining().is_zero() {

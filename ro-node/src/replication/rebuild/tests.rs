@@ -1,3 +1,4 @@
+use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Epoch, History, Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog};
 use headwater_wal::{Received, Record, RecordV2};
@@ -38,7 +39,7 @@ fn welcome() -> Welcome {
         address: "rw".into(),
         cluster: "cluster".into(),
         cluster_id: Uuid::max(),
-        members: Default::default(),
+        members: Members { epoch: EPOCH, revision: 1, nodes: Vec::new() },
         commit: CommitMode::Flushed(1),
         history: History(vec![start]),
         segment_bytes: 64 << 10,
@@ -70,6 +71,7 @@ fn rebuild(checkpointed: u64) -> (u64, u64) {
         .take(folder.path(), &file, &rw, &mut held)
         .unwrap();
     assert_eq!(held.applied.lsn, from.lsn);
+    assert_eq!((state.seeds.lock().members(), state.about.lock().commit), (&rw.members, Some(rw.commit)));
     (state.log.entries(), held.stand().received.lsn.get() / 80)
 }
 

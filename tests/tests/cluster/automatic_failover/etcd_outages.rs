@@ -15,7 +15,11 @@ const WITHOUT_LEASE: &str = "serving while every member confirms";
 
 /// Only the first RW reaches etcd through `proxy`.
 async fn cluster(etcd: &Etcd, proxy: &Proxy) -> Cluster {
-    let flags = [("etcd-ttl", SHORT_TTL), ("commit", "flushed 1"), ("lease", "2s")];
+    cluster_with_lease(etcd, proxy, "2s").await
+}
+
+async fn cluster_with_lease(etcd: &Etcd, proxy: &Proxy, lease: &str) -> Cluster {
+    let flags = [("etcd-ttl", SHORT_TTL), ("commit", "flushed 1"), ("lease", lease)];
     let mut cluster = Cluster::start(&[&flags[..], &[("etcd", proxy.address())]].concat(), &[]).await;
     for transport in ["shm", "tcp"] {
         super::add_ro(&mut cluster, transport, &[&flags[..], &[("etcd", etcd.endpoint())]].concat()).await;
@@ -43,6 +47,19 @@ async fn the_rw_serves_through_an_etcd_outage_and_takes_the_key_again() {
     cluster.rw.logged("etcd leader lease restored").await;
     append(&client, "three").await;
     assert_eq!(settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await, ("rw".into(), Epoch::new(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_confirmation_counts_although_its_ro_has_detached_before_the_leader_lease_ends() {
+    let etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let mut cluster = cluster_with_lease(&etcd, &proxy, "30s").await;
+    // The RW samples the confirmations eight times per TTL.
+    tokio::time::sleep(LEASE).await;
+    cluster.ros[1].kill();
+    proxy.set(Mode::Cut);
+    cluster.rw.logged(WITHOUT_LEASE).await;
+    append(&cluster.rw.client(PATIENCE).await, "two").await;
 }
 
 /// The silent member could be promoted with `--force`, which leaves the RW its commit quorum.
