@@ -101,7 +101,11 @@ impl LogCopy {
             Err(error) if error.is_disk_full() && identity.history.next_start(end.lsn) > end.lsn => {}
             reserved => reserved?,
         }
-        let marker = Marker::open(dir.path())?;
+        let marker = match Marker::open(dir.path()) {
+            // Some file systems need space even for an empty file. A missing marker claims nothing, which is safe.
+            Err(error) if error.is_disk_full() => None,
+            opened => Some(opened?),
+        };
         dir.size_reserve(layout.segment_bytes);
         dir.replenish_reserve();
         dir.health().set_full(false);
@@ -124,7 +128,9 @@ impl LogCopy {
         let run = move || {
             while let Some(stretches) = theirs.take(GATHERING) {
                 writer.dir.health().begin_write(Instant::now());
-                marker.set(writer.end);
+                if let Some(marker) = &marker {
+                    marker.set(writer.end);
+                }
                 let written = stretches.iter().try_for_each(|stretch| writer.write(stretch));
                 let flushed = written.and_then(|()| writer.files.sync());
                 writer.dir.health().end_write();

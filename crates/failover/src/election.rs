@@ -7,11 +7,11 @@ mod eviction;
 
 use std::time::Duration;
 
-use headwater_protocol::{Epoch, Lsn};
+use headwater_protocol::{Epoch, LastRecord, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::promotion::{Attempt, Mode, Refusal, Request, Survey};
+use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
 pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
 
@@ -102,6 +102,19 @@ pub struct Nomination {
     pub rank: u32,
 }
 
+/// The most up-to-date of `nodes`, if it is ahead of `own`. A node that does not report the end of its log is never
+/// nominated, and campaigns for itself.
+fn best_ahead_of<'a>(own: &NodeView, nodes: impl Iterator<Item = &'a NodeView>) -> Option<&'a NodeView> {
+    let end = |node: &NodeView| node.end().map(|end| (end.epoch, end.lsn));
+    nodes.filter(|node| end(node) > end(own)).max_by_key(|node| end(node))
+}
+
+/// The promise that `node` makes if its log stays as it is.
+fn expected_promise(node: &NodeView) -> Promise {
+    let (epoch, lsn) = node.end().map(|end| (end.epoch, end.lsn)).unwrap_or_default();
+    Promise::new(node.clone(), LastRecord { epoch, lsn, ..LastRecord::default() })
+}
+
 /// One RO's election state.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -150,25 +163,34 @@ impl Elector {
         nodes: &[NodeView],
         published: &[Position],
     ) -> Result<Nomination, Refusal> {
-        let can_serve = |node: &&NodeView| {
+        let can_start = |node: &&NodeView| {
             let reaches_etcd = !node.etcd_failing && published.iter().any(|position| position.id == node.id);
-            reaches_etcd && !node.has_bad_disk() && !node.has_new_id() && !self.tried.contains(&node.address)
+            reaches_etcd && !node.has_new_id() && !self.tried.contains(&node.address)
         };
         let is_rival =
             |node: &&NodeView| node.role == NodeRole::Ro && node.keeps_log && node.address != own.address;
-        let (fit, unfit): (Vec<_>, Vec<_>) = nodes.iter().filter(is_rival).partition(can_serve);
-        // A node that does not report the end of its log is never nominated, and campaigns for itself.
-        let end = |node: &NodeView| node.end().map(|end| (end.epoch, end.lsn));
-        let better = fit.iter().copied().filter(|node| end(node) > end(own)).max_by_key(|node| end(node));
-
-        let mut request =
-            Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
-        request.unfit = unfit.iter().map(|node| node.address.clone()).collect();
-        request.on_behalf = better.is_some();
-        if let Err(refusal @ (Refusal::NoQuorum { .. } | Refusal::Lost(_))) =
-            Attempt::plan(&request, Survey::new(nodes.to_vec()), own.id)
+        let (fit, unfit): (Vec<_>, Vec<_>) =
+            nodes.iter().filter(is_rival).partition(|node| can_start(node) && !node.has_bad_disk());
+        let request_for = |better: Option<&NodeView>| {
+            let mut request =
+                Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
+            request.unfit = unfit.iter().map(|node| node.address.clone()).collect();
+            request.on_behalf = better.is_some();
+            request
+        };
+        let mut request = request_for(best_ahead_of(own, fit.iter().copied()));
+        let attempt = Attempt::plan(&request, Survey::new(nodes.to_vec()), own.id);
+        match attempt
+            .and_then(|attempt| attempt.choose(&Vec::from_iter(attempt.voters().map(expected_promise))))
         {
-            return Err(refusal);
+            Err(refusal @ (Refusal::NoQuorum { .. } | Refusal::Lost(_))) => return Err(refusal),
+            // A node that cannot be skipped is better than no RW, even with a bad disk.
+            Err(Refusal::Behind { .. }) => {
+                if let Some(needed) = best_ahead_of(own, unfit.iter().copied().filter(can_start)) {
+                    request = request_for(Some(needed));
+                }
+            }
+            _ => {}
         }
         let rivals = Vec::from_iter(fit.iter().map(|node| Position::new(node.id, node.epoch, node.received)));
         let rank = if own.has_bad_disk() { rivals.len() as u32 } else { rank(own, &rivals) };

@@ -71,6 +71,8 @@ pub struct NodeView {
     pub attached: bool,
     /// On an RO: its epoch lease has expired. A link outlasts it when the RW's host fails.
     pub lease_expired: bool,
+    /// On an RO: the time since its state was last known to be current; `None` if it has not been since it started.
+    pub staleness: Option<Duration>,
     /// On the RW: the attached ROs that count toward the commit quorum.
     pub followers: usize,
     /// Its log; `None` from version 0.1.0.
@@ -111,6 +113,7 @@ impl NodeView {
             upstream: upstream.map(|rw| rw.address.clone()).filter(|address| !address.is_empty()),
             attached: upstream.is_some_and(|rw| rw.connected),
             lease_expired: upstream.is_some_and(|rw| rw.lease_ms == 0),
+            staleness: health.and_then(|health| health.staleness_ms).map(Duration::from_millis),
             followers: report.replicas.iter().filter(|ro| counts(&ro.address)).count(),
             log: report.failover.clone(),
         }

@@ -32,6 +32,7 @@ impl DataDir {
         for staged in files_with(&self.path, &[ADOPTING])? {
             let from = staged.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
             let Some(from) = from.map(Lsn::new) else { continue };
+            tracing::info!(%from, "replacing the log with a fetched checkpoint");
             sync_dir(&self.path)?;
             for file in files_with(&self.path, &[SEGMENT_EXTENSION, "checkpoint"])? {
                 remove_if_there(&file)?;

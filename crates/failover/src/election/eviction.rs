@@ -123,17 +123,20 @@ impl Watchdog {
 
 /// F13, F14. Whether the responding `nodes` may evict the holder of `epoch` for `fault`: the ROs that the fault
 /// affects are a promotion quorum, and the next RW could commit.
-pub fn may_evict(fault: Fault, epoch: Epoch, nodes: &[NodeView]) -> bool {
+pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
     let quorum = Quorum::of(nodes.iter());
     let is_affected = |ro: &&NodeView| match fault {
         Fault::Ended => !ro.attached,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
         _ if quorum.may_have_lost_records(ro) => false,
-        Fault::Unreachable => !ro.is_leased(),
-        Fault::DiskHung => !ro.has_bad_disk(),
+        // Only the caller has probed for a TTL. Another RO may just have restarted, or have missed one renewal.
+        Fault::Unreachable => !ro.is_leased() && ro.staleness.unwrap_or(ro.since_recovery()) >= ttl / 2,
+        Fault::DiskHung => true,
         Fault::Superseded => ro.promised > epoch,
     };
     let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
+    // Nodes that share a disk hang together.
+    let has_successor = fault != Fault::DiskHung || ros.clone().any(|ro| !ro.has_bad_disk());
     let reachable = quorum.members.nodes.len() - quorum.missing(nodes.iter()).len();
     // An RW that has stepped down for a switchover passes the key on by itself.
     let is_switchover = fault == Fault::Ended && nodes.iter().any(|node| node.promised > epoch);
@@ -141,6 +144,7 @@ pub fn may_evict(fault: Fault, epoch: Epoch, nodes: &[NodeView]) -> bool {
         && quorum.is_met_by(ros.filter(is_affected))
         && reachable >= quorum.commit_size()
         && !is_switchover
+        && has_successor
 }
 
 /// F14. Whether a promoted node that last `followed` an epoch, and has `waited` for the key, evicts the holder of the

@@ -12,7 +12,10 @@ const TTL: Duration = Duration::from_secs(5);
 
 /// The ROs of a cluster, after they have lost their RW.
 fn detached(n: usize, k: usize) -> Vec<NodeView> {
-    cluster(n, k)[1..].iter().map(|ro| changed(ro, |ro| ro.attached = false)).collect()
+    cluster(n, k)[1..]
+        .iter()
+        .map(|ro| changed(ro, |ro| (ro.attached, ro.staleness) = (false, Some(TTL))))
+        .collect()
 }
 
 /// Checks once a second for a minute. Returns the first fault, and its second.
@@ -88,15 +91,35 @@ fn f14_a_holder_that_has_not_served_gets_longer_after_each_election() {
 fn f14_eviction_needs_a_quorum_that_has_every_write_and_can_commit() {
     for fault in [Fault::Ended, Fault::Unreachable] {
         let ros = detached(3, 1);
-        assert!(may_evict(fault, FIRST, &ros));
-        assert!(!may_evict(fault, FIRST, &ros[..1]), "one RO is down");
-        assert!(!may_evict(fault, FIRST, &[ros[0].clone(), cluster(3, 1).remove(2)]), "one RO follows");
-        assert!(!may_evict(fault, FIRST, &detached(3, 0)), "`local`");
-        assert!(!may_evict(fault, FIRST, &detached(2, 1)), "the next RW could not commit");
+        assert!(may_evict(fault, FIRST, TTL, &ros));
+        assert!(!may_evict(fault, FIRST, TTL, &ros[..1]), "one RO is down");
+        assert!(!may_evict(fault, FIRST, TTL, &[ros[0].clone(), cluster(3, 1).remove(2)]), "one RO follows");
+        assert!(!may_evict(fault, FIRST, TTL, &detached(3, 0)), "`local`");
+        assert!(!may_evict(fault, FIRST, TTL, &detached(2, 1)), "the next RW could not commit");
     }
     let mut ros = detached(3, 1);
     log(&mut ros[1]).catching_up = true;
-    assert!(!may_evict(Fault::Unreachable, FIRST, &ros), "a restarted RO");
+    assert!(!may_evict(Fault::Unreachable, FIRST, TTL, &ros), "a restarted RO");
+}
+
+#[test]
+fn f14_an_ro_that_has_only_just_lost_the_rw_is_no_witness() {
+    for staleness in [Some(TTL / 5), None] {
+        let mut ros = detached(3, 1);
+        (ros[1].staleness, ros[1].uptime) = (staleness, TTL / 5);
+        assert!(!may_evict(Fault::Unreachable, FIRST, TTL, &ros), "{staleness:?}");
+        ros[1].uptime = TTL;
+        assert_eq!(may_evict(Fault::Unreachable, FIRST, TTL, &ros), staleness.is_none());
+    }
+}
+
+#[test]
+fn f14_one_ro_with_a_good_disk_suffices_to_replace_a_hung_rw() {
+    let mut nodes = cluster(3, 1);
+    nodes[1].disk_full = true;
+    assert!(may_evict(Fault::DiskHung, FIRST, TTL, &nodes));
+    nodes[2].disk_wait = TTL;
+    assert!(!may_evict(Fault::DiskHung, FIRST, TTL, &nodes));
 }
 
 #[test]
@@ -107,10 +130,10 @@ fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
         first_fault(watchdog(), |_| (ros[0].clone(), Probe::Responded(rw))),
         Some((Fault::Superseded, 5))
     );
-    assert!(!may_evict(Fault::Superseded, FIRST, &ros));
+    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &ros));
     ros[1].promised = NEXT_TERM;
-    assert!(may_evict(Fault::Superseded, FIRST, &ros));
-    assert!(!may_evict(Fault::Ended, FIRST, &ros));
+    assert!(may_evict(Fault::Superseded, FIRST, TTL, &ros));
+    assert!(!may_evict(Fault::Ended, FIRST, TTL, &ros));
 
     assert!(promoted_may_evict(FIRST, FIRST, TTL));
     assert!(!promoted_may_evict(FIRST, FIRST, Duration::ZERO));

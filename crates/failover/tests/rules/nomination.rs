@@ -69,6 +69,15 @@ fn f15_no_node_is_skipped_that_alone_may_have_an_acknowledged_write() {
 }
 
 #[test]
+fn f15_a_node_with_a_bad_disk_is_nominated_if_it_cannot_be_skipped() {
+    let mut ros = cluster(3, 1).split_off(1);
+    ros[1].disk_slow = true;
+    assert_eq!(winner(&Elector::default(), &ros), "n1");
+    set_log(&mut ros[1], 100, 200);
+    assert_eq!(winner(&Elector::default(), &ros), "n2");
+}
+
+#[test]
 fn f15_an_isolated_node_does_not_take_the_key_and_a_full_one_goes_last() {
     let (elector, mut ros) = (Elector::default(), cluster(3, 1).split_off(1));
     assert!(matches!(nominate(&elector, &ros[..1]), Err(Refusal::NoQuorum { .. })));

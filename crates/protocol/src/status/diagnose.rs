@@ -105,7 +105,7 @@ impl Findings<'_> {
     fn disk(&mut self, report: &NodeReport) {
         let wait_ms = report.health.as_ref().map_or(0, |health| health.disk_wait_ms);
         match (report.disk_full, report.role) {
-            (true, Role::Rw) => self.add(DiskFull, "writes are rejected"),
+            (true, Role::Rw) => self.add(DiskFull, "the log cannot grow beyond its reserved space"),
             (true, Role::Ro) => self.add(DiskFull, "the RO cannot flush the log"),
             _ if wait_ms > DISK_WAIT_MAX_MS => {
                 self.add(DiskStalled, format!("a WAL write has been pending for {}", seconds(wait_ms)));

@@ -194,8 +194,9 @@ impl Standby<'_> {
             peers.clone().without(silent.map(|monitor| monitor.holder.address.clone())).survey().await;
         let Some(own) = nodes.first() else { return Ok(()) };
         self.is_patient = !self.is_patient;
+        let ttl = self.node.coordinator.ttl();
         match failed {
-            Some((holder, fault)) if !election::may_evict(fault, holder.epoch, &nodes) => {
+            Some((holder, fault)) if !election::may_evict(fault, holder.epoch, ttl, &nodes) => {
                 return Err(Blocked::Irreplaceable(fault));
             }
             Some(_) => {}
@@ -229,6 +230,8 @@ impl Standby<'_> {
         };
         let evicted = match failed {
             None if action == Action::Campaign => None,
+            // The link has healed since the survey.
+            Some((_, Fault::Unreachable)) if view.is_leased() => return Ok(None),
             Some((holder, fault)) if self.elector.may_challenge(&view, self.started.elapsed()) => {
                 let Some(holding) = self.confirm(&view, holder, fault).await? else { return Ok(None) };
                 log_eviction(holder, fault);
