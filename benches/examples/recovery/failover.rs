@@ -33,7 +33,8 @@ pub(crate) async fn measure(mut nodes: Vec<Node>, rounds: usize) {
         if matches!(fault, Fault::Isolated) {
             // Only now: a proxy accepts connections for a node that is down.
             for (node, proxy) in nodes.iter_mut().zip(&proxies) {
-                node.set("advertise", proxy.address()).set("transport", "tcp");
+                // `rw` would lead around the proxy.
+                node.set("advertise", proxy.address()).set("transport", "tcp").unset("rw");
             }
             for i in 0..nodes.len() {
                 settled(&mut nodes).await;
