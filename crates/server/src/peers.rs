@@ -17,6 +17,8 @@ use tracing::debug;
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same where nothing can proceed without that node.
 pub(crate) const SLOW_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a node that has just failed to respond.
+const SILENT_STATUS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The cluster as this node reaches it.
 #[derive(Clone)]
@@ -27,8 +29,8 @@ pub(crate) struct Peers {
     address: String,
     /// Addresses to survey in addition to the members.
     seeds: Vec<String>,
-    /// An address that surveys leave out.
-    skipped: Option<String>,
+    /// An address for which surveys wait only briefly.
+    silent: Option<String>,
     status_timeout: Duration,
 }
 
@@ -36,7 +38,7 @@ impl Peers {
     pub(crate) fn of(host: &Host) -> Peers {
         let (current, identity) = (host.current.clone(), host.identity.clone());
         let (address, seeds) = (host.address.clone(), Vec::new());
-        Peers { current, identity, address, seeds, skipped: None, status_timeout: STATUS_TIMEOUT }
+        Peers { current, identity, address, seeds, silent: None, status_timeout: STATUS_TIMEOUT }
     }
 
     pub(crate) fn with_seeds(self, seeds: Vec<String>) -> Peers {
@@ -47,8 +49,8 @@ impl Peers {
         Peers { status_timeout, ..self }
     }
 
-    pub(crate) fn without(self, skipped: Option<String>) -> Peers {
-        Peers { skipped, ..self }
+    pub(crate) fn with_silent(self, silent: Option<String>) -> Peers {
+        Peers { silent, ..self }
     }
 
     /// This node; `None` between two roles.
@@ -58,8 +60,10 @@ impl Peers {
 
     /// The nodes at `addresses` that respond.
     pub(crate) async fn ask(&self, addresses: &[String]) -> Vec<NodeView> {
-        let responses =
-            join_all(addresses.iter().map(|address| self.view(address, self.status_timeout))).await;
+        let timeout = |address| {
+            if self.silent.as_ref() == Some(address) { SILENT_STATUS_TIMEOUT } else { self.status_timeout }
+        };
+        let responses = join_all(addresses.iter().map(|address| self.view(address, timeout(address)))).await;
         let log = |error: &ClientError| debug!(%error, "a peer did not send its status");
         responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
     }
@@ -75,7 +79,6 @@ impl ControlPlane for Peers {
     async fn survey(&self) -> Vec<NodeView> {
         let mut nodes = Vec::from_iter(self.own().await);
         let mut asked = BTreeSet::from([self.address.clone()]);
-        asked.extend(self.skipped.clone());
         while let Some(cluster) = nodes.first().map(|own| own.cluster_id) {
             let mut unasked = self.seeds.clone();
             unasked.extend(

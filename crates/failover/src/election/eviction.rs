@@ -60,7 +60,7 @@ pub struct Watchdog {
     ttl: Duration,
     /// The RO's received and committed positions at the last check.
     progress: (Lsn, Option<LogPosition>),
-    /// Every probe since this time has found a fault.
+    /// When the current fault began. Every probe since has found one.
     failing_since: Option<Duration>,
 }
 
@@ -101,7 +101,10 @@ impl Watchdog {
             Probe::Responded(_) => None,
             Probe::Refused | Probe::Silent => Some(Fault::Unreachable),
         };
-        self.failing_since = fault.and(self.failing_since.or(Some(sent)));
+        // The silence began before the first probe, which waits for the epoch lease to expire.
+        let unnoticed = own.staleness.filter(|_| fault == Some(Fault::Unreachable) && self.has_served(own));
+        let began = sent.saturating_sub(unnoticed.unwrap_or_default().min(self.ttl / 5));
+        self.failing_since = fault.and(self.failing_since.or(Some(began)));
         fault.filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
     }
 

@@ -49,6 +49,16 @@ fn f13_only_an_rw_that_has_ended_forfeits_its_ttl() {
 }
 
 #[test]
+fn f14_the_ttl_runs_from_the_last_contact_rather_than_the_first_probe() {
+    let (leased, ro) = (&cluster(3, 1)[1], &detached(3, 1)[0]);
+    let at = |second: u64| match second.checked_sub(10) {
+        None | Some(0) => (leased.clone(), Probe::Silent),
+        Some(silence) => (changed(ro, |ro| ro.staleness = Some(Duration::from_secs(silence))), Probe::Silent),
+    };
+    assert_eq!(first_fault(watchdog(), at), Some((Fault::Unreachable, 15)));
+}
+
+#[test]
 fn f14_any_sign_of_life_restarts_the_ttl() {
     let (healthy, ro) = (cluster(3, 1), &detached(3, 1)[0]);
     let rarely = |second| second % 5 == 4;

@@ -186,12 +186,12 @@ impl Standby<'_> {
         }
         let seeds = members.into_iter().map(|member| member.address).collect();
         let limit = if self.is_patient { SLOW_STATUS_TIMEOUT } else { STATUS_TIMEOUT };
-        let peers = self.node.peers.clone().with_seeds(seeds).with_timeout(limit);
-        // This survey only saves futile attempts, so it need not wait for a holder that was just found silent.
-        // The promotion takes its own, of every node.
+        // Waiting again for a holder that was just found silent would only lengthen the outage.
         let silent = self.monitor.as_ref().filter(|monitor| monitor.is_silent);
-        let nodes =
-            peers.clone().without(silent.map(|monitor| monitor.holder.address.clone())).survey().await;
+        let peers = self.node.peers.clone().with_seeds(seeds).with_timeout(limit);
+        let peers = peers.with_silent(silent.map(|monitor| monitor.holder.address.clone()));
+        // This survey only saves futile attempts. The promotion takes its own.
+        let nodes = peers.survey().await;
         let Some(own) = nodes.first() else { return Ok(()) };
         self.is_patient = !self.is_patient;
         let ttl = self.node.coordinator.ttl();
