@@ -405,7 +405,12 @@ async fn ros_that_pledged_themselves_in_vain_follow_on() {
     // Where the file is to be written.
     std::fs::create_dir(cluster.ros[2].data_dir().join("pledge.creating")).unwrap();
     cluster.rw.pause();
-    assert_misses(&client, 3, 3, &cluster.ros[2]).await;
+    let refuser = format!("ro2 at {} (", cluster.ros[2].address());
+    let gives_the_reason = |refused: &PromotionError| {
+        matches!(refused, PromotionError::TooFewPledges { pledged: 2, needed: 3, members: 3, missing, .. }
+            if matches!(&missing[..], [ro] if ro.starts_with(&refuser) && ro.contains("Is a directory")))
+    };
+    assert_not_promoted(&client, &Promotion::default(), gives_the_reason).await;
     cluster.rw.resume();
     cluster.settled(Epoch::new(1)).await;
     for ro in &cluster.ros[..2] {
