@@ -62,12 +62,14 @@ pub struct Watchdog {
     progress: (Lsn, Option<LogPosition>),
     /// When the current fault began. Every probe since has found one.
     failing_since: Option<Duration>,
+    /// The RO has had an epoch lease since the last probe.
+    was_leased: bool,
 }
 
 impl Watchdog {
     /// Watches the node `id`, which holds the key for `epoch`.
     pub fn new(id: Uuid, epoch: Epoch, ttl: Duration) -> Watchdog {
-        Watchdog { id, epoch, ttl, progress: Default::default(), failing_since: None }
+        Watchdog { id, epoch, ttl, progress: Default::default(), failing_since: None, was_leased: false }
     }
 
     /// Whether the RO `own` must probe the holder: it has no epoch lease, or commits have stalled since the last
@@ -75,6 +77,7 @@ impl Watchdog {
     pub fn must_probe(&mut self, own: &NodeView) -> bool {
         let progress = (own.received, own.committed());
         let (received, committed) = std::mem::replace(&mut self.progress, progress);
+        self.was_leased |= own.is_leased();
         // An RO that is catching up has no lease either.
         if own.is_leased() || own.received != received {
             self.failing_since = None;
@@ -102,7 +105,8 @@ impl Watchdog {
             Probe::Refused | Probe::Silent => Some(Fault::Unreachable),
         };
         // The silence began before the first probe, which waits for the epoch lease to expire.
-        let unnoticed = own.staleness.filter(|_| fault == Some(Fault::Unreachable) && self.has_served(own));
+        let is_first = std::mem::replace(&mut self.was_leased, own.is_leased());
+        let unnoticed = own.staleness.filter(|_| is_first && fault == Some(Fault::Unreachable));
         let began = sent.saturating_sub(unnoticed.unwrap_or_default().min(self.ttl / 5));
         self.failing_since = fault.and(self.failing_since.or(Some(began)));
         fault.filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
