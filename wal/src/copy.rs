@@ -103,7 +103,10 @@ impl LogCopy {
         }
         let marker = match Marker::open(dir.path()) {
             // Some file systems need space even for an empty file. A missing marker claims nothing, which is safe.
-            Err(error) if error.is_disk_full() => None,
+            Err(error) if error.is_disk_full() => {
+                tracing::warn!(%error, "disk full; continuing without the marker of the flushed log");
+                None
+            }
             opened => Some(opened?),
         };
         dir.size_reserve(layout.segment_bytes);
