@@ -40,6 +40,8 @@ pub(crate) struct State {
     pub(crate) control: Control,
     /// The RW has lost records that this node has committed (F8). Cleared when it attaches.
     pub(crate) rollback_detected: AtomicBool,
+    /// The last handshake has failed, for a reason that another RW may not share (F14).
+    pub(crate) attach_failing: AtomicBool,
     /// Whom the RW may be found by.
     pub(crate) seeds: Mutex<SeedAddresses>,
     /// Held while members are written down: a disk that hangs must not keep the node from saying where it stands (E5).
@@ -99,6 +101,7 @@ impl State {
             dir: beginning.kept.as_ref().map(|kept| kept.dir.clone()),
             control: Control::new(pledge, stand),
             rollback_detected: AtomicBool::new(false),
+            attach_failing: AtomicBool::new(false),
             seeds: Mutex::new(seeds),
             learning: Mutex::new(()),
             role_stop,
@@ -212,6 +215,7 @@ impl State {
         status.catching_up = catching_up;
         status.candidate = self.control.is_promoted();
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
+        status.attach_failing = self.attach_failing.load(Ordering::Relaxed);
         status
     }
 

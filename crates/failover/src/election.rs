@@ -4,6 +4,7 @@
 //! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
 
 mod eviction;
+mod handover;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use uuid::Uuid;
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
 pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
+pub use handover::Handover;
 
 /// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);
@@ -174,7 +176,9 @@ impl Elector {
         let request_for = |better: Option<&NodeView>| {
             let mut request =
                 Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
-            request.unfit = unfit.iter().map(|node| node.address.clone()).collect();
+            // An RW that is being evicted may return as an RO, with records that it could not commit.
+            let evicted = nodes.iter().filter(|node| node.role == NodeRole::Rw);
+            request.unfit = unfit.iter().copied().chain(evicted).map(|node| node.address.clone()).collect();
             request.on_behalf = better.is_some();
             request
         };

@@ -12,7 +12,7 @@
 //! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
 //! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
-//! | [`election`] | When a node competes for the etcd leader key. | |
+//! | [`election`] | When a node competes for the etcd leader key, or gives it up. | F13 to F16 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
 pub mod election;

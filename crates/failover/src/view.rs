@@ -53,6 +53,8 @@ pub struct NodeView {
     pub fsync_off: bool,
     /// Whether its log cannot grow, or no further segment fits.
     pub disk_full: bool,
+    /// Whether it is an RW that cannot reserve more space for its log. It rejects writes, or soon will.
+    pub log_cannot_grow: bool,
     /// How long its WAL write or flush in progress has taken.
     pub disk_wait: Duration,
     /// Whether its latest WAL flushes were slow.
@@ -104,6 +106,7 @@ impl NodeView {
             keeps_log: report.keeps_log,
             fsync_off: report.fsync_off,
             disk_full: report.disk_full || health.is_some_and(|health| health.disk_low_bytes.is_some()),
+            log_cannot_grow: role == NodeRole::Rw && report.disk_full,
             disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
             disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
             etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
@@ -153,6 +156,12 @@ impl NodeView {
     /// Whether its disk is full or slow, so that another node would make a better RW.
     pub(crate) fn has_bad_disk(&self) -> bool {
         self.disk_full || self.disk_slow || self.disk_wait >= SLOW_DISK
+    }
+
+    /// Whether it is an RO whose confirmations count toward commits, and whose disk can take them.
+    pub(crate) fn can_confirm(&self, members: &Members) -> bool {
+        let counts = members.nodes.iter().any(|member| member.counts && self.is_member(member));
+        self.role == NodeRole::Ro && self.keeps_log && counts && !self.disk_full && self.disk_wait < SLOW_DISK
     }
 
     /// The end of its log, if it reports that.

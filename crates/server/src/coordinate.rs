@@ -1,5 +1,6 @@
 //! Automatic failover: executes the decisions of [`headwater_failover::election`] against etcd.
 
+mod handover;
 mod holder;
 mod leader_key;
 mod membership;

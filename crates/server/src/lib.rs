@@ -135,7 +135,11 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let coordination = Coordination::of(&config, &host, dir.as_ref())?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
     let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
+    let handover = node.coordination.clone().map(|etcd| node.host.runtime.spawn(etcd.hand_over_when_full()));
     let lived = node.live(server);
+    if let Some(handover) = handover {
+        handover.abort();
+    }
     node.host.stop.stop();
     doors.end(&node.host);
     node.host.end();

@@ -15,6 +15,7 @@ mod link;
 mod machine;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -133,6 +134,9 @@ impl Driver {
             // A step that fails leaves them waiting, because the log may be about to be quarantined.
             if !matches!(step, Step::Stream(_)) {
                 state.control.detach(self.held.stand());
+            }
+            if !matches!(step, Step::Attach) {
+                state.attach_failing.store(matches!(step, Step::Retry(..)), Ordering::Relaxed);
             }
             let event = match step {
                 // After the role has stopped, the files may lack records that a full disk did not take.

@@ -49,6 +49,9 @@ pub enum Fault {
     /// The ROs have promised a later epoch to an attempt that never completed.
     #[error("the ROs have promised a later epoch")]
     Superseded,
+    /// It responds, but for a TTL fewer ROs have been attached than its commits wait for.
+    #[error("too few ROs can attach to it")]
+    TooFewFollowers,
 }
 
 /// One RO's observations of one holder.
@@ -60,8 +63,8 @@ pub struct Watchdog {
     ttl: Duration,
     /// The RO's received and committed positions at the last check.
     progress: (Lsn, Option<LogPosition>),
-    /// When the current fault began. Every probe since has found one.
-    failing_since: Option<Duration>,
+    /// The last probe's fault, and since when every probe has found one.
+    failing: Option<(Fault, Duration)>,
     /// The RO has had an epoch lease since the last probe.
     was_leased: bool,
 }
@@ -69,7 +72,7 @@ pub struct Watchdog {
 impl Watchdog {
     /// Watches the node `id`, which holds the key for `epoch`.
     pub fn new(id: Uuid, epoch: Epoch, ttl: Duration) -> Watchdog {
-        Watchdog { id, epoch, ttl, progress: Default::default(), failing_since: None, was_leased: false }
+        Watchdog { id, epoch, ttl, progress: Default::default(), failing: None, was_leased: false }
     }
 
     /// Whether the RO `own` must probe the holder: it has no epoch lease, or commits have stalled since the last
@@ -78,28 +81,32 @@ impl Watchdog {
         let progress = (own.received, own.committed());
         let (received, committed) = std::mem::replace(&mut self.progress, progress);
         self.was_leased |= own.is_leased();
-        // An RO that is catching up has no lease either.
-        if own.is_leased() || own.received != received {
-            self.failing_since = None;
-        }
+        // An RO that is catching up has no lease either. But an RW also ships records that it cannot commit.
+        self.failing.take_if(|(fault, _)| {
+            own.is_leased() || (own.received != received && *fault != Fault::TooFewFollowers)
+        });
         !own.is_leased() || (own.committed() == committed && committed != own.end())
     }
 
     /// How much longer the holder may keep failing; `None` unless the last probe found a fault.
     pub fn time_left(&self, own: &NodeView, now: Duration) -> Option<Duration> {
-        Some((self.failing_since? + self.patience(own)).saturating_sub(now))
+        self.failing.map(|(fault, since)| (since + self.patience(own, fault)).saturating_sub(now))
     }
 
     /// Records a probe that was `sent` earlier and ended `now`. Returns the fault, once it justifies an eviction.
     pub fn observe(&mut self, own: &NodeView, probe: Probe, sent: Duration, now: Duration) -> Option<Fault> {
         let is_holder = |node: &NodeView| node.role == NodeRole::Rw && node.id == self.id;
+        let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
         let fault = match probe {
             Probe::Responded(rw) if is_holder(rw) && rw.disk_wait >= self.ttl => {
                 return Some(Fault::DiskHung);
             }
-            Probe::Responded(rw) if is_holder(rw) => (own.promised > rw.epoch).then_some(Fault::Superseded),
+            Probe::Responded(rw) if is_holder(rw) && own.promised > rw.epoch => Some(Fault::Superseded),
             _ if own.is_leased() => None,
-            Probe::Refused | Probe::Responded(_) if self.has_served(own) => return Some(Fault::Ended),
+            Probe::Responded(rw) if is_holder(rw) => {
+                (rw.followers < needed).then_some(Fault::TooFewFollowers)
+            }
+            Probe::Responded(_) if self.has_served(own) => return Some(Fault::Ended),
             // It is running its election.
             Probe::Responded(_) => None,
             Probe::Refused | Probe::Silent => Some(Fault::Unreachable),
@@ -108,8 +115,15 @@ impl Watchdog {
         let is_first = std::mem::replace(&mut self.was_leased, own.is_leased());
         let unnoticed = own.staleness.filter(|_| is_first && fault == Some(Fault::Unreachable));
         let began = sent.saturating_sub(unnoticed.unwrap_or_default().min(self.ttl / 5));
-        self.failing_since = fault.and(self.failing_since.or(Some(began)));
-        fault.filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
+        // ROs can be detached for a long time through no fault of the RW, so that time does not count toward a silence.
+        let lacks_followers = fault == Some(Fault::TooFewFollowers);
+        self.failing.take_if(|(last, _)| (*last == Fault::TooFewFollowers) != lacks_followers);
+        self.failing = fault.map(|fault| (fault, self.failing.map_or(began, |(_, since)| since)));
+        // An RW that refuses connections and still has the key a TTL later is alive, behind a firewall.
+        let has_ended = matches!(probe, Probe::Refused) && fault.is_some() && self.has_served(own);
+        fault
+            .filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
+            .or(has_ended.then_some(Fault::Ended))
     }
 
     /// Whether `own` has followed the holder in its epoch.
@@ -118,12 +132,18 @@ impl Watchdog {
     }
 
     /// A new holder is silent while it starts its epoch, which takes long on a slow disk. Each election that has
-    /// produced no RW lengthens the wait, so that slow nodes do not evict each other forever.
-    fn patience(&self, own: &NodeView) -> Duration {
-        if self.has_served(own) {
+    /// produced no working RW lengthens the wait, so that nodes with a common fault do not keep evicting each other.
+    fn patience(&self, own: &NodeView, fault: Fault) -> Duration {
+        let (has_worked, last_working) = if fault == Fault::TooFewFollowers {
+            let committed = own.committed().map_or(Epoch::NONE, |at| at.epoch);
+            (committed == self.epoch, committed)
+        } else {
+            (self.has_served(own), own.epoch)
+        };
+        if has_worked {
             return self.ttl;
         }
-        let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(own.epoch.get() / Epoch::TERM);
+        let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(last_working.get() / Epoch::TERM);
         self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32)
     }
 }
@@ -132,18 +152,33 @@ impl Watchdog {
 /// affects are a promotion quorum, and the next RW could commit.
 pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
     let quorum = Quorum::of(nodes.iter());
+    // Only the caller has probed for a TTL. Another RO may just have restarted, or have missed one renewal.
+    let has_long_been_stale =
+        |ro: &NodeView| !ro.is_leased() && ro.staleness.unwrap_or(ro.since_recovery()) >= ttl / 2;
     let is_affected = |ro: &&NodeView| match fault {
         Fault::Ended => !ro.attached,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
         _ if quorum.may_have_lost_records(ro) => false,
-        // Only the caller has probed for a TTL. Another RO may just have restarted, or have missed one renewal.
-        Fault::Unreachable => !ro.is_leased() && ro.staleness.unwrap_or(ro.since_recovery()) >= ttl / 2,
+        Fault::Unreachable | Fault::TooFewFollowers => has_long_been_stale(ro),
         Fault::DiskHung => true,
         Fault::Superseded => ro.promised > epoch,
     };
     let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
-    // Nodes that share a disk hang together.
-    let has_successor = fault != Fault::DiskHung || ros.clone().any(|ro| !ro.has_bad_disk());
+    let has_successor = match fault {
+        // Nodes that share a disk hang together.
+        Fault::DiskHung => ros.clone().any(|ro| !ro.has_bad_disk()),
+        // An election does not help ROs that are down, resynchronizing, or out of disk space or memory.
+        Fault::TooFewFollowers => {
+            let able = ros.clone().filter(|ro| ro.can_confirm(&quorum.members));
+            let is_shut_out = |ro: &&NodeView| {
+                has_long_been_stale(ro) && ro.log.as_ref().is_some_and(|log| log.attach_failing)
+            };
+            let attached = able.clone().filter(|ro| ro.attached).count();
+            let needed = quorum.replicas().unwrap_or_default();
+            attached < needed && attached + able.filter(is_shut_out).count() >= needed
+        }
+        _ => true,
+    };
     let reachable = quorum.members.nodes.len() - quorum.missing(nodes.iter()).len();
     // An RW that has stepped down for a switchover passes the key on by itself.
     let is_switchover = fault == Fault::Ended && nodes.iter().any(|node| node.promised > epoch);

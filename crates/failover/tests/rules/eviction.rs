@@ -6,7 +6,7 @@ use headwater_failover::election::{Fault, Probe, Watchdog, may_evict, promoted_m
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Lsn;
 
-use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, id, log, set_log};
+use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, id, log, set_log, start_epoch};
 
 const TTL: Duration = Duration::from_secs(5);
 
@@ -148,4 +148,75 @@ fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
     assert!(promoted_may_evict(FIRST, FIRST, TTL));
     assert!(!promoted_may_evict(FIRST, FIRST, Duration::ZERO));
     assert!(!promoted_may_evict(FIRST, NEXT_TERM, TTL));
+}
+
+/// Its promises keep the RW from counting as ended, so only the TTL can end the outage.
+#[test]
+fn f14_an_rw_that_refuses_connections_for_a_ttl_is_unreachable() {
+    let (mut watchdog, mut ros) = (watchdog(), detached(3, 1));
+    ros.iter_mut().for_each(|ro| ro.promised = NEXT_TERM);
+    let evicted = (0..60).find(|second| {
+        let now = Duration::from_secs(*second);
+        let fault = watchdog.observe(&ros[0], Probe::Refused, now, now).unwrap();
+        may_evict(fault, FIRST, TTL, &ros)
+    });
+    assert_eq!(evicted, Some(5));
+}
+
+/// A cluster whose RW responds, and whose ROs from `first` on cannot attach to it.
+fn shut_out(n: usize, k: usize, first: usize) -> Vec<NodeView> {
+    let mut nodes = cluster(n, k);
+    nodes[0].followers = first - 1;
+    for (index, ro) in nodes.iter_mut().enumerate().skip(1) {
+        (ro.attached, ro.lease_expired, ro.staleness) = (index < first, true, Some(TTL));
+        log(ro).attach_failing = index >= first;
+    }
+    nodes
+}
+
+#[test]
+fn f14_an_rw_that_too_few_ros_can_attach_to_loses_the_key() {
+    for nodes in [shut_out(3, 1, 1), shut_out(3, 2, 2)] {
+        // Records that the RW cannot commit are no sign of progress.
+        let at =
+            |second| (changed(&nodes[1], |ro| ro.received = Lsn::new(second)), Probe::Responded(&nodes[0]));
+        assert_eq!(first_fault(watchdog(), at), Some((Fault::TooFewFollowers, 5)));
+        assert!(may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes));
+    }
+}
+
+#[test]
+fn f14_an_rw_without_followers_still_gets_a_whole_ttl_of_silence() {
+    let nodes = shut_out(3, 1, 1);
+    let at =
+        |second| (nodes[1].clone(), if second < 4 { Probe::Responded(&nodes[0]) } else { Probe::Silent });
+    assert_eq!(first_fault(watchdog(), at), Some((Fault::Unreachable, 9)));
+}
+
+#[test]
+fn f14_an_rw_keeps_the_key_if_its_ros_could_not_follow_another_either() {
+    let changes: [fn(&mut NodeView); 4] = [
+        |ro| log(ro).attach_failing = false,
+        |ro| ro.disk_full = true,
+        |ro| ro.staleness = Some(TTL / 5),
+        |ro| ro.attached = true,
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut nodes = shut_out(3, 2, 2);
+        change(&mut nodes[2]);
+        assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes), "case {case}");
+    }
+    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &shut_out(3, 2, 2)[..2]), "one RO is down");
+}
+
+#[test]
+fn f14_an_rw_that_has_never_committed_gets_longer_after_each_election() {
+    for (epoch, second) in [(NEXT_TERM, 15), (NEXT_TERM.next_term(), 25)] {
+        let mut nodes = shut_out(3, 2, 2);
+        nodes.iter_mut().for_each(|node| start_epoch(node, epoch, 0));
+        let fault = first_fault(Watchdog::new(id(0), epoch, TTL), |_| {
+            (nodes[1].clone(), Probe::Responded(&nodes[0]))
+        });
+        assert_eq!(fault, Some((Fault::TooFewFollowers, second)));
+    }
 }

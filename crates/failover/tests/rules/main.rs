@@ -6,6 +6,7 @@ mod candidate;
 mod eviction;
 mod fixtures;
 mod follower;
+mod handover;
 mod log_summary;
 mod membership;
 mod nomination;

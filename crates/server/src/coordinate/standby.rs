@@ -231,7 +231,7 @@ impl Standby<'_> {
         let evicted = match failed {
             None if action == Action::Campaign => None,
             // The link has healed since the survey.
-            Some((_, Fault::Unreachable)) if view.is_leased() => return Ok(None),
+            Some((_, Fault::Unreachable | Fault::TooFewFollowers)) if view.is_leased() => return Ok(None),
             Some((holder, fault)) if self.elector.may_challenge(&view, self.started.elapsed()) => {
                 let Some(holding) = self.confirm(&view, holder, fault).await? else { return Ok(None) };
                 log_eviction(holder, fault);

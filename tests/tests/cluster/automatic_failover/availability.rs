@@ -1,11 +1,13 @@
-//! Writes resume without an operator if a promotion quorum can reach each other and etcd (F13 to F15).
+//! Writes resume without an operator if a promotion quorum can reach each other and etcd (F13 to F16).
 
 use std::time::Duration;
+use std::{fs, io};
 
 use headwater_client::{Options, Promotion};
+use headwater_harness::small_disk::SmallDisk;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually, report_skipped};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::proxy::{Mode, Proxy};
@@ -111,6 +113,48 @@ async fn f14_an_rw_whose_disk_hangs_loses_the_key() {
     start_uncommitted_write(&cluster.rw).await;
     an_ro_takes_over(&cluster).await;
     host.set_disk_hangs(false);
+    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, SHORT_TTL, "flushed 1").await;
+    prepare(&cluster).await;
+    fs::remove_file(cluster.rw.data_dir().join("rw.sock")).unwrap();
+    for ro in &mut cluster.ros {
+        ro.kill();
+        ro.set("transport", "shm").spawn();
+    }
+    start_uncommitted_write(&cluster.rw).await;
+    an_ro_takes_over(&cluster).await;
+    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f16_an_rw_with_a_full_disk_hands_over() {
+    let etcd = Etcd::start().await;
+    let (dir, flags) = (tempfile::tempdir().unwrap(), flags(etcd.endpoint(), SHORT_TTL));
+    let disk = match SmallDisk::mount(&dir.path().join("disk"), 2 << 20) {
+        Ok(disk) => disk,
+        Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
+    };
+    let mut rw = Node::rw(dir.path(), "rw");
+    for (flag, value) in flags {
+        rw.set(flag, value);
+    }
+    rw.set("data-dir", disk.path().join("rw").display()).set("segment-bytes", "64KiB").start().await;
+    let mut cluster = Cluster { rw, ros: Vec::new(), dir };
+    for transport in ["shm", "tcp"] {
+        add_ro(&mut cluster, transport, &flags).await;
+    }
+    prepare(&cluster).await;
+    let ballast = disk.path().join("ballast");
+    io::copy(&mut io::repeat(0), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
+    let (writer, shard) = (cluster.rw.client(PATIENCE).await, ShardName::new("filler").unwrap());
+    while writer.append(&shard, vec![0; 4000].into()).await.is_ok() {}
+    an_ro_takes_over(&cluster).await;
+    fs::remove_file(ballast).unwrap();
     settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
 }
 

@@ -1,0 +1,68 @@
+//! An RW with a full disk passes its role on (F16).
+
+use std::time::Duration;
+
+use headwater_failover::NodeView;
+use headwater_failover::election::Handover;
+use headwater_failover::promotion::Mode;
+use headwater_protocol::Lsn;
+
+use crate::fixtures::{changed, cluster};
+
+const TTL: Duration = Duration::from_secs(5);
+
+fn with_full_rw(n: usize, k: usize) -> Vec<NodeView> {
+    let mut nodes = cluster(n, k);
+    (nodes[0].log_cannot_grow, nodes[0].disk_full) = (true, true);
+    nodes
+}
+
+fn target(nodes: &[NodeView]) -> Option<String> {
+    let request = Handover::default().plan(nodes)?;
+    assert_eq!(request.mode, Mode::Switchover);
+    request.target
+}
+
+#[test]
+fn f16_a_handover_is_due_after_a_ttl_without_space_and_again_after_each_attempt() {
+    let nodes = with_full_rw(3, 1);
+    let has_space = changed(&nodes[0], |rw| rw.log_cannot_grow = false);
+    let mut handover = Handover::default();
+    let attempts = (0..20).filter(|second| {
+        let own = if *second == 3 { &has_space } else { &nodes[0] };
+        handover.is_due(own, TTL, Duration::from_secs(*second)) && handover.plan(&nodes).is_some()
+    });
+    assert_eq!(Vec::from_iter(attempts), [9, 15]);
+}
+
+#[test]
+fn f16_the_target_is_the_best_ro_that_can_serve() {
+    for k in [0, 1] {
+        let mut nodes = with_full_rw(3, k);
+        nodes[1].received = Lsn::new(100);
+        assert_eq!(target(&nodes).as_deref(), Some("host1"));
+        let changes: [fn(&mut NodeView); 2] = [|ro| ro.etcd_failing = true, |ro| ro.disk_slow = true];
+        for change in changes {
+            let nodes = [nodes[0].clone(), changed(&nodes[1], change), nodes[2].clone()];
+            assert_eq!(target(&nodes).as_deref(), Some("host2"));
+        }
+    }
+}
+
+#[test]
+fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
+    assert_eq!(target(&with_full_rw(3, 2)), None, "commits need every node");
+    assert_eq!(target(&with_full_rw(3, 1)[..2]), None, "one RO is down");
+    assert_eq!(target(&cluster(3, 1)), None, "space has returned");
+    let changes: [(usize, fn(&mut NodeView)); 4] = [
+        (0, |rw| rw.etcd_failing = true),
+        (1, |ro| ro.disk_full = true),
+        (1, |ro| ro.attached = false),
+        (1, |ro| ro.keeps_log = false),
+    ];
+    for (case, (node, change)) in changes.into_iter().enumerate() {
+        let mut nodes = with_full_rw(3, 1);
+        change(&mut nodes[node]);
+        assert_eq!(target(&nodes), None, "case {case}");
+    }
+}

@@ -1,0 +1,30 @@
+//! Runs a switchover when this node is an RW whose disk stays full (F16).
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use headwater_client::{ControlPlane, run_promotion};
+use headwater_failover::election::Handover;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::Coordination;
+
+impl Coordination {
+    /// Runs in both roles, because the switchover continues after this node has stepped down.
+    pub(crate) async fn hand_over_when_full(self: Arc<Self>) {
+        let (started, ttl, mut handover) = (Instant::now(), self.coordinator.ttl(), Handover::default());
+        loop {
+            sleep(ttl / 10).await;
+            let own = self.peers.own().await.unwrap_or_default();
+            if handover.is_due(&own, ttl, started.elapsed())
+                && let Some(request) = handover.plan(&self.peers.survey().await)
+            {
+                warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
+                if let Err(error) = run_promotion(&self.peers, &request).await {
+                    warn!(%error, "cannot hand the RW role over");
+                }
+            }
+        }
+    }
+}
