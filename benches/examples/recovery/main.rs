@@ -2,7 +2,7 @@
 //! checkpoint. The nodes and etcd are local processes.
 //!
 //! ```sh
-//! scripts/measure-recovery [ROUNDS] [--baseline DIR] [--only restart|failover]
+//! scripts/measure-recovery [ROUNDS] [--baseline DIR] [--only restart|failover|cpu-load]
 //! ```
 
 mod failover;
@@ -10,6 +10,8 @@ mod restart;
 mod workload;
 
 use std::num::NonZeroUsize;
+use std::process::ExitCode;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
@@ -21,6 +23,8 @@ use crate::workload::{FILL_LOG, client, files, shard};
 
 /// The size of each node's ring buffer.
 const RING_BYTES: u64 = 64 << 20;
+/// How long a cluster must keep its RW on a saturated host.
+const CPU_LOAD: Duration = Duration::from_secs(20 * 60);
 
 /// Measures restarts, automatic failover, memory and the cost of a checkpoint, with 1 GiB of data
 #[derive(Parser)]
@@ -40,8 +44,10 @@ struct Args {
 enum Part {
     /// Memory and restarts, with one checkpoint and a log that replaces half of its entries
     Restart,
-    /// Failovers after a killed, a frozen and an isolated RW, without data
+    /// The outage after each kind of single fault, with etcd and without data
     Failover,
+    /// Twenty minutes beside busy threads, which must cause no failover; runs only on request
+    CpuLoad,
 }
 
 async fn first_write(client: &Client) {
@@ -72,9 +78,25 @@ async fn print_memory(when: &str, rw: &Node, ros: &[Node], empty: [u64; 2]) {
 }
 
 #[tokio::main]
-async fn main() {
+async fn main() -> ExitCode {
     let Args { rounds, baseline, only } = Args::parse();
-    let only_restart = only == Some(Part::Restart);
+    if only == Some(Part::CpuLoad) {
+        return if failover::survives_cpu_load(CPU_LOAD).await {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        };
+    }
+    if only != Some(Part::Failover) {
+        measure_with_data(rounds.get(), baseline, only == Some(Part::Restart)).await;
+    }
+    if only != Some(Part::Restart) {
+        failover::measure(rounds.get()).await;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn measure_with_data(rounds: usize, baseline: Option<Programs>, only_restart: bool) {
     let start = async |node: Node| {
         let mut node = node.as_shipped();
         if only_restart {
@@ -91,9 +113,6 @@ async fn main() {
         ro.attached().await;
         ros.push(ro);
     }
-    if only == Some(Part::Failover) {
-        return failover::measure([rw].into_iter().chain(ros).collect(), rounds.get()).await;
-    }
     let writer = client(&[&rw, &ros[0], &ros[1]], ReadFrom::Replicas);
     let empty = memory(&rw, &ros);
 
@@ -109,8 +128,5 @@ async fn main() {
     }
     print_memory("after writes", &rw, &ros, empty).await;
 
-    restart::measure(&mut rw, &mut ros, &writer, baseline, rounds.get()).await;
-    if !only_restart {
-        failover::measure([rw].into_iter().chain(ros).collect(), rounds.get()).await;
-    }
+    restart::measure(&mut rw, &mut ros, &writer, baseline, rounds).await;
 }
