@@ -6,6 +6,7 @@
 mod calls;
 mod clock;
 mod disk;
+mod links;
 mod network;
 mod raw;
 mod scheduler;
@@ -19,6 +20,7 @@ use scheduler::{Process, world};
 
 pub(crate) use clock::{host as host_of_this_thread, now};
 pub(crate) use disk::Faults;
+pub(crate) use links::Link;
 pub(crate) use network::address_of;
 pub(crate) use raw::{end_after, exit, fix_addresses};
 pub(crate) use scheduler::ProcessState;
@@ -97,9 +99,30 @@ pub(crate) fn replace_disk(host: usize, with: Option<&Path>) -> std::io::Result<
     outside(|| world().disks.replace(host, with))
 }
 
-/// Cuts the link between two hosts, or mends it.
-pub(crate) fn set_cut(a: usize, b: usize, is_cut: bool) {
-    outside(|| world().set_cut(a, b, is_cut));
+/// Breaks the link from one host to another.
+pub(crate) fn set_link(from: usize, to: usize, link: Link) {
+    outside(|| world().change_links(|links| links.set(from, to, link)));
+}
+
+/// Repairs every link.
+pub(crate) fn repair_links() {
+    outside(|| world().change_links(|links| *links = Default::default()));
+}
+
+/// Whether the links between two hosts work in both directions.
+pub(crate) fn is_linked(a: usize, b: usize) -> bool {
+    outside(|| world().network.links.are_open(a, b))
+}
+
+/// Kills the process on `host` that attempts a file operation after so many others, or cancels that. Creating a file
+/// and writing or flushing its data do not count.
+pub(crate) fn kill_at_file_operation(host: usize, after: Option<u32>) {
+    outside(|| world().disks.kill_after[host] = after);
+}
+
+/// How many processes [`kill_at_file_operation`] has killed.
+pub(crate) fn file_operation_kills() -> u32 {
+    outside(|| world().disks.kills)
 }
 
 /// Turns packet loss on or off. It is on at first, and delays an occasional packet by 200 ms.

@@ -11,11 +11,16 @@
 //!
 //! # Faults and checks
 //!
-//! The faults are killed and paused processes, power loss on one host or all, partitions, slow, full and
-//! failing disks, wall clock jumps, promotions, switchovers and operator accidents (`--accidents`).
+//! The faults are killed and paused processes, kills between two file operations, power loss on one host or all,
+//! full, partial and one-way partitions, slow, hung, full and failing disks, wall clock jumps, promotions,
+//! switchovers and operator accidents (`--accidents`). Seeds that end in 0, 3, 5 or 8 also have a simulated etcd,
+//! which can be cut off, frozen or wiped.
 //!
 //! - The history must be linearizable. Every seed also runs and checks the atomic workload.
 //! - After recovery, all nodes must have the same state, with every acknowledged write.
+//! - Writes and strong reads must resume while the faults last, if enough nodes can work together. With etcd, no
+//!   operator helps with that or with the recovery, and a single fault may stop writes for at most `etcd_ttl`
+//!   plus 3 s of virtual time, or 2 s after a crash.
 //! - Odd seeds use read leases. At the default duration, and if commits do not need every RO, a failed holder
 //!   must pause writes once, for at most 200 ms of virtual time.
 //! - Multiples of 7 set a small memory quota, which one client keeps filling and freeing.
@@ -24,8 +29,8 @@
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
 //! data.
 //!
-//! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, etcd, clock
-//! drift, and power loss on an RO that holds the only other copy of a `received` or `applied` commit.
+//! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, TLS, etcd's own
+//! elections, etcd with `local`, clock drift, and power loss on an RO that holds the only other copy of a `received` or `applied` commit.
 //!
 //! # Why a simulated kernel
 //!

@@ -1,6 +1,7 @@
 //! The command line, and the setup of one seed's process.
 
 mod campaign;
+mod etcd;
 mod scenario;
 
 use std::fs::File;

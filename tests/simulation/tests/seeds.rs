@@ -26,6 +26,11 @@ fn clusters_keep_their_promises() {
     for (_, accident) in Accident::ALL {
         assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
     }
+    assert!(count("liveness_checks") >= count("seeds") / 2, "too few turns checked liveness: {said}");
+    assert!(count("failovers") >= count("seeds") / 4, "too few failovers: {said}");
+    for fault in ["one-way-cut", "slow-disk", "full-disk", "killed-between-file-operations", "etcd-frozen"] {
+        assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+    }
     for (name, count) in report["atomic"].as_object().unwrap() {
         assert_eq!(count.as_u64() > Some(0), name != "unsettled", "atomic workload, {name}: {said}");
     }
@@ -37,7 +42,7 @@ fn clusters_keep_their_promises() {
 /// What a seed does once it does again, to the last call.
 #[test]
 fn a_seed_replays_exactly() {
-    // Odd seeds use read leases, and multiples of 7 a memory quota.
+    // The first seed uses etcd. Odd seeds use read leases, and multiples of 7 a memory quota.
     for seed in ["1000", "1001"] {
         let run = || simulate(&["--seed", seed, "--turns", "2", "--accidents", "1"]).1;
         let first = run();

@@ -11,6 +11,10 @@ use super::{clock, raw};
 
 /// What any call takes, ns.
 const CALL: u64 = 500;
+/// The free space of a disk that is not full.
+const FREE_BLOCKS: u64 = 1 << 20;
+/// How often a flush checks whether its disk still hangs, ns.
+const HANG_POLL: u64 = 20_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
 
 fn error(number: c_int) -> isize {
@@ -389,7 +393,33 @@ fn about_socket(mut look: Look, call: &Call) -> isize {
 
 fn disk(mut look: Look, call: &Call) -> isize {
     let host = clock::host();
+    // A thread may hold a lock that all simulated processes share while it opens a file, so it is not killed there.
+    let is_counted = !matches!(
+        call.number,
+        libc::SYS_open | libc::SYS_openat | libc::SYS_pwrite64 | libc::SYS_fdatasync | libc::SYS_statfs
+    );
+    if is_counted && look.disks.is_fatal_operation(host) {
+        let process = look.process();
+        look.end_process(process, None);
+        look.wait(Waits::Ever, None);
+        return 0;
+    }
     match call.number {
+        libc::SYS_statfs => {
+            let result = call.forward();
+            let mut disk: libc::statfs = call.read(1).expect("the call has a buffer");
+            disk.f_bavail = if look.disks.faults(host).is_full { 0 } else { FREE_BLOCKS };
+            call.write(1, disk);
+            result
+        }
+        libc::SYS_renameat2 => {
+            assert_eq!(call.args[4] as u32, libc::RENAME_EXCHANGE, "only exchanges are simulated");
+            let result = call.forward();
+            if result == 0 {
+                look.disks.exchanged(call.path(1), call.path(3));
+            }
+            result
+        }
         libc::SYS_open | libc::SYS_openat => {
             let place = usize::from(call.number == libc::SYS_openat);
             // Real memory use differs between two runs of one seed.
@@ -430,14 +460,17 @@ fn disk(mut look: Look, call: &Call) -> isize {
 fn flush(mut look: Look, call: &Call) -> isize {
     let host = clock::host();
     let faults = look.disks.faults(host);
-    let slowness = faults.slowness.max(1);
+    let delay = faults.flush_delay.as_nanos() as u64;
     if std::mem::take(&mut faults.fails_to_flush) {
         return error(libc::EIO);
     }
     let flush = look.disks.begin_flush(call.fd());
     let (least, more) = look.disks.flush[host];
-    let takes = (least + look.chance.u64(..more)) * slowness;
+    let takes = least + look.chance.u64(..more) + delay;
     (look, _) = look.wait(Waits::Time, Some(clock::now() + takes));
+    while look.disks.faults(host).hangs {
+        (look, _) = look.wait(Waits::Time, Some(clock::now() + HANG_POLL));
+    }
     look.disks.end_flush(&flush);
     0
 }

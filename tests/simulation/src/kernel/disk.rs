@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use fastrand::Rng;
 use libc::c_int;
@@ -35,6 +36,10 @@ pub(crate) struct Disks {
     /// Names of files that would be gone.
     kept: u64,
     faults: HashMap<usize, Faults>,
+    /// By host: how many more file operations may start before one kills its process.
+    pub(crate) kill_after: [Option<u32>; HOSTS_MAX],
+    /// The processes that were killed so.
+    pub(crate) kills: u32,
 }
 
 /// What is wrong with a disk.
@@ -44,8 +49,10 @@ pub(crate) struct Faults {
     pub(crate) is_full: bool,
     /// The next flush fails.
     pub(crate) fails_to_flush: bool,
-    /// A flush takes so many times longer.
-    pub(crate) slowness: u64,
+    /// Each flush takes this much longer.
+    pub(crate) flush_delay: Duration,
+    /// No flush ends.
+    pub(crate) hangs: bool,
 }
 
 /// What was there before a write.
@@ -65,6 +72,8 @@ struct Renamed {
     to: Option<PathBuf>,
     /// What was at `to`, or at `from` if there is no `to`, under a name of ours.
     before: Option<PathBuf>,
+    /// The files at `from` and `to` have swapped names.
+    is_exchange: bool,
 }
 
 fn path_of(path: &CStr) -> &Path {
@@ -137,6 +146,7 @@ impl Disks {
             from: from.map(Into::into),
             to: to.map(Into::into),
             before,
+            is_exchange: false,
         });
     }
 
@@ -163,6 +173,21 @@ impl Disks {
             let before = self.keep(to);
             self.renamed(new.parent().unwrap_or(new), Some(old), Some(new), before);
         }
+    }
+
+    /// Two files have swapped names.
+    pub(crate) fn exchanged(&mut self, from: &CStr, to: &CStr) {
+        let (old, new) = (path_of(from), path_of(to));
+        self.renamed(new.parent().unwrap_or(new), Some(old), Some(new), None);
+        self.names.last_mut().expect("it was just recorded").is_exchange = true;
+    }
+
+    /// Counts a file operation of `host`. Returns whether its process is to be killed instead.
+    pub(crate) fn is_fatal_operation(&mut self, host: usize) -> bool {
+        let is_fatal = self.kill_after[host] == Some(0);
+        self.kill_after[host] = self.kill_after[host].and_then(|left| left.checked_sub(1));
+        self.kills += u32::from(is_fatal);
+        is_fatal
     }
 
     /// A file is removed.
@@ -253,6 +278,10 @@ impl World {
             lost -= 1;
             match (&change.from, &change.to) {
                 (None, Some(to)) => drop(fs::remove_file(to)),
+                (Some(from), Some(to)) if change.is_exchange => {
+                    let aside = self.disks.next_kept();
+                    let _ = [(to, &aside), (from, to), (&aside, from)].map(|(old, new)| fs::rename(old, new));
+                }
                 (Some(from), Some(to)) => drop(fs::rename(to, from)),
                 _ => {}
             }

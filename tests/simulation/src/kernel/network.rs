@@ -5,12 +5,13 @@
 //! destination's socket at its arrival time.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use fastrand::Rng;
 use libc::{c_int, epoll_event, pollfd};
 
+use super::links::Links;
 use super::scheduler::{ProcessState, World};
 use super::{clock, raw};
 
@@ -34,7 +35,7 @@ pub(crate) struct Network {
     port: u16,
     /// Scratch space for reading from a wire.
     buffer: Vec<u8>,
-    cut: BTreeSet<(usize, usize)>,
+    pub(crate) links: Links,
     /// What a packet takes, ns: at least, and how much more at most in most cases.
     latency: (u64, u64),
     /// Whether an occasional packet is lost and retransmitted.
@@ -133,7 +134,7 @@ impl Network {
             order: 0,
             port: PORTS_FROM,
             buffer: vec![0; 64 << 10],
-            cut: BTreeSet::new(),
+            links: Links::default(),
             latency,
             loses_packets: true,
         }
@@ -151,10 +152,6 @@ impl Network {
     fn next_port(&mut self) -> u16 {
         self.port = self.port.checked_add(1).unwrap_or(PORTS_FROM);
         self.port
-    }
-
-    fn is_cut(&self, a: usize, b: usize) -> bool {
-        self.cut.contains(&(a.min(b), a.max(b)))
     }
 
     /// How the kernel is asked for a file: of one that is connecting it knows nothing.
@@ -437,7 +434,9 @@ impl World {
             return;
         }
         let (from, now) = (self.network.sockets[socket].local, clock::now());
-        let is_cut = self.network.is_cut(host_of(*from.ip()), host_of(*to.ip()));
+        let (client, server) = (host_of(*from.ip()), host_of(*to.ip()));
+        let is_refused = self.network.links.refuses(client, server);
+        let is_cut = !is_refused && self.network.links.passes(client, server) != [true; 2];
         if is_cut && now < until {
             // As often as a lost packet is sent again.
             self.network.schedule((now + 1_000_000_000).min(until), Arrival::Attempt(fd, socket));
@@ -448,8 +447,8 @@ impl World {
         let listener = listener.and_then(|(fd, _)| self.network.socket(fd));
         let state = match listener {
             _ if is_cut => SocketState::Failed(libc::ETIMEDOUT),
-            Some(listener) => self.establish(fd, socket, listener),
-            None => SocketState::Failed(libc::ECONNREFUSED),
+            Some(listener) if !is_refused => self.establish(fd, socket, listener),
+            _ => SocketState::Failed(libc::ECONNREFUSED),
         };
         let socket = &mut self.network.sockets[socket];
         socket.state = state;
@@ -488,7 +487,7 @@ impl World {
     fn arrive(&mut self, connection: usize, from: usize) {
         let sides = &self.network.connections[connection].sides;
         let (silence_max, to) = (sides[from].silence_max, sides[1 - from].wire);
-        if self.network.is_cut(sides[0].host, sides[1].host) {
+        if !self.network.links.passes(sides[0].host, sides[1].host)[from] {
             // It is sent again when the link is whole.
             self.network.schedule(clock::now() + silence_max, Arrival::Silence(connection, from));
             return;
@@ -529,32 +528,34 @@ impl World {
     fn lose_patience(&mut self, connection: usize, side: usize) {
         let sides = &mut self.network.connections[connection].sides;
         let hosts = (sides[0].host, sides[1].host);
-        if self.network.is_cut(hosts.0, hosts.1) {
+        if self.network.links.passes(hosts.0, hosts.1) != [true; 2] {
             raw::shutdown(self.network.connections[connection].sides[side].wire, libc::SHUT_RDWR);
             self.files_changed = true;
         }
     }
 
-    /// Cuts or mends the link between two hosts.
-    pub(crate) fn set_cut(&mut self, a: usize, b: usize, is_cut: bool) {
-        let link = (a.min(b), a.max(b));
-        let changes = if is_cut { self.network.cut.insert(link) } else { self.network.cut.remove(&link) };
-        if !changes {
-            return;
-        }
+    /// Changes the links, and starts or ends the silence of the connections that this affects.
+    pub(crate) fn change_links(&mut self, change: impl FnOnce(&mut Links)) {
+        let before = self.network.links.clone();
+        change(&mut self.network.links);
         for connection in 0..self.network.connections.len() {
             let sides = &self.network.connections[connection].sides;
-            if (sides[0].host.min(sides[1].host), sides[0].host.max(sides[1].host)) != link {
+            let (client, server) = (sides[0].host, sides[1].host);
+            let passes = self.network.links.passes(client, server);
+            if sides[0].wire < 0 || passes == before.passes(client, server) {
                 continue;
             }
+            let mut timeouts = [sides[0].silence_max, sides[1].silence_max];
+            if self.network.links.refuses(client, server) {
+                timeouts[0] = 0;
+            }
             for side in 0..2 {
-                let silence_max = self.network.connections[connection].sides[side].silence_max;
-                let arrival = if is_cut {
-                    Arrival::Silence(connection, side)
-                } else {
-                    Arrival::Parcel(connection, side)
-                };
-                self.network.schedule(clock::now() + if is_cut { silence_max } else { 0 }, arrival);
+                if passes[side] {
+                    self.network.schedule(clock::now(), Arrival::Parcel(connection, side));
+                }
+                if passes != [true; 2] {
+                    self.network.schedule(clock::now() + timeouts[side], Arrival::Silence(connection, side));
+                }
             }
         }
     }

@@ -71,6 +71,8 @@ const TRAPPED: &[c_long] = &[
     libc::SYS_fsync,
     libc::SYS_fdatasync,
     libc::SYS_rename,
+    libc::SYS_renameat2,
+    libc::SYS_statfs,
     libc::SYS_unlink,
 ];
 

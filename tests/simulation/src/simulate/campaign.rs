@@ -20,6 +20,10 @@ struct Report {
     failed: Vec<u64>,
     faults: BTreeMap<String, u32>,
     promotions: u32,
+    failovers: u32,
+    liveness_checks: u32,
+    /// With etcd: the longest time without an acknowledged write after a single fault, by fault.
+    outage_ms_max: BTreeMap<String, u64>,
     committed: usize,
     strong_reads: usize,
     /// The counts of the atomic workload, by name.
@@ -77,6 +81,13 @@ fn live(seed: u64, plan: Plan) -> Result<Outcome, String> {
     })
 }
 
+fn keep_longest(longest: &mut BTreeMap<String, u64>, times: BTreeMap<String, u64>) {
+    for (fault, ms) in times {
+        let longest = longest.entry(fault).or_default();
+        *longest = ms.max(*longest);
+    }
+}
+
 impl Report {
     fn add(&mut self, seed: u64, plan: Plan, lived: Result<Outcome, String>) {
         self.seeds += 1;
@@ -86,6 +97,9 @@ impl Report {
                     *self.faults.entry(fault).or_default() += count;
                 }
                 self.promotions += outcome.promotions;
+                self.failovers += outcome.failovers;
+                self.liveness_checks += outcome.liveness_checks;
+                keep_longest(&mut self.outage_ms_max, outcome.outage_ms);
                 self.committed += outcome.committed;
                 self.strong_reads += outcome.strong_reads;
                 for (name, count) in outcome.atomic {
@@ -93,10 +107,7 @@ impl Report {
                 }
                 self.lease_reads += outcome.lease_reads;
                 self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);
-                for (fault, pause) in outcome.write_pause_ms {
-                    let longest = self.write_pause_ms_max.entry(fault).or_default();
-                    *longest = pause.max(*longest);
-                }
+                keep_longest(&mut self.write_pause_ms_max, outcome.write_pause_ms);
                 self.simulated_s += outcome.seconds;
                 outcome.wrong
             }

@@ -1,10 +1,13 @@
 //! One seed's cluster, workload, injected faults and checks.
 
 mod accidents;
+mod faults;
+mod liveness;
 mod read_leases;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -25,7 +28,7 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::info;
 
 use self::read_leases::ReadLeases;
-use super::Plan;
+use super::{Plan, etcd};
 use crate::kernel::{self, Faults, ProcessState};
 
 /// Nodes of a cluster; each has a host of its own, and the clients have one, too.
@@ -34,8 +37,8 @@ const NODES: usize = 3;
 pub(crate) const NODES_MAX: usize = NODES + 1;
 /// The clients' host.
 const CLIENTS: usize = 0;
-/// How much befalls a cluster at most before all is put right again.
-const FAULTS_MAX: usize = 3;
+/// The host of etcd.
+const ETCD: usize = NODES_MAX + 1;
 /// Shards that the clients write.
 const SHARDS: usize = 3;
 /// How long a cluster with nothing wrong may take until it is well, or a node until it gives all that it holds.
@@ -43,6 +46,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How long an RO's right to read strongly lasts.
 const LEASE: Duration = Duration::from_millis(100);
 
+/// Short, because simulated time costs CPU time.
+const ETCD_TTL: Duration = Duration::from_secs(2);
+
+/// Seeds that end in these digits use etcd.
+const ETCD_DIGITS: [u64; 4] = [0, 3, 5, 8];
 /// One seed in this many has a memory quota, and a client that keeps filling it.
 const SEEDS_PER_QUOTA: u64 = 7;
 /// Above what the other clients keep.
@@ -63,6 +71,12 @@ pub(crate) struct Outcome {
     /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     pub(crate) promotions: u32,
+    /// The recoveries, in a cluster with etcd, after which another node was the RW.
+    pub(crate) failovers: u32,
+    /// The turns in which writes had to resume while the faults lasted.
+    pub(crate) liveness_checks: u32,
+    /// With etcd: the longest time without an acknowledged write after a single fault, by fault.
+    pub(crate) outage_ms: BTreeMap<String, u64>,
     /// What is not as promised; nothing, if all is.
     pub(crate) wrong: Vec<String>,
     /// Of the simulated time, s.
@@ -88,8 +102,10 @@ struct Cluster {
     disks: [Faults; NODES_MAX],
     /// Nodes that such a disk may end.
     may_end: [bool; NODES_MAX],
-    /// No host loses its power before all is well again: commits may rest on what it has in memory only, and be lost with the RW.
-    keeps_power: bool,
+    /// The process of etcd, if the cluster uses it.
+    etcd: Option<usize>,
+    /// The RW when the cluster was last healthy.
+    last_rw: usize,
     promotions: JoinSet<bool>,
     outcome: Outcome,
 }
@@ -112,6 +128,7 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     wrong.extend((0..NODES_MAX).flat_map(damaged));
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
     let atomic = serde_json::to_value(atomic).and_then(serde_json::from_value);
+    cluster.outcome.faults.insert("killed-between-file-operations".into(), kernel::file_operation_kills());
     cluster.outcome.atomic = atomic.expect("all counts are numbers");
     cluster.outcome
 }
@@ -126,7 +143,8 @@ impl Cluster {
             CommitMode::Flushed(ros),
             CommitMode::Applied(ros),
         ];
-        let commit = modes[chance.usize(..modes.len())];
+        // With `local`, an automatic failover may lose writes.
+        let commit = modes[chance.usize(usize::from(uses_etcd(seed))..modes.len())];
         let outcome = Outcome {
             seed,
             commit: commit.to_string(),
@@ -137,6 +155,9 @@ impl Cluster {
             lease_reads: 0,
             write_pause_ms: BTreeMap::new(),
             promotions: 0,
+            failovers: 0,
+            liveness_checks: 0,
+            outage_ms: BTreeMap::new(),
             wrong: Vec::new(),
             seconds: 0.0,
             calls: 0,
@@ -147,8 +168,11 @@ impl Cluster {
             node.record_in(history);
         }
         let read_leases = ReadLeases::draw(seed);
-        let transports =
-            read_leases.requested.map(|holds| if chance.bool() || holds { "tcp" } else { "shm" });
+        // No partition breaks a shared memory link.
+        let is_all_tcp = uses_etcd(seed) && chance.u32(..4) > 0;
+        let transports = read_leases
+            .requested
+            .map(|holds| if chance.bool() || holds || is_all_tcp { "tcp" } else { "shm" });
         Cluster {
             chance,
             commit,
@@ -160,31 +184,38 @@ impl Cluster {
             errors: vec![Arc::default(); NODES_MAX],
             disks: [Faults::default(); NODES_MAX],
             may_end: [false; NODES_MAX],
-            keeps_power: false,
+            etcd: None,
+            last_rw: 0,
             promotions: JoinSet::new(),
             outcome,
         }
     }
 
     async fn live(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
+        let seed = self.outcome.seed;
+        if uses_etcd(seed) {
+            self.start_etcd();
+        }
+        // Faults last for several TTLs with etcd, so its clients pause for longer.
+        let ms = |ms| Duration::from_millis(ms) * if uses_etcd(seed) { 5 } else { 1 };
         for node in 0..NODES {
             self.spawn(node);
         }
         self.heal().await?;
         self.check_write_pause().await?;
         // Many writes at once, or each on its own.
-        load.pace(Duration::from_millis([1, 5, 20][self.chance.usize(..3)]));
+        load.pace(ms([1, 5, 20][self.chance.usize(..3)]));
         let nodes: Vec<&Node> = self.nodes.iter().collect();
         for bytes in [60, 300, 1500, 4000] {
             load.writer_of(&nodes, bytes).await;
         }
-        load.pace(Duration::from_millis(20));
+        load.pace(ms(20));
         load.slow_reads_during_outages(10);
         for node in &self.nodes {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
-        load.pace(Duration::from_millis(40));
+        load.pace(ms(40));
         load.atomic_clients(&nodes, self.outcome.seed).await;
         if self.has_quota() {
             load.quota_filler(&nodes, self.outcome.seed).await;
@@ -205,7 +236,7 @@ impl Cluster {
             self.rest(0..200).await;
             self.sample_lease_reads().await;
             if turn < plan.turns {
-                self.disturb().await?;
+                self.disturb(load).await?;
                 load.writes(10).await;
             }
             if turn < plan.accidents {
@@ -256,6 +287,10 @@ impl Cluster {
         set("log-keep-bytes", "256KiB".into());
         set("lease", format!("{}ms", LEASE.as_millis()));
         set("commit", self.commit.to_string());
+        if self.etcd.is_some() {
+            set("etcd", etcd_address().to_string());
+            set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
+        }
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());
         }
@@ -276,143 +311,28 @@ impl Cluster {
         });
     }
 
-    /// Starts those again that have ended. An error if one of them had no reason to.
+    /// Starts an empty etcd, in place of the running one.
+    fn start_etcd(&mut self) {
+        self.etcd.inspect(|etcd| kernel::kill(*etcd));
+        let incarnation = self.etcd.map_or(0, |etcd| etcd as i64);
+        self.etcd = Some(kernel::start(ETCD, move || etcd::serve(etcd_address(), incarnation)));
+    }
+
     fn start_ended(&mut self) -> Result<(), String> {
-        for node in 0..self.nodes.len() {
-            match kernel::state(self.processes[node]) {
-                ProcessState::Running | ProcessState::Paused => {}
-                ProcessState::Ended(Some(code)) if !self.may_end[node] => {
-                    let why = self.errors[node].get().map_or("no error was reported", |why| why);
-                    return Err(format!("node {node} exited unexpectedly with code {code}: {why}"));
-                }
-                ProcessState::Ended(_) => self.spawn(node),
+        (0..self.nodes.len()).try_for_each(|node| self.restart_if_ended(node))
+    }
+
+    /// Fails if the node had no reason to end.
+    fn restart_if_ended(&mut self, node: usize) -> Result<(), String> {
+        match kernel::state(self.processes[node]) {
+            ProcessState::Running | ProcessState::Paused => {}
+            ProcessState::Ended(Some(code)) if !self.may_end[node] => {
+                let why = self.errors[node].get().map_or("no error was reported", |why| why);
+                return Err(format!("node {node} exited unexpectedly with code {code}: {why}"));
             }
+            ProcessState::Ended(_) => self.spawn(node),
         }
         Ok(())
-    }
-
-    fn lose_power(&mut self, node: usize) {
-        self.kill(node);
-        kernel::lose_power(host(node));
-    }
-
-    fn set_disk_faults(&mut self, node: usize, faults: Faults) {
-        self.disks[node] = faults;
-        kernel::set_disk_faults(host(node), faults);
-    }
-
-    /// Has something befall it, perhaps more at once, and puts all right again.
-    async fn disturb(&mut self) -> Result<(), String> {
-        let rests_on_memory = matches!(self.commit, CommitMode::Received(_) | CommitMode::Applied(_));
-        let is_one_under_way = !self.promotions.is_empty();
-        self.keeps_power = rests_on_memory && (is_one_under_way || self.chance.bool());
-        let mut node = self.chance.usize(..NODES);
-        for fault in 0..self.chance.usize(1..=FAULTS_MAX) {
-            // As whoever watches over processes does.
-            if fault > 0 && self.chance.bool() {
-                self.start_ended()?;
-            }
-            self.befall(node).await;
-            // Often the same one again: a slow disk and a loss of power say more together.
-            if self.chance.bool() {
-                node = self.chance.usize(..NODES);
-            }
-        }
-        self.heal().await.map(drop)
-    }
-
-    /// Does something to it, mostly to one node. Nothing of it is put right again here.
-    async fn befall(&mut self, node: usize) {
-        let other = (node + self.chance.usize(1..NODES)) % NODES;
-        let faults = [
-            "kill",
-            "kill-two",
-            "kill-all",
-            "pause",
-            "cut",
-            "isolation",
-            "disk",
-            "clock",
-            "promotion",
-            "power-loss",
-            "power-loss-after-crash",
-            "blackout",
-        ];
-        let possible = if self.keeps_power { faults.len() - 3 } else { faults.len() };
-        let fault = faults[self.chance.usize(..possible)];
-        info!(fault, node, other, "injecting a fault");
-        *self.outcome.faults.entry(fault.into()).or_default() += 1;
-        match fault {
-            "kill" => self.kill(node),
-            "kill-two" => {
-                self.kill(node);
-                self.rest(0..50).await;
-                self.kill(other);
-            }
-            "kill-all" => (0..NODES).for_each(|node| self.kill(node)),
-            "power-loss" => self.lose_power(node),
-            "power-loss-after-crash" => {
-                // What the crash left to the system, and the node has read back, may not have reached the disk yet.
-                self.kill(node);
-                self.spawn(node);
-                self.rest(0..400).await;
-                self.lose_power(node);
-            }
-            "blackout" => {
-                (0..NODES).for_each(|node| self.kill(node));
-                (0..NODES).for_each(|node| self.lose_power(node));
-            }
-            "pause" => self.freeze(node),
-            "cut" => kernel::set_cut(host(node), host(other), true),
-            "isolation" => {
-                let first = if self.chance.bool() { CLIENTS } else { host(0) };
-                set_cut_off(node, first, true);
-            }
-            "disk" => {
-                let fails_to_flush = self.chance.u32(..4) == 0;
-                let slowness = self.chance.u64(1..200);
-                let is_full = !fails_to_flush && self.chance.bool();
-                // Without room it serves on, but does not begin.
-                let begins = !self.promotions.is_empty() || self.status(node).await.is_none();
-                self.may_end[node] |= fails_to_flush || is_full && begins;
-                self.set_disk_faults(node, Faults { is_full, fails_to_flush, slowness });
-            }
-            "clock" => kernel::set_clock_off_by(host(node), self.chance.i64(-1 << 42..1 << 42)),
-            _ => self.succeed().await,
-        }
-        let most = if self.chance.bool() { LEASE.as_millis() as u64 } else { 10 * LEASE.as_millis() as u64 };
-        self.rest(0..most).await;
-    }
-
-    /// Has another node reign, in order or because the RW is lost; perhaps two people do so at once, or more befalls the cluster meanwhile.
-    async fn succeed(&mut self) {
-        let may_lose = match self.commit {
-            CommitMode::Local => true,
-            CommitMode::Flushed(_) => false,
-            CommitMode::Received(_) | CommitMode::Applied(_) => !self.keeps_power,
-        };
-        let in_order = may_lose || self.chance.bool();
-        if let Some(rw) = self.rw().await.filter(|_| !in_order) {
-            let other = (rw + self.chance.usize(1..NODES)) % NODES;
-            // Where writes wait for one RO only, nobody may be promoted with another node gone, and this is told.
-            let lost = if self.chance.u32(..3) == 0 { vec![other, rw] } else { vec![rw] };
-            for node in lost {
-                if self.chance.bool() {
-                    self.kill(node);
-                } else {
-                    self.freeze(node);
-                }
-                self.rest(0..30).await;
-            }
-        }
-        self.promote(in_order);
-        if self.chance.u32(..4) == 0 {
-            self.rest(0..30).await;
-            self.promote(in_order);
-        }
-        if self.chance.bool() {
-            self.end_promotions().await;
-        }
     }
 
     /// Begins to have another node reign.
@@ -455,11 +375,8 @@ impl Cluster {
     }
 
     async fn heal_with(&mut self, recovery: Recovery) -> Result<usize, String> {
-        for node in 0..NODES {
-            self.set_disk_faults(node, Faults::default());
-            set_cut_off(node, CLIENTS, false);
-            kernel::set_paused(self.processes[node], false);
-        }
+        self.repair();
+        let recovery = if self.etcd.is_some() { Recovery::Unattended } else { recovery };
         let began = Instant::now();
         let mut asked = began;
         loop {
@@ -469,6 +386,8 @@ impl Cluster {
                 Ok(rw) => {
                     info!("cluster recovered");
                     self.may_end = [false; NODES_MAX];
+                    let has_moved = std::mem::replace(&mut self.last_rw, rw) != rw;
+                    self.outcome.failovers += u32::from(has_moved && self.etcd.is_some());
                     while let Some(promoted) = self.promotions.try_join_next() {
                         self.count_promotion(promoted);
                     }
@@ -518,10 +437,12 @@ fn damaged(node: usize) -> Vec<String> {
     damaged.map(|name| format!("node {node} quarantined its files as corrupt: {}", name.display())).collect()
 }
 
-/// Cuts a node's links to all hosts from `first` on, or mends them.
-fn set_cut_off(node: usize, first: usize, is_cut: bool) {
-    let others = (first..=NODES).filter(|other| *other != host(node));
-    others.for_each(|other| kernel::set_cut(host(node), other, is_cut));
+fn uses_etcd(seed: u64) -> bool {
+    ETCD_DIGITS.contains(&(seed % 10))
+}
+
+fn etcd_address() -> SocketAddr {
+    (kernel::address_of(ETCD), 2379).into()
 }
 
 /// The host of a node.

@@ -1,0 +1,288 @@
+//! The faults of one turn. They overlap, and last until the turn ends.
+
+use std::time::Duration;
+
+use headwater_harness::accidents::Testbed;
+use headwater_harness::load::Load;
+use headwater_protocol::CommitMode;
+use tracing::info;
+
+use super::{CLIENTS, Cluster, ETCD, LEASE, NODES, host};
+use crate::kernel::{self, Faults, Link};
+
+/// The most faults in one turn.
+const FAULTS_MAX: usize = 3;
+/// A node is killed at one of its next so many file operations. A failover or a checkpoint takes about as many.
+const FILE_OPERATIONS: u32 = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fault {
+    Kill,
+    KillTwo,
+    KillAll,
+    /// A kill between two file operations.
+    KillInFileChange,
+    PowerLoss,
+    PowerLossAfterCrash,
+    Blackout,
+    Pause,
+    /// Two nodes cannot reach each other.
+    Cut,
+    /// One direction of a node's links to one or both other nodes fails.
+    OneWayCut,
+    /// A node reaches no other node, and perhaps neither the clients nor etcd.
+    Isolation,
+    SlowDisk,
+    HungDisk,
+    FullDisk,
+    FailedFlush,
+    Clock,
+    Promotion,
+    CutFromEtcd,
+    EtcdFrozen,
+    /// etcd restarts without its data.
+    EtcdWiped,
+}
+
+impl Fault {
+    /// Every fault, with its name in reports.
+    const ALL: &[(Fault, &str)] = &[
+        (Fault::Kill, "kill"),
+        (Fault::KillTwo, "kill-two"),
+        (Fault::KillAll, "kill-all"),
+        (Fault::KillInFileChange, "kill-in-file-change"),
+        (Fault::PowerLoss, "power-loss"),
+        (Fault::PowerLossAfterCrash, "power-loss-after-crash"),
+        (Fault::Blackout, "blackout"),
+        (Fault::Pause, "pause"),
+        (Fault::Cut, "cut"),
+        (Fault::OneWayCut, "one-way-cut"),
+        (Fault::Isolation, "isolation"),
+        (Fault::SlowDisk, "slow-disk"),
+        (Fault::HungDisk, "hung-disk"),
+        (Fault::FullDisk, "full-disk"),
+        (Fault::FailedFlush, "failed-flush"),
+        (Fault::Clock, "clock"),
+        (Fault::Promotion, "promotion"),
+        (Fault::CutFromEtcd, "cut-from-etcd"),
+        (Fault::EtcdFrozen, "etcd-frozen"),
+        (Fault::EtcdWiped, "etcd-wiped"),
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        Fault::ALL.iter().find(|(fault, _)| *fault == self).expect("all faults are listed").1
+    }
+
+    pub(super) fn is_about_etcd(self) -> bool {
+        matches!(self, Fault::CutFromEtcd | Fault::EtcdFrozen | Fault::EtcdWiped)
+    }
+
+    fn cuts_power(self) -> bool {
+        matches!(self, Fault::PowerLoss | Fault::PowerLossAfterCrash | Fault::Blackout)
+    }
+
+    fn ends_several_nodes(self) -> bool {
+        matches!(self, Fault::KillTwo | Fault::KillAll | Fault::Blackout)
+    }
+
+    fn ends_a_node(self) -> bool {
+        let is_crash = matches!(self, Fault::Kill | Fault::KillInFileChange | Fault::FailedFlush);
+        is_crash || self.cuts_power() || self.ends_several_nodes()
+    }
+}
+
+/// What keeps a turn within the failures that the commit mode tolerates. With `received` and `applied`, a write can be
+/// lost if an RO loses its memory and the RW is replaced (F11).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Limit {
+    None,
+    /// The operator replaces no failed RW.
+    OnlySwitchovers,
+    /// No host loses power. A promotion waits for an RW that has only crashed.
+    KeepsPower,
+    /// With etcd, any fault can replace the RW. So all faults affect the same node,
+    OneNode,
+    /// or none of them ends a process.
+    NoCrash,
+}
+
+impl Cluster {
+    /// Injects up to [`FAULTS_MAX`] faults into a healthy cluster, checks liveness while they last, and repairs them.
+    pub(super) async fn disturb(&mut self, load: &Load) -> Result<(), String> {
+        let rw = self.heal().await?;
+        let (limit, is_promoting) = (self.draw_limit(), !self.promotions.is_empty());
+        let mut node = if self.chance.bool() { rw } else { self.chance.usize(..NODES) };
+        let (count, mut faults) = (self.chance.usize(1..=FAULTS_MAX), Vec::new());
+        loop {
+            let fault = self.draw_fault(limit);
+            self.inject(fault, node, limit).await;
+            faults.push(fault);
+            if faults.len() == count {
+                break;
+            }
+            let leases = [1, 10, 30][self.chance.usize(..if self.etcd.is_some() { 3 } else { 2 })];
+            self.rest(0..leases * LEASE.as_millis() as u64).await;
+            // A supervisor may have restarted a node by now.
+            if self.chance.bool() {
+                self.start_ended()?;
+            }
+            // Faults on one node, such as a slow disk and a power loss, expose more together.
+            if limit != Limit::OneNode && self.chance.bool() {
+                node = self.chance.usize(..NODES);
+            }
+        }
+        faults.extend(is_promoting.then_some(Fault::Promotion));
+        self.check_liveness(load, rw, &faults).await?;
+        self.heal().await.map(drop)
+    }
+
+    fn draw_limit(&mut self) -> Limit {
+        match self.commit {
+            CommitMode::Local => Limit::OnlySwitchovers,
+            CommitMode::Flushed(_) => Limit::None,
+            _ if self.etcd.is_some() => [Limit::OneNode, Limit::NoCrash][self.chance.usize(..2)],
+            _ if !self.promotions.is_empty() || self.chance.bool() => Limit::KeepsPower,
+            _ => Limit::OnlySwitchovers,
+        }
+    }
+
+    fn draw_fault(&mut self, limit: Limit) -> Fault {
+        let is_allowed = |fault: &Fault| match limit {
+            _ if fault.is_about_etcd() => self.etcd.is_some(),
+            Limit::None | Limit::OnlySwitchovers => true,
+            Limit::KeepsPower => !fault.cuts_power(),
+            Limit::OneNode => !fault.ends_several_nodes(),
+            Limit::NoCrash => !fault.ends_a_node(),
+        };
+        let allowed = Vec::from_iter(Fault::ALL.iter().map(|(fault, _)| *fault).filter(is_allowed));
+        allowed[self.chance.usize(..allowed.len())]
+    }
+
+    async fn inject(&mut self, fault: Fault, node: usize, limit: Limit) {
+        let other = (node + self.chance.usize(1..NODES)) % NODES;
+        let third = (0..NODES).find(|third| ![node, other].contains(third)).expect("there are three nodes");
+        info!(fault = fault.name(), node, other, "injecting a fault");
+        *self.outcome.faults.entry(fault.name().into()).or_default() += 1;
+        let disk = self.disks[node];
+        match fault {
+            Fault::Kill => self.kill(node),
+            Fault::KillTwo => {
+                self.kill(node);
+                self.rest(0..50).await;
+                self.kill(other);
+            }
+            Fault::KillAll => (0..NODES).for_each(|node| self.kill(node)),
+            Fault::KillInFileChange => {
+                kernel::kill_at_file_operation(host(node), Some(self.chance.u32(..FILE_OPERATIONS)));
+                // A restart has the node recover, attach or take part in a failover.
+                let restarted =
+                    if limit == Limit::OneNode { node } else { [node, other][self.chance.usize(..2)] };
+                if self.chance.u32(..4) > 0 {
+                    self.kill(restarted);
+                    self.spawn(restarted);
+                }
+            }
+            Fault::PowerLoss => self.lose_power(node),
+            Fault::PowerLossAfterCrash => {
+                // The node reads back data that may not have reached the disk yet (W7).
+                self.kill(node);
+                self.spawn(node);
+                self.rest(0..400).await;
+                self.lose_power(node);
+            }
+            Fault::Blackout => {
+                (0..NODES).for_each(|node| self.kill(node));
+                (0..NODES).for_each(|node| self.lose_power(node));
+            }
+            Fault::Pause => self.freeze(node),
+            Fault::Cut => cut(host(node), host(other)),
+            Fault::OneWayCut => {
+                let link = [Link::DropsPackets, Link::DropsConnections, Link::RefusesConnections]
+                    [self.chance.usize(..3)];
+                let (is_inbound, peers) = (self.chance.bool(), self.chance.usize(1..NODES));
+                info!(?link, is_inbound, peers, "one-way partition");
+                for peer in [other, third].into_iter().take(peers) {
+                    let (from, to) = if is_inbound { (peer, node) } else { (node, peer) };
+                    kernel::set_link(host(from), host(to), link);
+                }
+            }
+            Fault::Isolation => {
+                let hosts = [host(other), host(third), CLIENTS, ETCD];
+                hosts[..self.chance.usize(2..=hosts.len())].iter().for_each(|peer| cut(host(node), *peer));
+            }
+            Fault::SlowDisk => {
+                let flush_delay = Duration::from_millis(self.chance.u64(1..800));
+                info!(?flush_delay, "slow disk");
+                self.set_disk_faults(node, Faults { flush_delay, ..disk });
+            }
+            Fault::HungDisk => self.set_disk_faults(node, Faults { hangs: true, ..disk }),
+            Fault::FullDisk => {
+                // A node keeps running on a full disk, but may be unable to start a role on it.
+                self.may_end[node] |= !self.promotions.is_empty() || self.status(node).await.is_none();
+                self.set_disk_faults(node, Faults { is_full: true, ..disk });
+            }
+            Fault::FailedFlush => {
+                self.may_end[node] = true;
+                self.set_disk_faults(node, Faults { fails_to_flush: true, ..disk });
+            }
+            Fault::Clock => kernel::set_clock_off_by(host(node), self.chance.i64(-1 << 42..1 << 42)),
+            Fault::Promotion => self.replace_rw(matches!(limit, Limit::None | Limit::KeepsPower)).await,
+            Fault::CutFromEtcd => cut(host(node), ETCD),
+            Fault::EtcdFrozen => self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, true)),
+            Fault::EtcdWiped => self.start_etcd(),
+        }
+    }
+
+    /// Starts a switchover or, if `may_fail_over`, perhaps fails the RW and starts a promotion. Two commands may overlap,
+    /// and further faults may arrive while they run.
+    async fn replace_rw(&mut self, may_fail_over: bool) {
+        let in_order = !may_fail_over || self.chance.bool();
+        if let Some(rw) = self.rw().await.filter(|_| !in_order) {
+            let other = (rw + self.chance.usize(1..NODES)) % NODES;
+            // Where writes wait for one RO, a promotion without a second node must be refused.
+            let lost = if self.chance.u32(..3) == 0 { vec![other, rw] } else { vec![rw] };
+            for node in lost {
+                if self.chance.bool() {
+                    self.kill(node);
+                } else {
+                    self.freeze(node);
+                }
+                self.rest(0..30).await;
+            }
+        }
+        self.promote(in_order);
+        if self.chance.u32(..4) == 0 {
+            self.rest(0..30).await;
+            self.promote(in_order);
+        }
+        if self.chance.bool() {
+            self.end_promotions().await;
+        }
+    }
+
+    fn lose_power(&mut self, node: usize) {
+        self.kill(node);
+        kernel::lose_power(host(node));
+    }
+
+    fn set_disk_faults(&mut self, node: usize, faults: Faults) {
+        self.disks[node] = faults;
+        kernel::set_disk_faults(host(node), faults);
+    }
+
+    /// Ends every fault. The caller restarts the nodes that are down.
+    pub(super) fn repair(&mut self) {
+        for node in 0..NODES {
+            self.set_disk_faults(node, Faults::default());
+            kernel::kill_at_file_operation(host(node), None);
+            kernel::set_paused(self.processes[node], false);
+        }
+        kernel::repair_links();
+        self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, false));
+    }
+}
+
+fn cut(a: usize, b: usize) {
+    kernel::set_link(a, b, Link::DropsPackets);
+    kernel::set_link(b, a, Link::DropsPackets);
+}
