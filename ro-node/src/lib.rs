@@ -30,6 +30,7 @@
 //! | --- | --- | --- |
 //! | `follow` | Attaches, verifies, applies and reports progress. | The log doorbell |
 //! | `handshake`, on demand | Opens a link for the follower. | The network |
+//! | `keep-alive`, on demand | Sends heartbeats while the follower persists an attach over tcp. | A timer |
 //! | `wal-copy` | Flushes the received log. | Its queue |
 //! | `transport-probe`, on demand | Probes for a better transport. | The network |
 //!

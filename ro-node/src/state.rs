@@ -40,7 +40,7 @@ pub(crate) struct State {
     pub(crate) control: Control,
     /// The RW has lost records that this node has committed (F8). Cleared when it attaches.
     pub(crate) rollback_detected: AtomicBool,
-    /// The last handshake has failed, for a reason that another RW may not share (F14).
+    /// The last handshake has failed, and not for lack of memory here (F14).
     pub(crate) attach_failing: AtomicBool,
     /// Whom the RW may be found by.
     pub(crate) seeds: Mutex<SeedAddresses>,

@@ -11,6 +11,7 @@
 
 mod attach;
 mod backoff;
+mod keep_alive;
 mod link;
 mod machine;
 
@@ -136,7 +137,9 @@ impl Driver {
                 state.control.detach(self.held.stand());
             }
             if !matches!(step, Step::Attach) {
-                state.attach_failing.store(matches!(step, Step::Retry(..)), Ordering::Relaxed);
+                let has_failed =
+                    matches!(&step, Step::Retry(error, _) if !matches!(error, AttachError::Region(_)));
+                state.attach_failing.store(has_failed, Ordering::Relaxed);
             }
             let event = match step {
                 // After the role has stopped, the files may lack records that a full disk did not take.

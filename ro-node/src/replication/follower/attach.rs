@@ -16,7 +16,7 @@ use tracing::{error, info, warn};
 
 use super::link::Link;
 use super::machine::{Event, Machine};
-use super::{Driver, FollowError, LOG_TARGET};
+use super::{Driver, FollowError, LOG_TARGET, keep_alive};
 use crate::replication::storage::{identity_of, report_full_disk};
 
 type Handshake = Result<(Attached, Formats), AttachError>;
@@ -106,17 +106,19 @@ impl Driver {
         let consistency_point = Lsn::new(state.positions.whole.load(Ordering::Acquire));
         let log = LocalLog::new(&history, applied.lsn, received.lsn, consistency_point);
         let event = match state.control.handshake(log, &attached.welcome.history, attached.keeps) {
-            Verdict::Follow(keep) => match self.adopt(&attached, formats, keep) {
-                Ok(copy) => {
-                    let rw = peer.rw.clone();
-                    return Ok(Event::Attached { rw, link: Box::new(Link { peer, attached, copy }) });
+            Verdict::Follow(keep) => {
+                match keep_alive::during(&attached, || self.adopt(&attached, formats, keep)) {
+                    Ok(copy) => {
+                        let rw = peer.rw.clone();
+                        return Ok(Event::Attached { rw, link: Box::new(Link { peer, attached, copy }) });
+                    }
+                    Err(error) if error.is_shortage() => {
+                        report_full_disk(&state, &error);
+                        Ok(Event::DiskFull)
+                    }
+                    Err(error) => Err(error.into()),
                 }
-                Err(error) if error.is_shortage() => {
-                    report_full_disk(&state, &error);
-                    Ok(Event::DiskFull)
-                }
-                Err(error) => Err(error.into()),
-            },
+            }
             Verdict::Retry => Ok(Event::Forked { rw: peer.rw }),
             Verdict::Diverged => {
                 let what = "this node's checkpoint contains records that the RW's log lacks".into();

@@ -1,5 +1,7 @@
-//! Promotions that need an RO whose disk is slow or full.
+//! Promotions and commits that need an RO whose disk is slow or full.
 
+use std::fs::{self, File};
+use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::{Client, ClientError, ControlPlane, Options, PromotionError, run_promotion};
@@ -8,6 +10,7 @@ use headwater_failover::promotion::{Mode, Request};
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::{Epoch, Error};
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
+use headwater_tests::proxy;
 use tokio::time::sleep;
 
 use super::{append, start};
@@ -66,4 +69,29 @@ async fn a_promotion_waits_for_a_slow_promise_and_reports_a_refused_one() {
     }
     promote(&cluster, "ro0", false).await.unwrap();
     append(&cluster.ros[0]).await;
+}
+
+/// A FIFO in place of a file that each attach opens stands for the slow disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attach_may_take_longer_than_the_link_timeout() {
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&[("commit", "flushed 1")]).await;
+    cluster.add_ro_of(proxy.address(), "tcp").await;
+    append(&cluster.rw).await;
+    proxy.set(proxy::Mode::Cut);
+    cluster.rw.until("the RO is detached", |rw| rw.replicas.is_empty()).await;
+    let (marker, aside) = (cluster.ros[0].data_dir().join("log.copied"), cluster.dir.path().join("marker"));
+    fs::rename(&marker, &aside).unwrap();
+    assert!(Command::new("mkfifo").arg(&marker).status().unwrap().success());
+    proxy.set(proxy::Mode::Open);
+
+    let limit = SLOW_WRITE.as_millis() as u64;
+    cluster
+        .rw
+        .until("the link outlasts its timeout", |rw| rw.replicas.iter().any(|ro| ro.silent_ms > limit))
+        .await;
+    assert!(!cluster.ros[0].status().await.upstream.unwrap().connected);
+    let fifo = File::options().read(true).write(true).open(&marker).unwrap();
+    fs::rename(&aside, &marker).unwrap();
+    drop(fifo);
+    append(&cluster.rw).await;
 }

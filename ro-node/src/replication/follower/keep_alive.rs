@@ -1,0 +1,30 @@
+//! Keeps a new link open while this node persists what the handshake has told it.
+
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::thread;
+
+use headwater_attach::Attached;
+use headwater_protocol::regions::{progress, region};
+use headwater_rdma::Transport;
+
+/// Runs `work`, and meanwhile sends heartbeats that confirm nothing. The RW closes a silent tcp link, and every attach
+/// flushes several files, so an RO with a slow disk would otherwise never attach.
+pub(super) fn during<T>(attached: &Attached, work: impl FnOnce() -> T) -> T {
+    let (link, interval) = (&attached.link, attached.welcome.lease() / 2);
+    if link.transport() != Transport::Tcp {
+        return work();
+    }
+    thread::scope(|scope| {
+        let (_working, done) = sync_channel::<()>(0);
+        // The word is 0 until the first progress report, which follows the end of this thread (E3).
+        let beat = move || {
+            while done.recv_timeout(interval) == Err(RecvTimeoutError::Timeout)
+                && link.write(region::PROGRESS, progress::CLOCK_ECHO, &[0]).is_ok()
+            {}
+        };
+        if let Err(error) = thread::Builder::new().name("keep-alive".into()).spawn_scoped(scope, beat) {
+            tracing::warn!(%error, "cannot keep the link alive during the attach");
+        }
+        work()
+    })
+}
