@@ -27,7 +27,8 @@ fn clusters_keep_their_promises() {
         assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
     }
     assert!(count("liveness_checks") >= count("seeds") / 2, "too few turns checked liveness: {said}");
-    assert!(count("failovers") >= count("seeds") / 4, "too few failovers: {said}");
+    assert!(count("failovers") >= count("seeds") / 10, "too few failovers: {said}");
+    assert!(!report["outage_ms_max"].as_object().unwrap().is_empty(), "no seed timed an outage: {said}");
     for fault in ["one-way-cut", "slow-disk", "full-disk", "killed-between-file-operations", "etcd-frozen"] {
         assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
     }

@@ -38,7 +38,7 @@ pub(crate) struct Disks {
     faults: HashMap<usize, Faults>,
     /// By host: how many more file operations may start before one kills its process.
     pub(crate) kill_after: [Option<u32>; HOSTS_MAX],
-    /// The processes that were killed so.
+    /// The processes that were killed this way.
     pub(crate) kills: u32,
 }
 

@@ -22,7 +22,7 @@ struct Report {
     promotions: u32,
     failovers: u32,
     liveness_checks: u32,
-    /// With etcd: the longest time without an acknowledged write after a single fault, by fault.
+    /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
     outage_ms_max: BTreeMap<String, u64>,
     committed: usize,
     strong_reads: usize,

@@ -71,11 +71,11 @@ pub(crate) struct Outcome {
     /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     pub(crate) promotions: u32,
-    /// The recoveries, in a cluster with etcd, after which another node was the RW.
+    /// The turns after which another node was the RW, without an operator's command.
     pub(crate) failovers: u32,
     /// The turns in which writes had to resume while the faults lasted.
     pub(crate) liveness_checks: u32,
-    /// With etcd: the longest time without an acknowledged write after a single fault, by fault.
+    /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
     pub(crate) outage_ms: BTreeMap<String, u64>,
     /// What is not as promised; nothing, if all is.
     pub(crate) wrong: Vec<String>,
@@ -104,8 +104,6 @@ struct Cluster {
     may_end: [bool; NODES_MAX],
     /// The process of etcd, if the cluster uses it.
     etcd: Option<usize>,
-    /// The RW when the cluster was last healthy.
-    last_rw: usize,
     promotions: JoinSet<bool>,
     outcome: Outcome,
 }
@@ -185,7 +183,6 @@ impl Cluster {
             disks: [Faults::default(); NODES_MAX],
             may_end: [false; NODES_MAX],
             etcd: None,
-            last_rw: 0,
             promotions: JoinSet::new(),
             outcome,
         }
@@ -386,8 +383,6 @@ impl Cluster {
                 Ok(rw) => {
                     info!("cluster recovered");
                     self.may_end = [false; NODES_MAX];
-                    let has_moved = std::mem::replace(&mut self.last_rw, rw) != rw;
-                    self.outcome.failovers += u32::from(has_moved && self.etcd.is_some());
                     while let Some(promoted) = self.promotions.try_join_next() {
                         self.count_promotion(promoted);
                     }

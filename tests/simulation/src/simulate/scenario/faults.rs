@@ -12,7 +12,7 @@ use crate::kernel::{self, Faults, Link};
 
 /// The most faults in one turn.
 const FAULTS_MAX: usize = 3;
-/// A node is killed at one of its next so many file operations. A failover or a checkpoint takes about as many.
+/// A node is killed within this many file operations. A failover or a checkpoint takes about as many.
 const FILE_OPERATIONS: u32 = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,6 +85,12 @@ impl Fault {
         matches!(self, Fault::KillTwo | Fault::KillAll | Fault::Blackout)
     }
 
+    fn affects_one_node(self) -> bool {
+        let is_shared =
+            matches!(self, Fault::KillInFileChange | Fault::Cut | Fault::OneWayCut | Fault::Isolation);
+        !is_shared && !self.ends_several_nodes()
+    }
+
     fn ends_a_node(self) -> bool {
         let is_crash = matches!(self, Fault::Kill | Fault::KillInFileChange | Fault::FailedFlush);
         is_crash || self.cuts_power() || self.ends_several_nodes()
@@ -132,8 +138,21 @@ impl Cluster {
             }
         }
         faults.extend(is_promoting.then_some(Fault::Promotion));
-        self.check_liveness(load, rw, &faults).await?;
-        self.heal().await.map(drop)
+        let outage = self.check_liveness(load, rw, &faults).await?;
+        if let Some(outage) = outage.filter(|_| node == rw) {
+            let longest = self.outcome.outage_ms.entry(faults[0].name().into()).or_default();
+            *longest = (outage.as_millis() as u64).max(*longest);
+        }
+        if self.heal().await? == rw || self.etcd.is_none() || faults.contains(&Fault::Promotion) {
+            return Ok(());
+        }
+        self.outcome.failovers += 1;
+        match faults[..] {
+            [only] if node != rw && only.affects_one_node() => {
+                Err(format!("{only:?} on an RO caused a failover"))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn draw_limit(&mut self) -> Limit {
@@ -211,7 +230,7 @@ impl Cluster {
                 hosts[..self.chance.usize(2..=hosts.len())].iter().for_each(|peer| cut(host(node), *peer));
             }
             Fault::SlowDisk => {
-                let flush_delay = Duration::from_millis(self.chance.u64(1..800));
+                let flush_delay = Duration::from_millis(self.chance.u64(1..=1600));
                 info!(?flush_delay, "slow disk");
                 self.set_disk_faults(node, Faults { flush_delay, ..disk });
             }

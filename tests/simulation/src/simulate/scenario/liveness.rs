@@ -35,40 +35,42 @@ struct Acknowledged {
 }
 
 impl Cluster {
-    /// `rw` was the RW before `faults`.
+    /// `rw` was the RW before `faults`. Returns the outage, if it has a limit.
     pub(super) async fn check_liveness(
         &mut self,
         load: &Load,
         rw: usize,
         faults: &[Fault],
-    ) -> Result<(), String> {
+    ) -> Result<Option<Duration>, String> {
         // Some faults take effect only after a lease has expired, or a segment has filled up.
-        let longest = if self.etcd.is_some() { ETCD_TTL * 3 / 2 } else { LEASE * 10 };
+        let longest = match faults {
+            _ if self.etcd.is_none() => LEASE * 10,
+            [Fault::FullDisk] => ETCD_TTL * 4,
+            _ => ETCD_TTL * 3 / 2,
+        };
         let is_single = self.etcd.is_some() && faults.len() == 1;
         let hold = if is_single || self.chance.bool() { longest } else { LEASE.mul_f64(self.chance.f64()) };
         if !self.must_be_available(rw, faults) {
             sleep(hold.mul_f64(self.chance.f64())).await;
-            return Ok(());
+            return Ok(None);
         }
         info!(?faults, "checking liveness");
         let outage = self.await_service(load, hold).await;
         let outage = outage.map_err(|why| format!("liveness, during {faults:?}: {why}"))?;
         self.outcome.liveness_checks += 1;
         let limit = match faults {
-            _ if !is_single => return Ok(()),
+            _ if !is_single => return Ok(None),
             [Fault::Kill | Fault::PowerLoss] => CRASH_OUTAGE_MAX,
-            // These consist of several failures, or of a slow operation that no timeout ends.
-            [Fault::Promotion | Fault::KillInFileChange | Fault::PowerLossAfterCrash] => return Ok(()),
+            // These consist of several failures.
+            [Fault::Promotion | Fault::KillInFileChange | Fault::PowerLossAfterCrash] => return Ok(None),
             _ => OUTAGE_MAX,
         };
-        let longest = self.outcome.outage_ms.entry(faults[0].name().into()).or_default();
-        *longest = (outage.as_millis() as u64).max(*longest);
         if outage > limit {
             return Err(format!(
                 "liveness, during {faults:?}: no write for {outage:?}; the limit is {limit:?}"
             ));
         }
-        Ok(())
+        Ok(Some(outage))
     }
 
     /// The availability that `docs/failover.md` and `docs/etcd.md` promise.
