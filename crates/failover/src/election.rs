@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
 pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
-pub use handover::Handover;
+pub use handover::{Departure, Handover};
 
 /// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);
@@ -111,6 +111,11 @@ fn best_ahead_of<'a>(own: &NodeView, nodes: impl Iterator<Item = &'a NodeView>) 
     nodes.filter(|node| end(node) > end(own)).max_by_key(|node| end(node))
 }
 
+/// Whether `node` could take the key. One that does not use etcd reports no failure, but publishes no position either.
+fn reaches_etcd(node: &NodeView, published: &[Position]) -> bool {
+    !node.etcd_failing && published.iter().any(|position| position.id == node.id)
+}
+
 /// The promise that `node` makes if its log stays as it is.
 fn expected_promise(node: &NodeView) -> Promise {
     let (epoch, lsn) = node.end().map(|end| (end.epoch, end.lsn)).unwrap_or_default();
@@ -166,8 +171,7 @@ impl Elector {
         published: &[Position],
     ) -> Result<Nomination, Refusal> {
         let can_start = |node: &&NodeView| {
-            let reaches_etcd = !node.etcd_failing && published.iter().any(|position| position.id == node.id);
-            reaches_etcd && !node.has_new_id() && !self.tried.contains(&node.address)
+            reaches_etcd(node, published) && !node.has_new_id() && !self.tried.contains(&node.address)
         };
         let is_rival =
             |node: &&NodeView| node.role == NodeRole::Ro && node.keeps_log && node.address != own.address;

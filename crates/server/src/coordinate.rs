@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use headwater_coordination::{Affiliation, Coordinator, Error, NotAcquired, Reign};
-use headwater_failover::{NodeRole, election};
+use headwater_coordination::{Affiliation, Coordinator, Error, Member, NotAcquired, Reign};
+use headwater_failover::NodeRole;
+use headwater_failover::election::{self, Position};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
 use headwater_rw_node::{LeaderLease, Mandate};
@@ -164,6 +165,11 @@ impl headwater_rw_node::LeaderKey for Coordination {
     fn release(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.resign())
     }
+}
+
+/// The replication positions that `members` have published.
+fn positions(members: &[Member]) -> Vec<Position> {
+    members.iter().map(|member| Position::new(member.node, member.epoch, member.received)).collect()
 }
 
 fn mandate(lease: Arc<Reign>) -> Mandate {

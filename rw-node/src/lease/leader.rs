@@ -12,6 +12,7 @@ use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in}
 use headwater_node::{Answer, lease_clock_us};
 use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::response::Response;
+use headwater_protocol::status::HealthStatus;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use parking_lot::RwLock;
 use tokio::time::{sleep, timeout};
@@ -122,7 +123,14 @@ impl Fence {
         instant(self.confirmed_us.fetch_max(at_us, Ordering::AcqRel).max(at_us))
     }
 
-    /// Replaces each lost lease, for as long as the members confirm this RW.
+    /// Whether the log can grow, and no flush has taken `ttl`.
+    fn disk_works(&self, ttl: Duration) -> bool {
+        let (wal, mut health) = (&self.commit.wal, HealthStatus::default());
+        wal.dir().health().report(&mut health);
+        !wal.disk_full() && Duration::from_millis(health.disk_wait_ms) < ttl
+    }
+
+    /// Replaces each lost lease, for as long as the members confirm this RW and its disk works.
     async fn ride_out_outages(self: Arc<Self>, mut lost: BoxFuture<'static, ()>) {
         loop {
             let Some(key) = &self.key else { return lost.await };
@@ -134,6 +142,12 @@ impl Fence {
             let unconfirmed = async {
                 while !remaining().is_zero() {
                     sleep(remaining()).await;
+                }
+            };
+            // The ROs hold no election while they follow this RW, even if they reach etcd (F14).
+            let cannot_commit = async {
+                while self.disk_works(key.ttl()) {
+                    sleep(key.ttl() / 10).await;
                 }
             };
             let reacquired = async {
@@ -148,6 +162,7 @@ impl Fence {
             let mandate = tokio::select! {
                 biased;
                 () = unconfirmed => None,
+                () = cannot_commit => None,
                 mandate = reacquired => mandate,
             };
             let Some(mandate) = mandate else { return };

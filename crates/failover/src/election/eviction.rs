@@ -20,6 +20,8 @@ use crate::{NodeRole, NodeView};
 const TERMS_MAX: u64 = 16;
 /// How long a holder that takes part in a promotion has to release the key.
 const RELEASE_GRACE: Duration = Duration::from_secs(1);
+/// How long an RO may take to retry a handshake, once it can reach the RW again.
+const REATTACH_GRACE: Duration = Duration::from_secs(2);
 
 /// The result of a status request to the holder's address.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +51,7 @@ pub enum Fault {
     /// The ROs have promised a later epoch to an attempt that never completed.
     #[error("the ROs have promised a later epoch")]
     Superseded,
-    /// It responds, but for a TTL fewer ROs have been attached than its commits wait for.
+    /// It responds, but fewer ROs are attached than its commits wait for.
     #[error("too few ROs can attach to it")]
     TooFewFollowers,
 }
@@ -65,6 +67,8 @@ pub struct Watchdog {
     progress: (Lsn, Option<LogPosition>),
     /// The last probe's fault, and since when every probe has found one.
     failing: Option<(Fault, Duration)>,
+    /// Since when every survey has found that another RW could have enough followers.
+    replaceable_since: Option<Duration>,
     /// The RO has had an epoch lease since the last probe.
     was_leased: bool,
 }
@@ -72,7 +76,15 @@ pub struct Watchdog {
 impl Watchdog {
     /// Watches the node `id`, which holds the key for `epoch`.
     pub fn new(id: Uuid, epoch: Epoch, ttl: Duration) -> Watchdog {
-        Watchdog { id, epoch, ttl, progress: Default::default(), failing: None, was_leased: false }
+        Watchdog {
+            id,
+            epoch,
+            ttl,
+            progress: Default::default(),
+            failing: None,
+            replaceable_since: None,
+            was_leased: false,
+        }
     }
 
     /// Whether the RO `own` must probe the holder: it has no epoch lease, or commits have stalled since the last
@@ -118,12 +130,25 @@ impl Watchdog {
         // ROs can be detached for a long time through no fault of the RW, so that time does not count toward a silence.
         let lacks_followers = fault == Some(Fault::TooFewFollowers);
         self.failing.take_if(|(last, _)| (*last == Fault::TooFewFollowers) != lacks_followers);
+        self.replaceable_since.take_if(|_| self.failing.is_none());
         self.failing = fault.map(|fault| (fault, self.failing.map_or(began, |(_, since)| since)));
         // An RW that refuses connections and still has the key a TTL later is alive, behind a firewall.
         let has_ended = matches!(probe, Probe::Refused) && fault.is_some() && self.has_served(own);
         fault
             .filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
             .or(has_ended.then_some(Fault::Ended))
+    }
+
+    /// Records a survey that followed `fault`. Returns whether the responding `nodes` [may evict](may_evict) the holder.
+    ///
+    /// An RO that has just come back within reach has not retried its handshake yet, so a lack of followers must show in
+    /// every survey for the second half of the TTL.
+    pub fn observe_survey(&mut self, fault: Fault, nodes: &[NodeView], now: Duration) -> bool {
+        let is_replaceable = may_evict(fault, self.epoch, self.ttl, nodes);
+        let must_last = is_replaceable && fault == Fault::TooFewFollowers;
+        self.replaceable_since = must_last.then(|| self.replaceable_since.unwrap_or(now));
+        let wait = (self.ttl / 2).max(REATTACH_GRACE);
+        is_replaceable && self.replaceable_since.is_none_or(|since| now >= since + wait)
     }
 
     /// Whether `own` has followed the holder in its epoch.
@@ -141,7 +166,7 @@ impl Watchdog {
             (self.has_served(own), own.epoch)
         };
         if has_worked {
-            return self.ttl;
+            return if fault == Fault::TooFewFollowers { self.ttl / 2 } else { self.ttl };
         }
         let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(last_working.get() / Epoch::TERM);
         self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32)
@@ -175,7 +200,10 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
             };
             let attached = able.clone().filter(|ro| ro.attached).count();
             let needed = quorum.replicas().unwrap_or_default();
-            attached < needed && attached + able.filter(is_shut_out).count() >= needed
+            // The RW may be committing writes in a weaker mode (F6).
+            let mut rws = nodes.iter().filter(|node| node.role == NodeRole::Rw);
+            let keeps_commits = rws.all(|rw| ros.clone().any(|ro| !ro.lacks_commits_of(rw)));
+            keeps_commits && attached < needed && attached + able.filter(is_shut_out).count() >= needed
         }
         _ => true,
     };

@@ -180,17 +180,35 @@ fn f14_an_rw_that_too_few_ros_can_attach_to_loses_the_key() {
         // Records that the RW cannot commit are no sign of progress.
         let at =
             |second| (changed(&nodes[1], |ro| ro.received = Lsn::new(second)), Probe::Responded(&nodes[0]));
-        assert_eq!(first_fault(watchdog(), at), Some((Fault::TooFewFollowers, 5)));
+        assert_eq!(first_fault(watchdog(), at), Some((Fault::TooFewFollowers, 3)));
         assert!(may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes));
     }
+}
+
+#[test]
+fn f14_an_ro_that_comes_back_within_reach_gets_time_to_attach() {
+    let (nodes, mut watchdog) = (shut_out(3, 2, 2), watchdog());
+    let evicted = (0..60).find(|second| {
+        let (reached, now) = (if *second < 20 { 2 } else { 3 }, Duration::from_secs(*second));
+        let fault = watchdog.observe(&nodes[1], Probe::Responded(&nodes[0]), now, now);
+        fault.is_some_and(|fault| watchdog.observe_survey(fault, &nodes[..reached], now))
+    });
+    assert_eq!(evicted, Some(23));
+}
+
+#[test]
+fn f14_an_rw_without_followers_keeps_the_writes_that_it_commits_alone() {
+    let mut nodes = shut_out(3, 1, 1);
+    set_log(&mut nodes[0], 150, 150);
+    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes));
 }
 
 #[test]
 fn f14_an_rw_without_followers_still_gets_a_whole_ttl_of_silence() {
     let nodes = shut_out(3, 1, 1);
     let at =
-        |second| (nodes[1].clone(), if second < 4 { Probe::Responded(&nodes[0]) } else { Probe::Silent });
-    assert_eq!(first_fault(watchdog(), at), Some((Fault::Unreachable, 9)));
+        |second| (nodes[1].clone(), if second < 2 { Probe::Responded(&nodes[0]) } else { Probe::Silent });
+    assert_eq!(first_fault(watchdog(), at), Some((Fault::Unreachable, 7)));
 }
 
 #[test]

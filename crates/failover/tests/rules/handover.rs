@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_failover::NodeView;
-use headwater_failover::election::Handover;
+use headwater_failover::election::{Departure, Handover, Position};
 use headwater_failover::promotion::Mode;
 use headwater_protocol::Lsn;
 
@@ -17,22 +17,32 @@ fn with_full_rw(n: usize, k: usize) -> Vec<NodeView> {
     nodes
 }
 
+fn published(nodes: &[NodeView]) -> Vec<Position> {
+    nodes.iter().map(|node| Position::new(node.id, node.epoch, node.received)).collect()
+}
+
 fn target(nodes: &[NodeView]) -> Option<String> {
-    let request = Handover::default().plan(nodes)?;
+    target_among(nodes, nodes)
+}
+
+fn target_among(nodes: &[NodeView], with_etcd: &[NodeView]) -> Option<String> {
+    let departure = Handover::default().plan(nodes, &published(with_etcd))?;
+    let Departure::Switchover(request) = departure else { panic!("{departure:?}") };
     assert_eq!(request.mode, Mode::Switchover);
     request.target
 }
 
 #[test]
-fn f16_a_handover_is_due_after_a_ttl_without_space_and_again_after_each_attempt() {
+fn f16_a_handover_is_due_after_a_ttl_and_backs_off_until_the_node_has_had_space() {
     let nodes = with_full_rw(3, 1);
     let has_space = changed(&nodes[0], |rw| rw.log_cannot_grow = false);
     let mut handover = Handover::default();
-    let attempts = (0..20).filter(|second| {
-        let own = if *second == 3 { &has_space } else { &nodes[0] };
-        handover.is_due(own, TTL, Duration::from_secs(*second)) && handover.plan(&nodes).is_some()
+    let attempts = (0..60).filter(|second| {
+        let own = if [3, 50].contains(second) { &has_space } else { &nodes[0] };
+        handover.is_due(own, TTL, Duration::from_secs(*second))
+            && handover.plan(&nodes, &published(&nodes)).is_some()
     });
-    assert_eq!(Vec::from_iter(attempts), [9, 15]);
+    assert_eq!(Vec::from_iter(attempts), [9, 20, 41, 56]);
 }
 
 #[test]
@@ -41,6 +51,7 @@ fn f16_the_target_is_the_best_ro_that_can_serve() {
         let mut nodes = with_full_rw(3, k);
         nodes[1].received = Lsn::new(100);
         assert_eq!(target(&nodes).as_deref(), Some("host1"));
+        assert_eq!(target_among(&nodes, &nodes[2..]).as_deref(), Some("host2"));
         let changes: [fn(&mut NodeView); 2] = [|ro| ro.etcd_failing = true, |ro| ro.disk_slow = true];
         for change in changes {
             let nodes = [nodes[0].clone(), changed(&nodes[1], change), nodes[2].clone()];
@@ -52,9 +63,12 @@ fn f16_the_target_is_the_best_ro_that_can_serve() {
 #[test]
 fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
     assert_eq!(target(&with_full_rw(3, 2)), None, "commits need every node");
-    assert_eq!(target(&with_full_rw(3, 1)[..2]), None, "one RO is down");
+    let mut nodes = with_full_rw(3, 1);
+    nodes[0].followers = 1;
+    assert_eq!(target(&nodes[..2]), None, "one RO is down");
     assert_eq!(target(&cluster(3, 1)), None, "space has returned");
-    let changes: [(usize, fn(&mut NodeView)); 4] = [
+    type Change = fn(&mut NodeView);
+    let changes: [(usize, Change); 4] = [
         (0, |rw| rw.etcd_failing = true),
         (1, |ro| ro.disk_full = true),
         (1, |ro| ro.attached = false),
@@ -64,5 +78,17 @@ fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
         let mut nodes = with_full_rw(3, 1);
         change(&mut nodes[node]);
         assert_eq!(target(&nodes), None, "case {case}");
+    }
+}
+
+#[test]
+fn f16_an_rw_that_cannot_connect_to_its_ros_resigns_unless_that_could_lose_writes() {
+    for (k, expected) in [(0, None), (1, Some(Departure::Resign)), (2, None)] {
+        let nodes = with_full_rw(3, k);
+        for reached in [1, 2] {
+            let departure = Handover::default().plan(&nodes[..reached], &published(&nodes));
+            // With `local`, one RO is enough for a switchover.
+            assert!(departure == expected || (k, reached) == (0, 2), "{k} {reached}: {departure:?}");
+        }
     }
 }

@@ -1,14 +1,14 @@
-//! Runs a switchover when this node is an RW whose disk stays full (F16).
+//! Gives up the role when this node is an RW whose disk stays full (F16).
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_client::{ControlPlane, run_promotion};
-use headwater_failover::election::Handover;
+use headwater_failover::election::{Departure, Handover};
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::Coordination;
+use super::{Coordination, positions};
 
 impl Coordination {
     /// Runs in both roles, because the switchover continues after this node has stepped down.
@@ -17,13 +17,22 @@ impl Coordination {
         loop {
             sleep(ttl / 10).await;
             let own = self.peers.own().await.unwrap_or_default();
-            if handover.is_due(&own, ttl, started.elapsed())
-                && let Some(request) = handover.plan(&self.peers.survey().await)
-            {
-                warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
-                if let Err(error) = run_promotion(&self.peers, &request).await {
-                    warn!(%error, "cannot hand the RW role over");
+            if !handover.is_due(&own, ttl, started.elapsed()) {
+                continue;
+            }
+            let Ok(members) = self.coordinator.members().await else { continue };
+            match handover.plan(&self.peers.survey().await, &positions(&members)) {
+                Some(Departure::Switchover(request)) => {
+                    warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
+                    if let Err(error) = run_promotion(&self.peers, &request).await {
+                        warn!(%error, "cannot hand the RW role over");
+                    }
                 }
+                Some(Departure::Resign) => {
+                    warn!("disk full, and cannot connect to the ROs; releasing the leader key");
+                    self.resign().await;
+                }
+                _ => {}
             }
         }
     }

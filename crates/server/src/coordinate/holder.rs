@@ -16,7 +16,7 @@ use super::Coordination;
 use super::leader_key::Claim;
 use crate::peers::{Peers, STATUS_TIMEOUT};
 
-/// The shortest timeout of a probe. The last one before an eviction gets only the time that is left.
+/// The shortest timeout of a probe. The last one to a silent holder gets only the time that is left.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// An RO's watch on one holder.
@@ -46,7 +46,7 @@ impl Monitor {
             return None;
         }
         let (address, sent) = (&self.holder.address, self.started.elapsed());
-        let left = self.watchdog.time_left(own, sent).filter(|left| !left.is_zero());
+        let left = self.watchdog.time_left(own, sent).filter(|left| self.is_silent && !left.is_zero());
         let limit = left.map_or(STATUS_TIMEOUT, |left| left.clamp(PROBE_TIMEOUT_MIN, STATUS_TIMEOUT));
         let response = peers.view(address, limit).await;
         let failed_early = self.started.elapsed() - sent < limit;
@@ -57,6 +57,11 @@ impl Monitor {
         };
         self.is_silent = matches!(probe, Probe::Silent);
         self.watchdog.observe(own, probe, sent, self.started.elapsed())
+    }
+
+    /// Whether the `nodes` of a survey may now evict the holder for the `fault` that [`Monitor::check`] returned.
+    pub(super) fn may_evict(&mut self, fault: Fault, nodes: &[NodeView]) -> bool {
+        self.watchdog.observe_survey(fault, nodes, self.started.elapsed())
     }
 }
 

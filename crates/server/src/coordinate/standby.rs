@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use headwater_client::{ControlPlane, PromotionError, run_promotion};
 use headwater_coordination::{Announcement, Holder, Holding, Member, NotAcquired};
-use headwater_failover::election::{self, Action, Elector, Fault, Ineligible, Position, RANK_DELAY};
+use headwater_failover::election::{Action, Elector, Fault, Ineligible, RANK_DELAY};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Order;
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::holder::{Monitor, log_eviction};
-use super::{Coordination, LastReason, RETRY};
+use super::{Coordination, LastReason, RETRY, positions};
 use crate::peers::{SLOW_STATUS_TIMEOUT, STATUS_TIMEOUT};
 
 /// The timeout of requests to this node itself.
@@ -29,7 +29,7 @@ enum Blocked {
     Ineligible(Ineligible),
     #[error(transparent)]
     Key(#[from] NotAcquired),
-    #[error("the RW seems to have failed ({0}), but no promotion quorum can safely replace it")]
+    #[error("the RW seems unable to commit ({0}), but no promotion quorum can safely replace it yet")]
     Irreplaceable(Fault),
     #[error("promotion failed: {0}")]
     Promotion(#[from] PromotionError),
@@ -180,7 +180,7 @@ impl Standby<'_> {
     /// Takes the key, which is vacant or has a `failed` holder, and attempts one promotion.
     async fn campaign(&mut self, failed: Option<(&Holder, Fault)>) -> Result<(), Blocked> {
         let members = self.node.coordinator.members().await.map_err(NotAcquired::Etcd)?;
-        let published = Vec::from_iter(members.iter().map(|m| Position::new(m.node, m.epoch, m.received)));
+        let published = positions(&members);
         if !self.elector.may_attempt(&published, self.started.elapsed()) {
             return Ok(());
         }
@@ -194,12 +194,12 @@ impl Standby<'_> {
         let nodes = peers.survey().await;
         let Some(own) = nodes.first() else { return Ok(()) };
         self.is_patient = !self.is_patient;
-        let ttl = self.node.coordinator.ttl();
         match failed {
-            Some((holder, fault)) if !election::may_evict(fault, holder.epoch, ttl, &nodes) => {
-                return Err(Blocked::Irreplaceable(fault));
+            Some((_, fault)) => {
+                if !self.monitor.as_mut().is_some_and(|monitor| monitor.may_evict(fault, &nodes)) {
+                    return Err(Blocked::Irreplaceable(fault));
+                }
             }
-            Some(_) => {}
             None => {
                 self.monitor = None;
                 if nodes.iter().any(NodeView::is_leased) {

@@ -11,6 +11,7 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually, rep
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::proxy::{Mode, Proxy};
+use tempfile::TempDir;
 
 use super::{SHORT_TTL, add_ro, append, cluster, settled};
 
@@ -46,6 +47,20 @@ async fn behind_proxy(etcd: &Etcd, rw_etcd: &str, ttl: &str) -> (Cluster, Proxy)
     }
     prepare(&cluster).await;
     (cluster, proxy)
+}
+
+/// Starts `rw`, which reaches etcd at `rw_etcd`, and two ROs.
+async fn around(mut rw: Node, dir: TempDir, etcd: &Etcd, rw_etcd: &str) -> Cluster {
+    for (flag, value) in flags(rw_etcd, SHORT_TTL) {
+        rw.set(flag, value);
+    }
+    rw.start().await;
+    let mut cluster = Cluster { rw, ros: Vec::new(), dir };
+    for transport in ["shm", "tcp"] {
+        add_ro(&mut cluster, transport, &flags(etcd.endpoint(), SHORT_TTL)).await;
+    }
+    prepare(&cluster).await;
+    cluster
 }
 
 /// Waits until one of the ROs is the RW, has the entry "before", and acknowledges another.
@@ -94,26 +109,29 @@ async fn f14_a_promotion_during_a_partition_takes_the_key() {
     an_ro_takes_over(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn f14_an_rw_whose_disk_hangs_loses_the_key() {
+async fn replace_hung_rw(to_etcd: Mode) {
     let etcd = Etcd::start().await;
-    let (dir, flags) = (tempfile::tempdir().unwrap(), flags(etcd.endpoint(), SHORT_TTL));
+    let (dir, proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
     let mut rw = Node::rw(dir.path(), "rw");
     let host = FaultyHost::of(&mut rw, dir.path());
-    for (flag, value) in flags {
-        rw.set(flag, value);
-    }
-    rw.start().await;
-    let mut cluster = Cluster { rw, ros: Vec::new(), dir };
-    for transport in ["shm", "tcp"] {
-        add_ro(&mut cluster, transport, &flags).await;
-    }
-    prepare(&cluster).await;
+    let cluster = around(rw, dir, &etcd, proxy.address()).await;
+    proxy.set(to_etcd);
     host.set_disk_hangs(true);
     start_uncommitted_write(&cluster.rw).await;
     an_ro_takes_over(&cluster).await;
     host.set_disk_hangs(false);
+    proxy.set(Mode::Open);
     settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_whose_disk_hangs_loses_the_key() {
+    replace_hung_rw(Mode::Open).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_whose_disk_hangs_does_not_serve_on_without_the_key() {
+    replace_hung_rw(Mode::Cut).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,21 +152,14 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f16_an_rw_with_a_full_disk_hands_over() {
     let etcd = Etcd::start().await;
-    let (dir, flags) = (tempfile::tempdir().unwrap(), flags(etcd.endpoint(), SHORT_TTL));
+    let dir = tempfile::tempdir().unwrap();
     let disk = match SmallDisk::mount(&dir.path().join("disk"), 2 << 20) {
         Ok(disk) => disk,
         Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
     };
     let mut rw = Node::rw(dir.path(), "rw");
-    for (flag, value) in flags {
-        rw.set(flag, value);
-    }
-    rw.set("data-dir", disk.path().join("rw").display()).set("segment-bytes", "64KiB").start().await;
-    let mut cluster = Cluster { rw, ros: Vec::new(), dir };
-    for transport in ["shm", "tcp"] {
-        add_ro(&mut cluster, transport, &flags).await;
-    }
-    prepare(&cluster).await;
+    rw.set("data-dir", disk.path().join("rw").display());
+    let cluster = around(rw, dir, &etcd, etcd.endpoint()).await;
     let ballast = disk.path().join("ballast");
     io::copy(&mut io::repeat(0), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
     let (writer, shard) = (cluster.rw.client(PATIENCE).await, ShardName::new("filler").unwrap());
