@@ -20,7 +20,8 @@
 //! - After recovery, all nodes must have the same state, with every acknowledged write.
 //! - Writes and strong reads must resume while the faults last, if enough nodes can work together. With etcd, no
 //!   operator helps with that or with the recovery, and a single fault may stop writes for at most `etcd_ttl`
-//!   plus 3 s of virtual time, or 2 s after a kill. A fault on one RO must cause no failover.
+//!   plus 3 s of virtual time, 2 s after a kill, or 8 s with a slow disk.
+//!   A fault on one RO must cause no failover.
 //! - Odd seeds use read leases. At the default duration, and if commits do not need every RO, a failed holder
 //!   must pause writes once, for at most 200 ms of virtual time.
 //! - Multiples of 7 set a small memory quota, which one client keeps filling and freeing.

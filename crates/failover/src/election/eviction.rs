@@ -190,8 +190,10 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
     };
     let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
     let has_successor = match fault {
-        // Nodes that share a disk hang together.
-        Fault::DiskHung => ros.clone().any(|ro| !ro.has_bad_disk()),
+        // Nodes that share a disk hang together. A disk that every commit needs would only slow the election down too.
+        Fault::DiskHung => {
+            ros.clone().any(|ro| !ro.has_bad_disk()) && ros.clone().count() >= quorum.commit_size()
+        }
         // An election does not help ROs that are down, resynchronizing, or out of disk space or memory.
         Fault::TooFewFollowers => {
             let able = ros.clone().filter(|ro| ro.can_confirm(&quorum.members));

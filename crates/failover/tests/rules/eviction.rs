@@ -133,6 +133,12 @@ fn f14_one_ro_with_a_good_disk_suffices_to_replace_a_hung_rw() {
 }
 
 #[test]
+fn f14_a_hung_rw_stays_if_the_next_one_would_need_its_disk() {
+    assert!(!may_evict(Fault::DiskHung, FIRST, TTL, &cluster(3, 2)));
+    assert!(may_evict(Fault::DiskHung, FIRST, TTL, &cluster(4, 2)));
+}
+
+#[test]
 fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
     let (rw, mut ros) = (&cluster(3, 1)[0], detached(3, 1));
     ros[0].promised = NEXT_TERM;

@@ -24,6 +24,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const CRASH_OUTAGE_MAX: Duration = Duration::from_secs(2);
 /// The same after any other single fault.
 const OUTAGE_MAX: Duration = ETCD_TTL.saturating_add(Duration::from_secs(3));
+/// The same with the default TTL. A flush does not get shorter with the TTL, and a write may wait for several.
+const SLOW_DISK_OUTAGE_MAX: Duration = Duration::from_secs(8);
 
 /// The acknowledgements that the probes have received.
 #[derive(Clone, Copy)]
@@ -63,6 +65,7 @@ impl Cluster {
             [Fault::Kill | Fault::PowerLoss] => CRASH_OUTAGE_MAX,
             // These consist of several failures.
             [Fault::Promotion | Fault::KillInFileChange | Fault::PowerLossAfterCrash] => return Ok(None),
+            [Fault::SlowDisk] => SLOW_DISK_OUTAGE_MAX,
             _ => OUTAGE_MAX,
         };
         if outage > limit {
