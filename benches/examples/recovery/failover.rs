@@ -86,7 +86,11 @@ pub(crate) async fn survives_cpu_load(duration: Duration) -> bool {
     let cluster = Cluster::start(Fault::RwKilled, 0).await.expect("this cluster needs no privilege");
     let hogs = HOGS_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
     for _ in 0..hogs {
-        thread::spawn(|| while !IS_OVER.load(Ordering::Relaxed) {});
+        thread::spawn(|| {
+            while !IS_OVER.load(Ordering::Relaxed) {
+                std::hint::spin_loop()
+            }
+        });
     }
     let (epoch, began) = (cluster.nodes[0].status().await.epoch, Instant::now());
     let gap = cluster.longest_gap(Bytes::from_static(b"entry"), |_| began.elapsed() >= duration).await;
