@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -16,7 +17,7 @@ use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::load::atomic::audit;
 use headwater_harness::snapshot::Snapshot;
-use headwater_protocol::{CommitMode, Consistency};
+use headwater_protocol::{CommitMode, Consistency, Epoch};
 use headwater_settings::number;
 use std::sync::Arc;
 
@@ -26,14 +27,19 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::signals::Signals;
 
+mod catalog;
 mod cluster;
+mod crash_points;
 mod faults;
 mod files;
+mod liveness;
 mod report;
+mod strace;
 mod testbed;
+mod tls;
 
+use catalog::Fault;
 use cluster::{Cluster, contents};
-use faults::Fault;
 use report::Report;
 
 /// Shards that the clients write.
@@ -71,6 +77,14 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
     #[arg(value_parser = headwater_settings::switch)]
     read_lease: bool,
+    /// Whether the nodes fail over through a private etcd, from PATH; adds the faults that check liveness
+    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
+    #[arg(value_parser = headwater_settings::switch)]
+    etcd: bool,
+    /// Whether nodes and clients use TLS and authenticate, with generated credentials
+    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
+    #[arg(value_parser = headwater_settings::switch)]
+    tls: bool,
     /// Inject only these faults
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', ignore_case = true, value_parser = Trimmed(EnumValueParser::new()))]
     only: Vec<Fault>,
@@ -97,6 +111,11 @@ impl TypedValueParser for Trimmed {
 
 /// Starts a cluster, injects faults, and verifies the clients' history.
 pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
+    if args.etcd && args.commit.replicas() == 0 {
+        let why =
+            "--etcd on needs a commit mode that waits for an RO: with local, an election can lose writes";
+        return Err(Failure::Usage(why.into()));
+    }
     let mut signals = Signals::listen()?;
     for program in ["rw-node", "ro-node"] {
         if headwater_harness::cluster::find_program(program).is_none() {
@@ -111,10 +130,11 @@ pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     let archive = cluster::archive(dir.path());
     fs::create_dir(&archive).map_err(Failure::file("create", &archive))?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
-    let mut chaos = Chaos::new(out, &args, seed, dir.path()).await;
+    let mut chaos = Chaos::new(out, &args, seed, dir.path()).await.map_err(Failure::Failed)?;
     chaos.check_only()?;
-    let leases = if args.read_lease { ", read leases on" } else { "" };
-    chaos.say(format!("seed {seed}, commit mode {}{leases}", args.commit));
+    let options = [(args.read_lease, ", read leases on"), (args.etcd, ", etcd on"), (args.tls, ", TLS on")];
+    let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, text)| *text).collect();
+    chaos.say(format!("seed {seed}, commit mode {}{options}", args.commit));
     let judged = tokio::select! {
         judged = chaos.exercise_and_judge(&args) => Some(judged),
         () = signals.next() => None,
@@ -140,8 +160,11 @@ struct Chaos {
     out: Output,
     rng: Rng,
     commit: CommitMode,
+    pace: Duration,
     only: Vec<Fault>,
     cluster: Cluster,
+    /// The epochs that are accounted for: as the first, as the result of a command, or as an election.
+    epochs: BTreeSet<Epoch>,
     load: Option<Load>,
     history: Arc<History>,
     began: Instant,
@@ -150,22 +173,24 @@ struct Chaos {
 }
 
 impl Chaos {
-    async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Chaos {
+    async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Chaos, String> {
         let history: Arc<History> = Arc::default();
         let load = Load::new(history.clone(), SHARDS);
-        let cluster = Cluster::new(dir, args.commit, args.read_lease, &history).await;
-        Chaos {
+        let cluster = Cluster::new(dir, args, &history).await?;
+        Ok(Chaos {
             out,
             rng: Rng::with_seed(seed),
             commit: args.commit,
+            pace: Duration::from_millis(args.pace_ms),
             only: args.only.clone(),
             cluster,
+            epochs: BTreeSet::new(),
             load: Some(load),
             history,
             began: Instant::now(),
             said: Vec::new(),
-            report: Report::new(seed, args.commit, args.read_lease),
-        }
+            report: Report::new(seed, args),
+        })
     }
 
     /// An error if a fault was asked for by name that cannot be had.
@@ -193,6 +218,8 @@ impl Chaos {
     async fn exercise_and_judge(&mut self, args: &ChaosArgs) -> Result<(), String> {
         let exercised = async {
             let rw = self.exercise(args).await;
+            // After a failure, the clients need a repaired cluster to settle their last writes.
+            self.cluster.restore();
             self.stop_load().await;
             self.compare(rw?).await
         };
@@ -213,11 +240,11 @@ impl Chaos {
     async fn exercise(&mut self, args: &ChaosArgs) -> Result<usize, String> {
         self.cluster.start().await?;
         let mut rw = self.heal(Recovery::PATIENT).await?;
-        self.start_load(Duration::from_millis(args.pace_ms)).await;
+        self.start_load().await;
         self.began = Instant::now();
-        if let Err(why) = self.cluster.disk() {
-            self.report.skipped.insert(Fault::FullDisk, why.clone());
-            self.say(format!("skipping full-disk: {why}"));
+        for (fault, why) in self.skipped() {
+            self.say(format!("skipping {fault}: {why}"));
+            self.report.skipped.insert(fault, why);
         }
         let (mut round, mut judged) = (0, Duration::ZERO);
         let mut faults: Vec<Fault> = Vec::new();
@@ -244,9 +271,9 @@ impl Chaos {
         Ok(rw)
     }
 
-    async fn start_load(&mut self, pace: Duration) {
+    async fn start_load(&mut self) {
         let Some(load) = &mut self.load else { return };
-        load.pace(pace);
+        load.pace(self.pace);
         load.slow_reads_during_outages(10);
         let nodes: Vec<_> = self.cluster.nodes.iter().collect();
         for bytes in WRITERS {
@@ -256,8 +283,13 @@ impl Chaos {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
-        load.pace(ATOMIC_SLOWDOWN * pace);
+        load.pace(ATOMIC_SLOWDOWN * self.pace);
         load.atomic_clients(&nodes, self.report.seed).await;
+    }
+
+    /// A generous estimate of the time in which the writers fill the log between two checkpoints.
+    fn time_to_write_a_checkpoint(&self) -> Duration {
+        500 * self.pace
     }
 
     async fn stop_load(&mut self) {
@@ -289,6 +321,8 @@ impl Chaos {
 
     /// Puts right what was done, and waits until one node reigns and all others follow it. Gives the one that reigns.
     async fn heal(&mut self, recovery: Recovery) -> Result<usize, String> {
+        // With etcd, the cluster must recover without an operator.
+        let recovery = if self.report.etcd { Recovery::Unattended } else { recovery };
         self.cluster.restore();
         self.say_who_ended();
         let began = Instant::now();
@@ -299,6 +333,7 @@ impl Chaos {
                 Ok(rw) => {
                     let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
                     self.say(format!("   recovered after {ms} ms{last}: {name} is the RW"));
+                    self.count_elections(rw).await;
                     return Ok(rw);
                 }
                 Err(why) if began.elapsed() > PATIENCE => {
@@ -315,6 +350,20 @@ impl Chaos {
                     tokio::time::sleep(health::poll_interval(began.elapsed())).await;
                 }
             }
+        }
+    }
+
+    /// Counts the new epochs in the RW's log. If the RW does not respond, the next call counts them.
+    async fn count_elections(&mut self, rw: usize) {
+        if !self.report.etcd {
+            return;
+        }
+        let Ok(connection) = self.cluster.nodes[rw].open(PATIENCE).await else { return };
+        let Ok(report) = connection.report(PATIENCE).await else { return };
+        let earlier = report.failover.iter().flat_map(|log| &log.epochs).map(|end| end.epoch);
+        for epoch in earlier.chain([report.epoch]) {
+            let is_first = self.epochs.is_empty();
+            self.report.elections += u64::from(self.epochs.insert(epoch) && !is_first);
         }
     }
 
@@ -416,21 +465,35 @@ impl Chaos {
 
 #[cfg(test)]
 mod tests {
+    use clap::FromArgMatches;
+
     use super::*;
 
+    pub(super) fn args(flags: &str) -> ChaosArgs {
+        let words = ["chaos"].into_iter().chain(flags.split_whitespace());
+        ChaosArgs::from_arg_matches(&ChaosArgs::augment_args(Command::new("chaos")).get_matches_from(words))
+            .unwrap()
+    }
+
     async fn chaos(only: &[Fault], dir: &Path) -> Chaos {
-        let only = only.to_vec();
-        let args = ChaosArgs {
-            seconds: 1,
-            rounds: None,
-            pace_ms: 3,
-            seed: None,
-            commit: CommitMode::Local,
-            read_lease: false,
-            only,
-            keep: false,
-        };
-        Chaos::new(Output::new(true), &args, 7, dir).await
+        let args = ChaosArgs { only: only.to_vec(), ..args("--commit local") };
+        Chaos::new(Output::new(true), &args, 7, dir).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn liveness_is_checked_only_where_writes_can_resume() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut chaos = chaos(&[], dir.path()).await;
+        assert!(!chaos.possible().into_iter().any(Fault::checks_liveness));
+        assert_eq!(chaos.obstacle(Fault::PartialPartition), None);
+        assert_eq!(chaos.obstacle(Fault::DeadRw).unwrap(), "needs --etcd on");
+        chaos.report.etcd = true;
+        chaos.commit = CommitMode::Received(2);
+        assert!(chaos.possible().contains(&Fault::DeadRw));
+        assert!(chaos.obstacle(Fault::FullRoDiskAndDeadRw).unwrap().contains("waits for 1 RO"));
+        chaos.commit = CommitMode::Flushed(3);
+        assert!(chaos.obstacle(Fault::DeadRw).unwrap().contains("at most 2 ROs"));
+        assert!(chaos.possible().contains(&Fault::EtcdDown));
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `cluster` | launches, pauses, kills and restarts node processes |
 //! | `proxy`, `small_disk` | network faults, and a disk that fills up |
+//! | `etcd` | a private etcd process |
 //! | `delay` | a proxy that adds network latency |
 //! | `promotion` | promotes an RO and waits for the new epoch |
 //! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
@@ -24,6 +25,8 @@ pub mod health;
 pub mod cluster;
 #[cfg(feature = "cluster")]
 pub mod proxy;
+#[cfg(feature = "cluster")]
+pub mod etcd;
 #[cfg(feature = "cluster")]
 pub mod small_disk;
 #[cfg(feature = "cluster")]

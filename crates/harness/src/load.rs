@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_client::{Cas, ClientError, Connection, Options, ReadFrom};
 use headwater_protocol::{Consistency, Error, ErrorKind, Seqno, ShardName};
+use headwater_security::Identity;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::task::JoinSet;
 
@@ -121,10 +122,10 @@ impl Load {
         let shard = self.shards[name % self.shards.len()].clone();
         let options = Options {
             nodes: nodes.iter().map(|node| node.address().to_owned()).collect(),
+            identity: identity(nodes),
             deadline: DEADLINE,
             read_from: ReadFrom::Named,
             forward_to_rw: false,
-            ..Options::default()
         };
         let client = self.history.client(connect(options).await, "the RW");
         let (progress, stop) = (self.progress.clone(), self.stop.subscribe());
@@ -189,13 +190,13 @@ impl Load {
     /// Records strong reads from `node` until the result is dropped. Each read uses a new connection, so no
     /// check in the client can hide a node that serves another history.
     pub(crate) fn probe(&self, node: &Node) -> JoinSet<()> {
-        let (address, shards) = (node.address().to_owned(), self.shards.clone());
+        let (address, identity, shards) = (node.address().to_owned(), node.identity(), self.shards.clone());
         let recorder = self.history.recorder(node.name());
         let mut pace = ReadPace::new(PROBE_INTERVAL, self.outage_slowdown, self.progress.clone());
         let mut probe = JoinSet::new();
         probe.spawn(async move {
             for shard in shards.iter().cycle() {
-                if let Ok(connection) = Connection::open(&address, DEADLINE).await {
+                if let Ok(connection) = Connection::open_as(&identity, &address, DEADLINE).await {
                     let read = connection.head(shard, Consistency::Strong, DEADLINE);
                     // The node may refuse. The history checks every response.
                     let _ = recorder.head(shard, Consistency::Strong, read).await;
@@ -214,6 +215,11 @@ impl Load {
         }
         self.history
     }
+}
+
+/// The credentials that the nodes of one cluster share.
+fn identity(nodes: &[&Node]) -> Identity {
+    nodes.first().map(|node| node.identity()).unwrap_or_default()
 }
 
 async fn truncate(client: &Client, shard: &ShardName, head: Seqno) {

@@ -38,10 +38,46 @@ pub enum Mode {
     CutOf(u32),
 }
 
+/// A fault on the connections of one process. See [`Proxy::block`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Block {
+    /// Like [`Mode::Cut`].
+    Cut,
+    /// Like [`Mode::Held`].
+    Held,
+    /// Holds the data that the process sends.
+    HeldToUpstream,
+    /// Holds the data that the process would receive.
+    HeldFromUpstream,
+}
+
+/// What a proxy does to its connections.
+struct Rules {
+    mode: Mode,
+    /// By process id.
+    blocks: Vec<(u32, Block)>,
+}
+
+impl Rules {
+    fn new(mode: Mode) -> Rules {
+        let blocks = match mode {
+            Mode::HeldOf(pid) => vec![(pid, Block::Held)],
+            Mode::CutOf(pid) => vec![(pid, Block::Cut)],
+            _ => Vec::new(),
+        };
+        Rules { mode, blocks }
+    }
+
+    fn has(&self, owner: &Owner, any_of: &[Block]) -> bool {
+        self.blocks.iter().any(|(pid, block)| any_of.contains(block) && owner.is(*pid))
+    }
+}
+
 /// A running proxy. Dropping it closes its listener and connections.
 pub struct Proxy {
     address: String,
-    mode: Arc<watch::Sender<Mode>>,
+    rules: Arc<watch::Sender<Rules>>,
     accepted: Arc<AtomicUsize>,
     task: JoinHandle<()>,
 }
@@ -57,16 +93,16 @@ impl Proxy {
     pub async fn start(upstream: &str) -> Proxy {
         let address = format!("127.0.0.1:{}", free_port());
         let listener = TcpListener::bind(&address).await.expect("the port was free");
-        let mode = Arc::new(watch::Sender::new(Mode::Open));
+        let rules = Arc::new(watch::Sender::new(Rules::new(Mode::Open)));
         let accepted = Arc::new(AtomicUsize::new(0));
         let task = tokio::spawn(serve(
             listener,
             address.clone(),
             upstream.to_owned(),
-            mode.clone(),
+            rules.clone(),
             accepted.clone(),
         ));
-        Proxy { address, mode, accepted, task }
+        Proxy { address, rules, accepted, task }
     }
 
     /// Where it listens.
@@ -74,14 +110,19 @@ impl Proxy {
         &self.address
     }
 
-    /// Sets the mode, for both existing and new connections.
+    /// Sets the mode, for both existing and new connections. Ends every [`Block`].
     pub fn set(&self, mode: Mode) {
-        self.mode.send_replace(mode);
+        self.rules.send_replace(Rules::new(mode));
+    }
+
+    /// Adds a fault on the existing and new connections of the local process `pid`, until the next [`Proxy::set`].
+    pub fn block(&self, pid: u32, block: Block) {
+        self.rules.send_modify(|rules| rules.blocks.push((pid, block)));
     }
 
     /// The current mode.
     pub fn mode(&self) -> Mode {
-        *self.mode.borrow()
+        self.rules.borrow().mode
     }
 
     /// Connections accepted so far.
@@ -94,18 +135,18 @@ async fn serve(
     mut listener: TcpListener,
     address: String,
     upstream: String,
-    mode: Arc<watch::Sender<Mode>>,
+    rules: Arc<watch::Sender<Rules>>,
     accepted: Arc<AtomicUsize>,
 ) {
-    let mut changes = mode.subscribe();
+    let mut changes = rules.subscribe();
     loop {
-        let refused = async { changes.wait_for(|mode| *mode == Mode::Refused).await.is_ok() };
+        let refused = async { changes.wait_for(|rules| rules.mode == Mode::Refused).await.is_ok() };
         tokio::select! {
-            () = accept(&listener, &upstream, &mode, &accepted) => return,
+            () = accept(&listener, &upstream, &rules, &accepted) => return,
             refused = refused => if !refused { return },
         }
         drop(listener);
-        if changes.wait_for(|mode| *mode != Mode::Refused).await.is_err() {
+        if changes.wait_for(|rules| rules.mode != Mode::Refused).await.is_err() {
             return;
         }
         listener = TcpListener::bind(&address).await.expect("the port is still free");
@@ -113,54 +154,50 @@ async fn serve(
 }
 
 /// Takes connections and carries them; dropped, it closes all of them.
-async fn accept(listener: &TcpListener, upstream: &str, mode: &watch::Sender<Mode>, accepted: &AtomicUsize) {
+async fn accept(
+    listener: &TcpListener,
+    upstream: &str,
+    rules: &watch::Sender<Rules>,
+    accepted: &AtomicUsize,
+) {
     let mut connections = JoinSet::new();
     while let Ok((downstream, _)) = listener.accept().await {
         let number = accepted.fetch_add(1, Ordering::Relaxed);
-        connections.spawn(forward(downstream, upstream.to_owned(), number, mode.subscribe()));
+        connections.spawn(forward(downstream, upstream.to_owned(), number, rules.subscribe()));
         while connections.try_join_next().is_some() {}
     }
 }
 
 /// Carries one connection until either side ends it or the network is cut.
-async fn forward(downstream: TcpStream, upstream: String, number: usize, mode: watch::Receiver<Mode>) {
+async fn forward(downstream: TcpStream, upstream: String, number: usize, rules: watch::Receiver<Rules>) {
     let (Ok(from), Ok(to)) = (downstream.peer_addr(), downstream.local_addr()) else { return };
-    let owner = Arc::new(Owner { ports: [from.port(), to.port()], pid: OnceLock::new() });
-    let up_held = {
-        let owner = owner.clone();
-        move |mode: Mode, _: u64| match mode {
-            Mode::Held => true,
-            Mode::HeldOf(pid) => owner.is(pid),
-            _ => false,
-        }
+    let owner = Owner { ports: [from.port(), to.port()], pid: OnceLock::new() };
+    let up_held = |rules: &Rules, _: u64| {
+        rules.mode == Mode::Held || rules.has(&owner, &[Block::Held, Block::HeldToUpstream])
     };
-    let down_held = {
-        let up_held = up_held.clone();
-        move |mode: Mode, carried: u64| match mode {
+    let down_held = |rules: &Rules, carried: u64| {
+        let is_held = match rules.mode {
             Mode::HeldFromUpstream(held) => held == number,
             Mode::HeldAfter(bytes) => carried >= bytes,
-            _ => up_held(mode, carried),
-        }
+            mode => mode == Mode::Held,
+        };
+        is_held || rules.has(&owner, &[Block::Held, Block::HeldFromUpstream])
     };
-    let mut cut = mode.clone();
+    let mut cut = rules.clone();
     let carry = async {
-        let mut passing = mode.clone();
-        let _ = passing.wait_for(|mode| !up_held(*mode, 0)).await;
+        let mut passing = rules.clone();
+        let _ = passing.wait_for(|rules| !up_held(rules, 0)).await;
         let upstream = TcpStream::connect(&upstream).await?;
         downstream.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let (from_downstream, to_downstream) = downstream.into_split();
         let (from_upstream, to_upstream) = upstream.into_split();
         tokio::select! {
-            end = pump(from_downstream, to_upstream, mode.clone(), up_held.clone(), false) => end,
-            end = pump(from_upstream, to_downstream, mode.clone(), down_held, true) => end,
+            end = pump(from_downstream, to_upstream, rules.clone(), up_held, false) => end,
+            end = pump(from_upstream, to_downstream, rules.clone(), down_held, true) => end,
         }
     };
-    let is_cut = |mode: &Mode| match *mode {
-        Mode::Cut => true,
-        Mode::CutOf(pid) => owner.is(pid),
-        _ => false,
-    };
+    let is_cut = |rules: &Rules| rules.mode == Mode::Cut || rules.has(&owner, &[Block::Cut]);
     tokio::select! {
         // How a connection ends is its nodes' business.
         _ = carry => {}
@@ -207,8 +244,8 @@ fn process_with(socket: &str) -> Option<u32> {
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut mode: watch::Receiver<Mode>,
-    is_held: impl Fn(Mode, u64) -> bool,
+    mut rules: watch::Receiver<Rules>,
+    is_held: impl Fn(&Rules, u64) -> bool,
     is_down: bool,
 ) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
@@ -216,12 +253,12 @@ async fn pump(
     loop {
         let read = from.read(&mut buffer).await;
         // A black hole also hides a reset and the end of the stream.
-        let _ = mode.wait_for(|mode| !is_held(*mode, carried)).await;
+        let _ = rules.wait_for(|rules| !is_held(rules, carried)).await;
         let read = read?;
         if read == 0 {
             return Ok(());
         }
-        let slow = match *mode.borrow() {
+        let slow = match rules.borrow().mode {
             Mode::SlowFromUpstream(rate) if is_down => Some(rate),
             _ => None,
         };
@@ -236,5 +273,38 @@ async fn pump(
             }
         }
         carried += read as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn passes(from: &mut TcpStream, to: &mut TcpStream) {
+        from.write_u8(1).await.unwrap();
+        assert_eq!(to.read_u8().await.unwrap(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_one_way_block_holds_one_direction_of_one_process_until_the_mode_is_set() {
+        for block in [Block::HeldToUpstream, Block::HeldFromUpstream] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).await;
+            let client = TcpStream::connect(proxy.address()).await.unwrap();
+            let (server, _) = listener.accept().await.unwrap();
+            let (mut sender, mut receiver) =
+                if block == Block::HeldToUpstream { (client, server) } else { (server, client) };
+            proxy.block(std::process::id() + 1, Block::Cut);
+            passes(&mut sender, &mut receiver).await;
+
+            proxy.block(std::process::id(), block);
+            sender.write_u8(2).await.unwrap();
+            for _ in 0..10 {
+                passes(&mut receiver, &mut sender).await;
+            }
+            assert_eq!(receiver.try_read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+            proxy.set(Mode::Open);
+            assert_eq!(receiver.read_u8().await.unwrap(), 2);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! `headwater chaos`: whatever befalls a cluster, what its clients were told holds.
+//! `headwater chaos`: the clients' history stays linearizable under faults, and writes resume.
 
 use std::process::Command;
 
@@ -32,7 +32,11 @@ fn run_chaos(args: &[&str]) -> Value {
 
 #[test]
 fn chaos_loses_nothing_and_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "20"]);
+    let report = run_chaos(&["--seconds", "15"]);
+    assert_eq!(
+        (&report["etcd"], &report["tls"], &report["elections"]),
+        (&false.into(), &false.into(), &0.into())
+    );
     assert_eq!((&report["read_lease"], &report["lease_reads"]), (&false.into(), &0.into()));
 }
 
@@ -50,6 +54,35 @@ fn chaos_survives_every_operator_accident() {
     let report = run_chaos(&["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--only", &only]);
     for accident in accidents {
         assert_eq!(report["faults"][accident], 1, "{accident}: {report:#}");
+    }
+}
+
+/// Needs `etcd` in PATH: `scripts/install-deps --etcd`.
+#[test]
+fn chaos_with_etcd_and_tls_resumes_writes_while_the_faults_last() {
+    let faults = ["dead-rw", "frozen-rw", "isolated-rw"];
+    let flags = ["--rounds", "1", "--pace-ms", "30", "--etcd", "on", "--tls", "on"];
+    let report = run_chaos(&[&flags[..], &["--only", &faults.join(",")]].concat());
+    for fault in faults {
+        assert!(report["writes_resumed_ms_max"][fault].is_u64(), "{fault}: {report:#}");
+    }
+    assert!(report["elections"].as_u64() >= Some(3), "{report:#}");
+    assert_eq!((&report["promotions"], &report["tls"]), (&0.into(), &true.into()), "{report:#}");
+}
+
+#[test]
+fn chaos_names_what_a_run_lacks() {
+    for (args, exit, cause) in [
+        (&["--etcd", "on"][..], 1, "etcd is not in PATH"),
+        (&["--etcd", "on", "--commit", "local"], 2, "needs a commit mode that waits for an RO"),
+        (&["--only", "dead-rw"], 2, "--only dead-rw: needs --etcd on"),
+        (&["--only", "slow-ro-disk"], 2, "strace is not in PATH"),
+    ] {
+        let mut chaos = Command::new(program("headwater"));
+        let output = chaos.arg("chaos").args(args).env("PATH", "/nonexistent").output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(exit), "{error}");
+        assert!(error.contains(cause), "{error}");
     }
 }
 

@@ -1,6 +1,8 @@
 //! The node processes, their disks, and the network between them.
 
+use std::cell::OnceCell;
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,16 +12,20 @@ use headwater_archive::{Archive, Until};
 use headwater_client::{Client, ClientError, Options, ReadFrom};
 use headwater_harness::accidents::Disk;
 use headwater_harness::cluster::{LeaseReadTally, Node};
+use headwater_harness::etcd::{EtcdProcess, FAST_TIMING, member_flags};
 use headwater_harness::files::copy_all;
 use headwater_harness::health::status;
 use headwater_harness::history::History;
-use headwater_harness::proxy::{Mode, Proxy};
+use headwater_harness::proxy::{Block, Mode, Proxy};
 use headwater_harness::small_disk::SmallDisk;
 use headwater_harness::snapshot::{Snapshot, snapshot};
 use headwater_protocol::{CommitMode, Consistency, Error};
+use rustix::process::Signal;
 use tokio::task::JoinHandle;
 
-use super::{PATIENCE, files};
+use super::strace::{Injection, Tracer};
+use super::tls::Credentials;
+use super::{ChaosArgs, PATIENCE, files};
 
 /// By which transport each attaches while it is an RO.
 const TRANSPORTS: [&str; 4] = ["shm", "shm", "tcp", "tcp"];
@@ -28,6 +34,8 @@ const ON_SMALL_DISK: usize = 1;
 const SMALL_DISK_BYTES: u64 = 64 << 20;
 /// How long a node's right lasts. Long enough for a busy machine, short enough for many faults in a minute.
 pub(super) const LEASE: Duration = Duration::from_millis(200);
+/// The TTL of the etcd leader lease.
+pub(super) const ETCD_TTL: Duration = Duration::from_secs(2);
 /// The permanent nodes and one clone.
 const NODES_MAX: usize = TRANSPORTS.len() + 1;
 
@@ -36,6 +44,12 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The network before each, by which the others know it. Clients do not go by it, unless they are told of the RW by an RO.
     proxies: Vec<Arc<Proxy>>,
+    etcd: Option<EtcdProcess>,
+    /// The network between each node and etcd.
+    etcd_proxies: Vec<Proxy>,
+    credentials: Option<Credentials>,
+    /// Whether `strace` works here, once that was checked.
+    strace: OnceCell<Result<(), String>>,
     /// Opens the network before a node that was started, once it listens.
     opens: [Option<JoinHandle<()>>; NODES_MAX],
     paused: [bool; NODES_MAX],
@@ -53,16 +67,16 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// None of them started. What their clients do is recorded there.
-    pub(super) async fn new(
-        dir: &Path,
-        commit: CommitMode,
-        read_leases: bool,
-        history: &Arc<History>,
-    ) -> Cluster {
+    /// Starts etcd if the run has one, but no node. The nodes' clients record their calls in `history`.
+    pub(super) async fn new(dir: &Path, args: &ChaosArgs, history: &Arc<History>) -> Result<Cluster, String> {
+        let credentials = args.tls.then(|| Credentials::generate(&dir.join("tls"))).transpose();
         let mut cluster = Cluster {
             nodes: Vec::new(),
             proxies: Vec::new(),
+            etcd: if args.etcd { Some(start_etcd(dir).await?) } else { None },
+            etcd_proxies: Vec::new(),
+            credentials: credentials.map_err(|error| format!("cannot generate certificates: {error}"))?,
+            strace: OnceCell::new(),
             opens: Default::default(),
             paused: [false; NODES_MAX],
             running: [false; NODES_MAX],
@@ -70,14 +84,14 @@ impl Cluster {
             disk: SmallDisk::mount(&dir.join("disk"), SMALL_DISK_BYTES),
             dir: dir.to_owned(),
             lease_reads: LeaseReadTally::default(),
-            commit,
-            read_leases,
+            commit: args.commit,
+            read_leases: args.read_lease,
             history: history.clone(),
         };
         for transport in TRANSPORTS {
             cluster.add(transport).await;
         }
-        cluster
+        Ok(cluster)
     }
 
     /// Adds a node without starting it, and returns its index.
@@ -103,6 +117,14 @@ impl Cluster {
         if self.read_leases {
             node.set("read-lease", "on");
         }
+        if let Some(etcd) = &self.etcd {
+            let proxy = Proxy::start(etcd.endpoint()).await;
+            node.set("etcd", proxy.address()).set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
+            self.etcd_proxies.push(proxy);
+        }
+        if let Some(credentials) = &self.credentials {
+            credentials.configure(&mut node);
+        }
         if let (Ok(disk), ON_SMALL_DISK) = (&self.disk, index) {
             node.set("data-dir", disk.path().join(&name).display());
         }
@@ -115,6 +137,7 @@ impl Cluster {
     pub(super) fn remove_last(&mut self) {
         self.nodes.pop();
         self.proxies.pop();
+        self.etcd_proxies.pop();
     }
 
     /// Copies a node's data directory while the node is frozen.
@@ -173,6 +196,40 @@ impl Cluster {
         (self.running[node], self.paused[node]) = (false, false);
     }
 
+    /// Kills a node that a [`Tracer`] may have killed already. Returns whether the tracer did.
+    pub(super) async fn kill_traced(&mut self, node: usize) -> bool {
+        let process = &mut self.nodes[node];
+        let status = if process.is_running() { None } else { Some(process.exited().await) };
+        let was_killed = status.is_some_and(|status| status.signal() == Some(Signal::KILL.as_raw()));
+        // Any other exit is unexpected.
+        self.running[node] = status.is_some() && !was_killed;
+        self.kill(node);
+        was_killed
+    }
+
+    /// Injects a fault into a node's system calls. See [`Tracer::attach`].
+    pub(super) fn trace(
+        &mut self,
+        node: usize,
+        thread: Option<&str>,
+        calls: &str,
+        injection: Injection,
+    ) -> Result<Tracer, String> {
+        let name = self.nodes[node].name().to_owned();
+        let pid = self.pid(node).ok_or_else(|| format!("{name} is not running"))?;
+        Tracer::attach(pid, thread, calls, injection, &self.dir.join(format!("{name}.strace")))
+    }
+
+    /// Fails if [`Cluster::trace`] cannot work on this machine.
+    pub(super) fn check_strace(&self) -> Result<(), String> {
+        self.strace.get_or_init(|| Tracer::probe(&self.dir.join("probe.strace"))).clone()
+    }
+
+    /// The etcd process.
+    pub(super) fn etcd(&mut self) -> Result<&mut EtcdProcess, String> {
+        self.etcd.as_mut().ok_or_else(|| "this run has no etcd".into())
+    }
+
     /// Starts it again, and waits for nothing.
     pub(super) fn spawn(&mut self, node: usize) {
         self.nodes[node].spawn();
@@ -192,6 +249,14 @@ impl Cluster {
         self.running[node] = true;
         let pid = self.nodes[node].pid();
         (0..self.nodes.len()).for_each(|other| self.set_network(other, Mode::CutOf(pid)));
+    }
+
+    /// Restarts a node with a tcp link. Its next start uses its own transport again.
+    pub(super) fn restart_with_tcp(&mut self, node: usize) {
+        self.kill(node);
+        self.nodes[node].set("transport", "tcp");
+        self.spawn(node);
+        self.nodes[node].set("transport", TRANSPORTS[node]);
     }
 
     /// Starts the first node once as `rw-node`. Only `peers` keeps it from bootstrapping a second cluster.
@@ -225,6 +290,18 @@ impl Cluster {
         }
     }
 
+    /// Disturbs the connections that the node `from` opens to the node `to`. Clients are not affected.
+    pub(super) fn block(&mut self, from: usize, to: usize, block: Block) {
+        if let Some(pid) = self.pid(from) {
+            self.proxies[to].block(pid, block);
+        }
+    }
+
+    /// Changes the network between a node and etcd.
+    pub(super) fn set_etcd_network(&self, node: usize, mode: Mode) {
+        self.etcd_proxies[node].set(mode);
+    }
+
     /// Connections that went by the network before a node so far.
     pub(super) fn connections(&self, node: usize) -> usize {
         self.proxies[node].accepted()
@@ -249,6 +326,7 @@ impl Cluster {
 
     /// Opens the network, lets every node go on, and starts those that do not run.
     pub(super) fn restore(&mut self) {
+        self.etcd_proxies.iter().for_each(|proxy| proxy.set(Mode::Open));
         for node in 0..self.nodes.len() {
             if self.running[node] && self.opens[node].is_none() {
                 // It was cut off from its start on.
@@ -282,6 +360,9 @@ impl Cluster {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let mut node = Node::rw(&self.dir, "restored");
+        if let Some(credentials) = &self.credentials {
+            credentials.configure(&mut node);
+        }
         let restored = match Archive::open(&archive(&self.dir).display().to_string()) {
             Ok(archive) => archive.restore(&node.data_dir(), Until::End, |_, _| {}).await,
             Err(error) => Err(error),
@@ -296,12 +377,20 @@ impl Cluster {
     pub(super) fn client(&self) -> Client {
         Client::of(Options {
             nodes: self.nodes.iter().map(|node| node.address().to_owned()).collect(),
+            identity: self.nodes[0].identity(),
             deadline: Duration::from_secs(5),
             read_from: ReadFrom::Replicas,
             forward_to_rw: true,
-            ..Options::default()
         })
     }
+}
+
+async fn start_etcd(dir: &Path) -> Result<EtcdProcess, String> {
+    let (endpoint, mut flags) = member_flags(1).remove(0);
+    flags.extend(FAST_TIMING.map(String::from));
+    let mut etcd = EtcdProcess::new(dir, endpoint, flags);
+    etcd.start().await.map_err(|why| format!("--etcd on: {why}"))?;
+    Ok(etcd)
 }
 
 /// All that it holds. On a busy machine an RW may not hear from its ROs in time for a moment, and refuses then.
@@ -326,12 +415,32 @@ pub(super) fn archive(dir: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use headwater_client::Connection;
+    use headwater_security::Identity;
+
+    use super::super::tests::args;
     use super::*;
+
+    #[tokio::test]
+    async fn with_tls_a_node_needs_the_secret_and_its_clients_verify_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = Cluster::new(dir.path(), &args("--tls on"), &Arc::default()).await.unwrap();
+        let node = &mut cluster.nodes[0];
+        node.start().await;
+        node.open(PATIENCE).await.unwrap().status(PATIENCE).await.unwrap();
+        let anonymous = async {
+            Connection::open_as(&Identity::default(), node.address(), PATIENCE).await?.status(PATIENCE).await
+        };
+        anonymous.await.unwrap_err();
+        Credentials::generate(&dir.path().join("other")).unwrap().configure(node);
+        let error = node.open(PATIENCE).await.map(drop).unwrap_err().to_string();
+        assert!(error.contains("certificate"), "{error}");
+    }
 
     #[tokio::test]
     async fn who_ended_by_himself_is_named_though_he_is_killed_afterwards() {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster::new(dir.path(), CommitMode::Local, false, &Arc::default()).await;
+        let mut cluster = Cluster::new(dir.path(), &args(""), &Arc::default()).await.unwrap();
         cluster.nodes[2].run("/bin/false");
         cluster.spawn(2);
         while cluster.pid(2).is_some() {

@@ -1,121 +1,17 @@
 //! The injected faults. Each starts from a healthy cluster, which is repaired afterwards.
 
-use std::{fmt, fs};
-
-use clap::ValueEnum;
 use headwater_client::Promotion;
 use headwater_harness::accidents::{Accident, Testbed};
 use headwater_harness::proxy::Mode;
-use headwater_protocol::CommitMode;
-use serde::Serialize;
 
+use super::catalog::Fault;
 use super::cluster::LEASE;
 use super::{Chaos, files};
 
-/// A kind of fault.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Fault {
-    /// The RW is killed with SIGKILL, and restarted
-    KillRw,
-    /// An RO is killed and restarted
-    KillRo,
-    /// The RW and an RO are killed together, and restarted in any order
-    KillRwAndRo,
-    /// All nodes are killed together, and restarted in any order
-    KillAll,
-    /// The RW is paused with SIGSTOP, and resumed before or after a lease expires
-    PauseRw,
-    /// An RO is paused, and resumed before or after a lease expires
-    PauseRo,
-    /// The network between the RW and all others is cut or stalled
-    CutRw,
-    /// The network between the RW and one RO is cut or stalled
-    CutRo,
-    /// A switchover makes an RO the RW
-    Switchover,
-    /// The RW is killed, and up to as many ROs as the commit mode tolerates are killed, paused or cut off;
-    /// another RO is promoted
-    Promotion,
-    /// The RW is paused, superseded by a promotion with or without --force, and resumed
-    ForcedPromotion,
-    /// The RW is killed and superseded, restarts repeatedly behind a partition, then rejoins
-    OutdatedRw,
-    /// The RW keeps too few ROs, and the others promote one; needs a commit mode that waits for 2 ROs
-    Minority,
-    /// A killed node finds garbage after the end of its log
-    TornTail,
-    /// A killed RO loses a segment or checkpoint, and resynchronizes if it needs that file
-    LostFile,
-    /// Like lost-file, but the file is truncated or has a flipped bit
-    DamagedFile,
-    /// A node's disk is temporarily full; needs permission to mount a tmpfs
-    FullDisk,
-    /// Nodes are killed, restarted, paused and partitioned at random for a few seconds, without repairs
-    Storm,
-    /// The RW restarts from an older snapshot of its disk
-    RolledBackRw,
-    /// An RO restarts from an older snapshot of its disk
-    RolledBackRo,
-    /// A fifth node starts from a copy of the RW's disk
-    ClonedRw,
-    /// A fifth node starts from a copy of an RO's disk
-    ClonedRo,
-    /// The RW restarts with an empty disk
-    WipedRw,
-    /// An RO restarts with an empty disk
-    WipedRo,
-    /// The first node restarts with an empty disk, as rw-node with --peers
-    WipedFirstNode,
-    /// Two promotion commands overlap
-    ConcurrentPromotions,
-    /// A switchover command dies after the RW has stepped down
-    InterruptedSwitchover,
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.to_possible_value().map_or(Ok(()), |value| f.write_str(value.get_name()))
-    }
-}
-
 impl Chaos {
-    /// Why a fault cannot be had, if it cannot: by this commit mode an acknowledged write may be lost, or this machine cannot.
-    pub(super) fn obstacle(&self, fault: Fault) -> Option<String> {
-        match fault {
-            Fault::Promotion | Fault::ForcedPromotion | Fault::OutdatedRw
-                if self.commit == CommitMode::Local =>
-            {
-                Some("with --commit local writes would be lost".into())
-            }
-            // The others must be enough for a promotion, and those that stay with the RW too few for a write.
-            Fault::Minority if self.commit.replicas() != 2 => {
-                Some(format!("needs a commit mode that waits for 2 ROs, not {}", self.commit))
-            }
-            Fault::FullDisk => self.cluster.disk().err().cloned(),
-            _ => None,
-        }
-    }
-
-    /// The faults that are wanted and can be had. Never none, as what is asked for by name can be had.
-    pub(super) fn possible(&self) -> Vec<Fault> {
-        let is_wanted = |fault: &Fault| self.only.is_empty() || self.only.contains(fault);
-        let is_possible = |fault: &Fault| self.obstacle(*fault).is_none();
-        Fault::value_variants().iter().copied().filter(is_wanted).filter(is_possible).collect()
-    }
-
-    /// A stack with each possible fault. The operator accidents take longest, so they run last.
-    pub(super) fn next_round(&mut self) -> Vec<Fault> {
-        let is_accident = |fault: &Fault| Accident::ALL.iter().any(|(_, name)| *name == fault.to_string());
-        let (mut accidents, mut others): (Vec<_>, Vec<_>) =
-            self.possible().into_iter().partition(is_accident);
-        self.rng.shuffle(&mut others);
-        self.rng.shuffle(&mut accidents);
-        [accidents, others].concat()
-    }
-
     /// Does it. An error says what must not be.
     pub(super) async fn inflict(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
+        let rw = if fault.is_partition() { self.replace_shm_links(rw).await? } else { rw };
         let others = self.cluster.others(rw, &mut self.rng);
         let ro = others[0];
         match fault {
@@ -149,6 +45,25 @@ impl Chaos {
             Fault::WipedFirstNode => self.accident(fault, Accident::WipedFirstNode, rw).await?,
             Fault::ConcurrentPromotions => self.accident(fault, Accident::ConcurrentPromotions, rw).await?,
             Fault::InterruptedSwitchover => self.accident(fault, Accident::InterruptedSwitchover, rw).await?,
+            Fault::DeadRw => self.dead_rw(fault, rw).await?,
+            Fault::FrozenRw => self.frozen_rw(fault, rw).await?,
+            Fault::IsolatedRw => self.partition(fault, rw, &others).await?,
+            Fault::RwWithoutEtcd => self.rw_without_etcd(fault, rw).await?,
+            Fault::EtcdDown => self.etcd_down(fault).await?,
+            Fault::PartialPartition => self.partial_partition(fault, rw, &others).await?,
+            Fault::OneWayConnections => self.one_way_connections(fault, rw, &others).await?,
+            Fault::OneWayData => self.one_way_data(fault, rw, &others).await?,
+            Fault::SlowRwDisk => self.slow_disk(fault, rw, None).await?,
+            Fault::SlowRoDisk => self.slow_disk(fault, ro, None).await?,
+            Fault::SlowRoDiskAndDeadRw => self.slow_disk(fault, ro, Some(rw)).await?,
+            Fault::HungRwDisk => self.hung_disk(fault, rw).await?,
+            Fault::HungRoDisk => self.hung_disk(fault, ro).await?,
+            Fault::FullRwDisk => self.full_rw_disk(fault, rw).await?,
+            Fault::FullRoDiskAndDeadRw => self.full_ro_disk_and_dead_rw(fault, rw, ro).await?,
+            Fault::KillInStartup => self.kill_in_startup(fault).await?,
+            Fault::KillInCheckpoint => self.kill_in_checkpoint(fault).await?,
+            Fault::KillInPromotion => self.kill_in_promotion(fault, rw, ro).await?,
+            Fault::KillInAttach => self.kill_in_attach(fault, rw, ro).await?,
         }
         Ok(())
     }
@@ -161,7 +76,7 @@ impl Chaos {
         recovered.map_err(|why| format!("{fault}: {why}"))
     }
 
-    fn names(&self, nodes: &[usize]) -> String {
+    pub(super) fn names(&self, nodes: &[usize]) -> String {
         nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
     }
 
@@ -361,10 +276,10 @@ impl Chaos {
 
     async fn fill_disk(&mut self) -> Result<(), String> {
         let Ok((disk, node)) = self.cluster.disk() else { return Ok(()) };
-        let ballast = files::fill(disk).map_err(|error| format!("cannot fill the disk: {error}"))?;
+        let ballast = files::ballast(disk)?;
         self.say(format!("the disk of {} is full", self.name(node)));
         self.pause(200..2000).await;
-        fs::remove_file(&ballast).map_err(|error| format!("{}: {error}", ballast.display()))?;
+        drop(ballast);
         self.say("   disk space freed".into());
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Corrupts and deletes a killed node's files.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -105,18 +106,16 @@ fn change_one(
     Ok(format!("its file {name}, one of {}, {what}", files.len()))
 }
 
-/// Fills a disk to the last byte; the file that does it.
-pub(super) fn fill(disk: &Path) -> std::io::Result<PathBuf> {
-    let ballast = disk.join("ballast");
-    let file = File::create(&ballast)?;
-    let block = [0; 64 << 10];
-    let mut at = 0;
-    for size in [block.len(), 4096] {
-        while file.write_all_at(&block[..size], at).is_ok() {
-            at += size as u64;
-        }
-    }
+/// Fills a disk until the returned file is closed.
+pub(super) fn ballast(disk: &Path) -> Result<File, String> {
+    let ballast = tempfile::tempfile_in(disk).map_err(|error| format!("cannot fill the disk: {error}"))?;
+    fill(&ballast);
     Ok(ballast)
+}
+
+/// Extends a file until its disk is full.
+pub(super) fn fill(mut ballast: &File) {
+    while ballast.write_all(&[0; 64 << 10]).is_ok() {}
 }
 
 /// Removes a directory, if it exists.

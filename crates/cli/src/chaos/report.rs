@@ -4,7 +4,8 @@ use headwater_harness::history::{Case, Counts, Rule, Violation, atomic};
 use headwater_protocol::CommitMode;
 use serde::Serialize;
 
-use super::faults::Fault;
+use super::ChaosArgs;
+use super::catalog::Fault;
 use crate::exit::Exit;
 use crate::output::{Output, Verdict};
 use crate::units;
@@ -23,6 +24,10 @@ pub(super) struct Report {
     commit: CommitMode,
     /// Whether the ROs requested read leases.
     read_lease: bool,
+    /// Whether the nodes used etcd.
+    pub(super) etcd: bool,
+    /// Whether nodes and clients used TLS and authenticated.
+    tls: bool,
     /// A lower bound on the strong reads served under a read lease: a killed node loses its counters.
     pub(super) lease_reads: u64,
     /// How often each fault was inflicted.
@@ -39,6 +44,10 @@ pub(super) struct Report {
     pub(super) switchovers: u64,
     /// Promotions and switchovers that did not happen.
     pub(super) promotions_refused: u64,
+    /// With etcd: the epochs after the first that no successful command started.
+    pub(super) elections: u64,
+    /// Nodes that were killed at the chosen file operation.
+    pub(super) file_operation_kills: u64,
     /// Acknowledged writes that are not there at the end.
     pub(super) lost_writes: u64,
     /// Answers that are older than what had been answered before they were asked for.
@@ -59,7 +68,9 @@ pub(super) struct Report {
     pub(super) ended_by_themselves: Vec<String>,
     /// The longest time in which no write was acknowledged, ms.
     pub(super) without_writes_ms_max: u64,
-    /// What the cluster did not do in time, with nothing wrong any more.
+    /// For each fault that checks liveness: the longest time until writes resumed while it lasted, ms.
+    pub(super) writes_resumed_ms_max: BTreeMap<Fault, u64>,
+    /// What the cluster did not do in time.
     pub(super) stuck: Option<String>,
     /// Where logs, files and history are kept, if it was not right.
     pub(super) kept_in: Option<String>,
@@ -79,12 +90,14 @@ struct Operations {
 
 impl Report {
     /// Before anything was done.
-    pub(super) fn new(seed: u64, commit: CommitMode, read_lease: bool) -> Report {
+    pub(super) fn new(seed: u64, args: &ChaosArgs) -> Report {
         Report {
             seed,
             seconds: 0.0,
-            commit,
-            read_lease,
+            commit: args.commit,
+            read_lease: args.read_lease,
+            etcd: args.etcd,
+            tls: args.tls,
             lease_reads: 0,
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
@@ -93,6 +106,8 @@ impl Report {
             promotions: 0,
             switchovers: 0,
             promotions_refused: 0,
+            elections: 0,
+            file_operation_kills: 0,
             lost_writes: 0,
             stale_strong_reads: 0,
             diverged: 0,
@@ -103,6 +118,7 @@ impl Report {
             rebuilt_diverged: 0,
             ended_by_themselves: Vec::new(),
             without_writes_ms_max: 0,
+            writes_resumed_ms_max: BTreeMap::new(),
             stuck: None,
             kept_in: None,
         }
@@ -173,6 +189,9 @@ impl Report {
         row("nodes resynchronized", 0, rebuilt);
         let ended = self.ended_by_themselves.len() as u64;
         row("unexpected node exits", ended, units::count(ended));
+        for (fault, ms) in &self.writes_resumed_ms_max {
+            row(&format!("writes during {fault}"), 0, format!("resumed within {ms} ms"));
+        }
         if let Some(stuck) = &self.stuck {
             row("stuck", 1, stuck.clone());
         }
@@ -186,8 +205,10 @@ impl Report {
         } else {
             String::new()
         };
+        let elections =
+            if self.etcd { units::of(self.elections, "election", "elections") + ", " } else { String::new() };
         let mut text = format!(
-            "\n{} in {:.0} s (seed {}, {}), {}, {}, {} refused\n\
+            "\n{} in {:.0} s (seed {}, {}), {elections}{}, {}, {} refused\n\
              faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\

@@ -42,6 +42,7 @@ impl Testbed for Chaos {
         match result {
             Ok(promoted) => {
                 self.log(format!("{} is the RW of epoch {}", promoted.name, promoted.epoch));
+                self.epochs.insert(promoted.epoch);
                 self.report.switchovers += u64::from(promotion.in_order);
                 self.report.promotions += u64::from(!promotion.in_order);
             }

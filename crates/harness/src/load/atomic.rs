@@ -26,7 +26,7 @@ use self::reader::{Reader, Reads};
 use self::watcher::Watcher;
 use self::writer::Writer;
 use super::read_pace::ReadPace;
-use super::{DEADLINE, Load, ask_again};
+use super::{DEADLINE, Load, ask_again, identity};
 use crate::cluster::{Node, PATIENCE, connect};
 use crate::history::Recorder;
 use crate::history::atomic::MODELLED;
@@ -129,8 +129,9 @@ impl Load {
 }
 
 async fn client(nodes: &[&Node], read_from: ReadFrom) -> Client {
+    let identity = identity(nodes);
     let nodes = nodes.iter().map(|node| node.address().to_owned()).collect();
-    connect(Options { nodes, deadline: DEADLINE, read_from, ..Options::default() }).await
+    connect(Options { nodes, identity, deadline: DEADLINE, read_from, ..Options::default() }).await
 }
 
 fn shard(name: &str) -> ShardName {

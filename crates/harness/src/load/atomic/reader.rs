@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use headwater_client::{ClientError, Connection};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Lsn, Seqno, ShardName};
+use headwater_security::Identity;
 
 use super::{Context, WRITERS, private_shard, shared_shards};
 use crate::cluster::{Node, PATIENCE};
 use crate::history::atomic::{MODELLED, Seen};
-use crate::load::ask_again;
 use crate::load::read_pace::ReadPace;
+use crate::load::{ask_again, identity};
 
 /// Short, so that a frozen node does not keep a reader from the others.
 const DEADLINE: Duration = Duration::from_millis(500);
@@ -31,6 +32,7 @@ pub(super) enum Reads {
 pub(super) struct Reader {
     context: Context,
     reads: Reads,
+    identity: Identity,
     nodes: Vec<(String, Option<Connection>)>,
     /// Each shard's last known head.
     shards: BTreeMap<ShardName, u64>,
@@ -38,9 +40,10 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(context: Context, nodes: &[&Node], reads: Reads) -> Reader {
+        let identity = identity(nodes);
         let nodes = nodes.iter().map(|node| (node.address().to_owned(), None)).collect();
         let shards = (0..WRITERS).map(private_shard).chain(shared_shards()).map(|shard| (shard, 0)).collect();
-        Reader { context, reads, nodes, shards }
+        Reader { context, reads, identity, nodes, shards }
     }
 
     pub(super) async fn run(mut self, mut pace: ReadPace) {
@@ -85,7 +88,7 @@ impl Reader {
         let (address, slot) = &mut self.nodes[node];
         let connection = match slot.take().filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
-            None => Connection::open(address, DEADLINE).await?,
+            None => Connection::open_as(&self.identity, address, DEADLINE).await?,
         };
         Ok(slot.insert(connection).clone())
     }
