@@ -241,8 +241,7 @@ impl Chaos {
         let (_, node) = self.cluster.disk()?;
         self.make_rw(node, rw).await?;
         let _ballast = self.keep_disk_full(fault)?;
-        self.until_out_of_space(node).await?;
-        self.expect_progress(fault, LEASES_EXPIRED).await
+        self.expect_progress_despite_full_disk(fault, node).await
     }
 
     pub(super) async fn full_ro_disk_and_dead_rw(
@@ -257,10 +256,19 @@ impl Chaos {
         let _ballast = self.keep_disk_full(fault)?;
         // Otherwise the RO has not noticed yet, and may win the election.
         if self.rng.bool() {
-            self.until_out_of_space(node).await?;
+            self.until_full(node, |status| status.disk_full).await?;
         }
         self.say(format!("   kill {}, and leave it down", self.name(next_rw)));
         self.cluster.kill(next_rw);
+        self.expect_progress(fault, Duration::ZERO).await?;
+        self.expect_progress_despite_full_disk(fault, node).await
+    }
+
+    /// An RW on a full disk accepts writes until its preallocated segments are full. Those writes prove nothing.
+    async fn expect_progress_despite_full_disk(&mut self, fault: Fault, node: usize) -> Result<(), String> {
+        let rejected = |status: &NodeStatus| status.errors.get("disk-full").copied().unwrap_or_default();
+        let before = health::status(&self.cluster.nodes[node]).await.map_or(0, |status| rejected(&status));
+        self.until_full(node, |status| status.role != Role::Rw || rejected(status) > before).await?;
         self.expect_progress(fault, LEASES_EXPIRED).await
     }
 
@@ -292,16 +300,15 @@ impl Chaos {
         Ok(task)
     }
 
-    /// Waits until `node` has used up its preallocated segments.
-    async fn until_out_of_space(&mut self, node: usize) -> Result<(), String> {
+    /// Waits until the status of `node` shows the effect of its full disk.
+    async fn until_full(&self, node: usize, shows_it: impl Fn(&NodeStatus) -> bool) -> Result<(), String> {
         let (began, limit) = (Instant::now(), PATIENCE + self.time_to_write_a_checkpoint());
-        while !health::status(&self.cluster.nodes[node]).await.is_ok_and(|status| status.disk_full) {
+        while !health::status(&self.cluster.nodes[node]).await.is_ok_and(|status| shows_it(&status)) {
             if began.elapsed() > limit {
-                return Err(format!("{} did not report its full disk within {limit:?}", self.name(node)));
+                return Err(format!("{} did not run out of disk space within {limit:?}", self.name(node)));
             }
             sleep(health::poll_interval(began.elapsed())).await;
         }
-        self.say(format!("   {} is out of space", self.name(node)));
         Ok(())
     }
 }
