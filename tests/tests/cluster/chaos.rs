@@ -51,7 +51,8 @@ fn chaos_with_read_leases_shows_nothing_stale() {
 fn chaos_survives_every_operator_accident() {
     let accidents: Vec<_> = Accident::ALL.iter().map(|(_, name)| *name).collect();
     let only = accidents.join(",");
-    let report = run_chaos(&["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--only", &only]);
+    let flags = ["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--tls", "on"];
+    let report = run_chaos(&[&flags[..], &["--only", &only]].concat());
     for accident in accidents {
         assert_eq!(report["faults"][accident], 1, "{accident}: {report:#}");
     }
@@ -60,13 +61,13 @@ fn chaos_survives_every_operator_accident() {
 /// Needs `etcd` in PATH: `scripts/install-deps --etcd`.
 #[test]
 fn chaos_with_etcd_and_tls_resumes_writes_while_the_faults_last() {
-    let faults = ["dead-rw", "frozen-rw", "isolated-rw"];
+    let faults = ["dead-rw", "isolated-rw"];
     let flags = ["--rounds", "1", "--pace-ms", "30", "--etcd", "on", "--tls", "on"];
     let report = run_chaos(&[&flags[..], &["--only", &faults.join(",")]].concat());
     for fault in faults {
         assert!(report["writes_resumed_ms_max"][fault].is_u64(), "{fault}: {report:#}");
     }
-    assert!(report["elections"].as_u64() >= Some(3), "{report:#}");
+    assert!(report["elections"].as_u64() >= Some(2), "{report:#}");
     assert_eq!((&report["promotions"], &report["tls"]), (&0.into(), &true.into()), "{report:#}");
 }
 

@@ -53,6 +53,8 @@ pub(super) struct Cluster {
     /// Opens the network before a node that was started, once it listens.
     opens: [Option<JoinHandle<()>>; NODES_MAX],
     paused: [bool; NODES_MAX],
+    /// Whether the present process was started with tcp instead of its own transport.
+    forced_tcp: [bool; NODES_MAX],
     /// Whether the node is to run: one that does not, and should, exited unexpectedly.
     running: [bool; NODES_MAX],
     /// Who did, in words, since that was asked last.
@@ -79,6 +81,7 @@ impl Cluster {
             strace: OnceCell::new(),
             opens: Default::default(),
             paused: [false; NODES_MAX],
+            forced_tcp: [false; NODES_MAX],
             running: [false; NODES_MAX],
             ended: Vec::new(),
             disk: SmallDisk::mount(&dir.join("disk"), SMALL_DISK_BYTES),
@@ -193,7 +196,7 @@ impl Cluster {
             opens.abort();
         }
         self.proxies[node].set(Mode::Refused);
-        (self.running[node], self.paused[node]) = (false, false);
+        (self.running[node], self.paused[node], self.forced_tcp[node]) = (false, false, false);
     }
 
     /// Kills a node that a [`Tracer`] may have killed already. Returns whether the tracer did.
@@ -257,6 +260,12 @@ impl Cluster {
         self.nodes[node].set("transport", "tcp");
         self.spawn(node);
         self.nodes[node].set("transport", TRANSPORTS[node]);
+        self.forced_tcp[node] = true;
+    }
+
+    /// Whether a permanent node attaches through shared memory.
+    pub(super) fn uses_shm(&self, node: usize) -> bool {
+        TRANSPORTS[node] == "shm" && !self.forced_tcp[node]
     }
 
     /// Starts the first node once as `rw-node`. Only `peers` keeps it from bootstrapping a second cluster.

@@ -120,17 +120,14 @@ impl Chaos {
 
     /// Restarts the ROs that use shared memory with tcp, because no proxy can cut their links. Returns the RW.
     pub(super) async fn replace_shm_links(&mut self, mut rw: usize) -> Result<usize, String> {
-        loop {
-            let statuses = join_all(self.cluster.nodes.iter().map(health::status)).await;
-            let uses_shm =
-                |status: &NodeStatus| status.upstream.as_ref().is_some_and(|link| link.transport == "shm");
-            let Some(ro) = statuses.iter().position(|status| status.as_ref().is_ok_and(uses_shm)) else {
-                return Ok(rw);
-            };
+        while let Some(ro) =
+            (0..self.cluster.nodes.len()).find(|node| *node != rw && self.cluster.uses_shm(*node))
+        {
             self.say(format!("restart {} with a tcp link", self.name(ro)));
             self.cluster.restart_with_tcp(ro);
             rw = self.heal(Recovery::Unattended).await?;
         }
+        Ok(rw)
     }
 
     /// Separates `node` from `others` in both directions.
