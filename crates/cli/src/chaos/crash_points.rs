@@ -14,6 +14,8 @@ use super::strace::{Injection, Tracer};
 const CRASH_POINTS: [(&str, u32); 4] = [("/^rename", 2), ("fsync", 4), ("fdatasync", 2), ("/^unlink", 1)];
 /// A checkpoint is written and flushed, renamed, and then replaces older files.
 const CHECKPOINT_CRASH_POINTS: [(&str, u32); 3] = [("/^rename", 0), ("fsync", 1), ("/^unlink", 3)];
+/// Every RO in an election persists a promise, by flushing and renaming a file.
+const PROMOTION_CRASH_POINTS: [(&str, u32); 2] = [("/^rename", 2), ("fsync", 4)];
 /// How long a node has to reach the crash point. After that, it is killed wherever it is.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
@@ -47,7 +49,7 @@ impl Chaos {
         self.say(format!("{fault}: kill {}", self.name(rw)));
         // With the RW paused, the RO's next file operations belong to the election.
         self.cluster.pause(rw);
-        let tracer = self.set_crash_point(ro, None, &CRASH_POINTS)?;
+        let tracer = self.set_crash_point(ro, None, &PROMOTION_CRASH_POINTS)?;
         self.cluster.kill(rw);
         self.crash_and_restart(ro, tracer, TIME_LIMIT).await;
         if matches!(self.commit, CommitMode::Received(1) | CommitMode::Applied(1)) {
