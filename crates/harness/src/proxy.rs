@@ -1,17 +1,18 @@
 //! A TCP proxy that injects network faults between nodes: it stalls, throttles, closes or refuses connections.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::{Mutex, watch};
+use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
 use crate::cluster::free_port;
 
@@ -53,6 +54,7 @@ pub enum Block {
 }
 
 /// What a proxy does to its connections.
+#[derive(Clone)]
 struct Rules {
     mode: Mode,
     /// By process id.
@@ -69,8 +71,8 @@ impl Rules {
         Rules { mode, blocks }
     }
 
-    fn has(&self, owner: &Owner, any_of: &[Block]) -> bool {
-        self.blocks.iter().any(|(pid, block)| any_of.contains(block) && owner.is(*pid))
+    fn has(&self, any_of: &[Block]) -> bool {
+        self.blocks.iter().any(|(_, block)| any_of.contains(block))
     }
 }
 
@@ -171,9 +173,9 @@ async fn accept(
 /// Carries one connection until either side ends it or the network is cut.
 async fn forward(downstream: TcpStream, upstream: String, number: usize, rules: watch::Receiver<Rules>) {
     let (Ok(from), Ok(to)) = (downstream.peer_addr(), downstream.local_addr()) else { return };
-    let owner = Owner { ports: [from.port(), to.port()], pid: OnceLock::new() };
+    let owner = Owner { ports: [from.port(), to.port()], known: Mutex::default() };
     let up_held = |rules: &Rules, _: u64| {
-        rules.mode == Mode::Held || rules.has(&owner, &[Block::Held, Block::HeldToUpstream])
+        rules.mode == Mode::Held || rules.has(&[Block::Cut, Block::Held, Block::HeldToUpstream])
     };
     let down_held = |rules: &Rules, carried: u64| {
         let is_held = match rules.mode {
@@ -181,41 +183,74 @@ async fn forward(downstream: TcpStream, upstream: String, number: usize, rules: 
             Mode::HeldAfter(bytes) => carried >= bytes,
             mode => mode == Mode::Held,
         };
-        is_held || rules.has(&owner, &[Block::Held, Block::HeldFromUpstream])
+        is_held || rules.has(&[Block::Cut, Block::Held, Block::HeldFromUpstream])
     };
     let mut cut = rules.clone();
     let carry = async {
         let mut passing = rules.clone();
-        let _ = passing.wait_for(|rules| !up_held(rules, 0)).await;
+        owner.wait_for(&mut passing, |rules| !up_held(rules, 0)).await;
         let upstream = TcpStream::connect(&upstream).await?;
         downstream.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let (from_downstream, to_downstream) = downstream.into_split();
         let (from_upstream, to_upstream) = upstream.into_split();
         tokio::select! {
-            end = pump(from_downstream, to_upstream, rules.clone(), up_held, false) => end,
-            end = pump(from_upstream, to_downstream, rules.clone(), down_held, true) => end,
+            end = pump(from_downstream, to_upstream, &owner, rules.clone(), up_held, false) => end,
+            end = pump(from_upstream, to_downstream, &owner, rules.clone(), down_held, true) => end,
         }
     };
-    let is_cut = |rules: &Rules| rules.mode == Mode::Cut || rules.has(&owner, &[Block::Cut]);
+    let is_cut = |rules: &Rules| rules.mode == Mode::Cut || rules.has(&[Block::Cut]);
     tokio::select! {
         // How a connection ends is its nodes' business.
         _ = carry => {}
-        _ = cut.wait_for(is_cut) => {}
+        () = owner.wait_for(&mut cut, is_cut) => {}
     }
 }
 
-/// Whose connection it is, found out when it is asked for: the kernel knows.
+/// Finds out whether a blocked process has opened a connection.
 struct Owner {
     /// At its end of the connection and at ours: several connections, also some that are over, may have the same port at one end.
     ports: [u16; 2],
-    pid: OnceLock<Option<u32>>,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    socket: Option<String>,
+    is_owner: BTreeMap<u32, bool>,
 }
 
 impl Owner {
-    fn is(&self, pid: u32) -> bool {
-        // One that has ended in the meantime is nobody's.
-        *self.pid.get_or_init(|| socket_on(self.ports).and_then(|socket| process_with(&socket))) == Some(pid)
+    /// Waits until the rules that apply to this connection meet `condition`, or the proxy is dropped.
+    async fn wait_for(&self, rules: &mut watch::Receiver<Rules>, condition: impl Fn(&Rules) -> bool) {
+        loop {
+            let mut own = rules.borrow_and_update().clone();
+            for (pid, block) in std::mem::take(&mut own.blocks) {
+                if self.is(pid).await {
+                    own.blocks.push((pid, block));
+                }
+            }
+            if condition(&own) || rules.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn is(&self, pid: u32) -> bool {
+        let mut known = self.known.lock().await;
+        if let Some(is_owner) = known.is_owner.get(&pid) {
+            return *is_owner;
+        }
+        let (ports, socket) = (self.ports, known.socket.take());
+        // On a busy machine, reading /proc takes long enough to stall every proxy on the runtime.
+        let lookup = spawn_blocking(move || {
+            let socket = socket.or_else(|| socket_on(ports));
+            (socket.as_ref().is_some_and(|socket| has_open(pid, socket)), socket)
+        });
+        let (is_owner, socket) = lookup.await.unwrap_or_default();
+        known.socket = socket;
+        known.is_owner.insert(pid, is_owner);
+        is_owner
     }
 }
 
@@ -231,19 +266,15 @@ fn socket_on(ports: [u16; 2]) -> Option<String> {
     })
 }
 
-/// The process that has that socket open, among those that may be looked at.
-fn process_with(socket: &str) -> Option<u32> {
-    let processes = fs::read_dir("/proc").ok()?.flatten();
-    let mut ids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    ids.find(|id| {
-        let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-        files.flat_map(|file| fs::read_link(file.path())).any(|target| target == Path::new(socket))
-    })
+fn has_open(pid: u32, socket: &str) -> bool {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    files.flat_map(|file| fs::read_link(file.path())).any(|target| target == Path::new(socket))
 }
 
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
+    owner: &Owner,
     mut rules: watch::Receiver<Rules>,
     is_held: impl Fn(&Rules, u64) -> bool,
     is_down: bool,
@@ -253,7 +284,7 @@ async fn pump(
     loop {
         let read = from.read(&mut buffer).await;
         // A black hole also hides a reset and the end of the stream.
-        let _ = rules.wait_for(|rules| !is_held(rules, carried)).await;
+        owner.wait_for(&mut rules, |rules| !is_held(rules, carried)).await;
         let read = read?;
         if read == 0 {
             return Ok(());

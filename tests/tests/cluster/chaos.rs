@@ -51,8 +51,7 @@ fn chaos_with_read_leases_shows_nothing_stale() {
 fn chaos_survives_every_operator_accident() {
     let accidents: Vec<_> = Accident::ALL.iter().map(|(_, name)| *name).collect();
     let only = accidents.join(",");
-    let flags = ["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--tls", "on"];
-    let report = run_chaos(&[&flags[..], &["--only", &only]].concat());
+    let report = run_chaos(&["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--only", &only]);
     for accident in accidents {
         assert_eq!(report["faults"][accident], 1, "{accident}: {report:#}");
     }
