@@ -32,7 +32,7 @@ fn run_chaos(args: &[&str]) -> Value {
 
 #[test]
 fn chaos_loses_nothing_and_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "15"]);
+    let report = run_chaos(&["--seconds", "20"]);
     assert_eq!(
         (&report["etcd"], &report["tls"], &report["elections"]),
         (&false.into(), &false.into(), &0.into())
