@@ -325,7 +325,8 @@ mod tests {
             let (server, _) = listener.accept().await.unwrap();
             let (mut sender, mut receiver) =
                 if block == Block::HeldToUpstream { (client, server) } else { (server, client) };
-            proxy.block(std::process::id() + 1, Block::Cut);
+            // No process has this id.
+            proxy.block(u32::MAX, Block::Cut);
             passes(&mut sender, &mut receiver).await;
 
             proxy.block(std::process::id(), block);

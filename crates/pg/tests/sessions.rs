@@ -19,6 +19,8 @@ use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName, v2};
 use headwater_security::Wire;
 use headwater_shard_log::{Change, ShardLog};
 use serde_json::json;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
@@ -244,12 +246,16 @@ async fn a_session_is_cleared_of_what_it_cannot_have() {
 async fn a_result_can_be_cancelled_while_it_is_sent() {
     const ENTRIES: usize = 10_000;
     let data = vec![7; ENTRY_BYTES_MAX].into();
-    let client = connect(&start(Role::Rw, log_of("a", 0, ENTRIES, &data))).await;
+    let config = start(Role::Rw, log_of("a", 0, ENTRIES, &data));
+    let client = connect(&config).await;
     let scan = "SELECT data FROM consensus WHERE shard = 'a'";
     let mut rows = pin!(client.query_raw(scan, Vec::<String>::new()).await.unwrap());
     let refused = loop {
-        // It may come before the statement is begun, and then ends nothing.
-        client.cancel_token().cancel_query(NoTls).await.unwrap();
+        // A cancel request that arrives before the statement starts has no effect.
+        let mut stream = TcpStream::connect(("127.0.0.1", config.get_ports()[0])).await.unwrap();
+        client.cancel_token().cancel_query_raw(&mut stream, NoTls).await.unwrap();
+        // Wait until the node has handled the request, or it could cancel the next statement.
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
         if let Err(error) = rows.next().await.expect("it ends by an error") {
             break error;
         }

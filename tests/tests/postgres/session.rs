@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::task::Poll;
 
+use futures_util::poll;
 use headwater_client::Promotion;
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port};
@@ -69,22 +71,27 @@ async fn a_stop_ends_sessions_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_can_be_cancelled_and_a_session_goes_on() {
     let cluster = cluster(0).await;
-    let client = connect(&door(&cluster.rw).await).await;
+    let address = door(&cluster.rw).await;
+    let client = connect(&address).await;
     client.batch_execute("SET headwater.consistency = 'at-least:1000000'").await.unwrap();
     let read = "SELECT max(sequence_number) FROM consensus WHERE shard = 'a'";
     let (mut waits, token) = (std::pin::pin!(client.query(read, &[])), client.cancel_token());
-    // A cancel that comes before the read is at the node ends nothing: so it is asked again until it does.
+    // A cancel request that arrives before the read has no effect.
     let refused = loop {
-        tokio::select! {
-            answered = &mut waits => break answered.unwrap_err(),
-            cancelled = token.cancel_query(NoTls) => cancelled.unwrap(),
+        if let Poll::Ready(result) = poll!(&mut waits) {
+            break result.unwrap_err();
         }
+        // Wait until the node has handled the request, or it could cancel a later statement.
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        token.cancel_query_raw(&mut stream, NoTls).await.unwrap();
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
     };
     assert_eq!(code(&refused), &SqlState::QUERY_CANCELED);
 
-    client.batch_execute("SET statement_timeout = '10ms'").await.unwrap();
+    // The timeout must end the read's wait. One that passes before the read starts is reported as 57014.
+    client.batch_execute("SET statement_timeout = '2s'").await.unwrap();
     assert_eq!(code(&client.query(read, &[]).await.unwrap_err()), &SqlState::T_R_SERIALIZATION_FAILURE);
-    client.batch_execute("RESET headwater.consistency").await.unwrap();
+    client.batch_execute("RESET ALL").await.unwrap();
     client.query(read, &[]).await.unwrap();
 }
 

@@ -19,7 +19,7 @@ use headwater_protocol::status::{NodeReport, NodeStatus, ReadLeaseState};
 use headwater_protocol::{Epoch, Lsn};
 use headwater_security::Identity;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
@@ -419,6 +419,9 @@ impl Node {
         for id in 0..1000 {
             RequestFrame { id, deadline_ms: 0, request: Request::Status }.encode(&mut asks);
         }
+        // The session must be busy before the RW steps down, or it is closed at once.
+        deaf.write_all(&asks).await.expect("the node serves");
+        deaf.read_exact(&mut [0; 1024]).await.expect("the node responds");
         // More answers than any socket holds, and more to refuse.
         let asks = tokio::spawn(async move { while deaf.write_all(&asks).await.is_ok() {} });
         let pledge = Pledge { epoch: Epoch::new(self.status().await.epoch.get() + 1), ..Pledge::default() };
