@@ -1,27 +1,19 @@
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
-use clap::{Arg, ArgAction, Args, Command};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use headwater_harness::accidents::Recovery;
 use headwater_harness::files::copy_all;
-use headwater_harness::health::{self, Unhealthy};
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
-use headwater_harness::load::atomic::audit;
-use headwater_harness::snapshot::Snapshot;
 use headwater_protocol::{CommitMode, Consistency, Epoch};
-use headwater_settings::number;
 use std::sync::Arc;
 
-use crate::arguments::number_in;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -33,13 +25,17 @@ mod crash_points;
 mod faults;
 mod files;
 mod liveness;
+mod options;
+mod recovery;
 mod report;
 mod strace;
 mod testbed;
 mod tls;
+mod verify;
 
 use catalog::Fault;
-use cluster::{Cluster, contents};
+use cluster::Cluster;
+pub(crate) use options::ChaosArgs;
 use report::Report;
 
 /// Shards that the clients write.
@@ -54,60 +50,6 @@ const WRITES_BETWEEN: u64 = 30;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The part of the time, at most one in so many, in which the history is judged while it goes on.
 const JUDGING_PART: u32 = 30;
-
-/// What to do to a cluster, and for how long.
-#[derive(Args, Debug)]
-pub(crate) struct ChaosArgs {
-    /// Duration of the run, in seconds
-    #[arg(long, value_name = "N", default_value_t = 60, value_parser = number)]
-    seconds: u64,
-    /// How many times to inject each fault, instead of running for --seconds
-    #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = number_in(1..=u64::MAX))]
-    rounds: Option<u64>,
-    /// Each client's pause between operations, in ms; a longer one saves CPU time and memory
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = number_in(1..=1000_u64))]
-    pace_ms: u64,
-    /// Seed of the fault schedule [default: random]
-    #[arg(long, value_name = "N", value_parser = number)]
-    seed: Option<u64>,
-    /// Commit mode; local skips the promotions that would lose writes
-    #[arg(long, value_name = "MODE", default_value_t = CommitMode::Received(2))]
-    commit: CommitMode,
-    /// Whether the ROs on tcp links request read leases
-    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
-    #[arg(value_parser = headwater_settings::switch)]
-    read_lease: bool,
-    /// Whether the nodes fail over through a private etcd, from PATH; adds the faults that check liveness
-    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
-    #[arg(value_parser = headwater_settings::switch)]
-    etcd: bool,
-    /// Whether nodes and clients use TLS and authenticate, with generated credentials
-    #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
-    #[arg(value_parser = headwater_settings::switch)]
-    tls: bool,
-    /// Inject only these faults
-    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', ignore_case = true, value_parser = Trimmed(EnumValueParser::new()))]
-    only: Vec<Fault>,
-    /// Keep logs, files and history even if the run passes
-    #[arg(long)]
-    keep: bool,
-}
-
-/// Allows spaces around the items of a list.
-#[derive(Clone)]
-struct Trimmed(EnumValueParser<Fault>);
-
-impl TypedValueParser for Trimmed {
-    type Value = Fault;
-
-    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Fault, clap::Error> {
-        self.0.parse_ref(command, arg, value.to_string_lossy().trim().as_ref())
-    }
-
-    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        self.0.possible_values()
-    }
-}
 
 /// Starts a cluster, injects faults, and verifies the clients' history.
 pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
@@ -319,112 +261,6 @@ impl Chaos {
         pause
     }
 
-    /// Puts right what was done, and waits until one node reigns and all others follow it. Gives the one that reigns.
-    async fn heal(&mut self, recovery: Recovery) -> Result<usize, String> {
-        // With etcd, the cluster must recover without an operator.
-        let recovery = if self.report.etcd { Recovery::Unattended } else { recovery };
-        self.cluster.restore();
-        self.say_who_ended();
-        let began = Instant::now();
-        let mut asked = began;
-        let mut last = String::new();
-        loop {
-            match health::check(&self.cluster.nodes).await {
-                Ok(rw) => {
-                    let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
-                    self.say(format!("   recovered after {ms} ms{last}: {name} is the RW"));
-                    self.count_elections(rw).await;
-                    return Ok(rw);
-                }
-                Err(why) if began.elapsed() > PATIENCE => {
-                    return Err(format!("the cluster did not recover within {PATIENCE:?}: {why}"));
-                }
-                // As a person would who finds the cluster so.
-                Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {
-                    self.say(format!("   {why}"));
-                    self.promote(&Default::default()).await;
-                    asked = Instant::now();
-                }
-                Err(why) => {
-                    last = format!(" (last problem: {why})");
-                    tokio::time::sleep(health::poll_interval(began.elapsed())).await;
-                }
-            }
-        }
-    }
-
-    /// Counts the new epochs in the RW's log. If the RW does not respond, the next call counts them.
-    async fn count_elections(&mut self, rw: usize) {
-        if !self.report.etcd {
-            return;
-        }
-        let Ok(connection) = self.cluster.nodes[rw].open(PATIENCE).await else { return };
-        let Ok(report) = connection.report(PATIENCE).await else { return };
-        let earlier = report.failover.iter().flat_map(|log| &log.epochs).map(|end| end.epoch);
-        for epoch in earlier.chain([report.epoch]) {
-            let is_first = self.epochs.is_empty();
-            self.report.elections += u64::from(self.epochs.insert(epoch) && !is_first);
-        }
-    }
-
-    /// Says which nodes have ended though nobody killed them.
-    fn say_who_ended(&mut self) {
-        for ended in self.cluster.ended() {
-            self.say(ended.clone());
-            self.report.ended_by_themselves.push(ended);
-        }
-    }
-
-    /// Looks at what the clients were told so far. An error says that this cannot be done.
-    async fn judge(&mut self) -> Result<(), String> {
-        let history = self.history.clone();
-        let judged = tokio::task::spawn_blocking(move || {
-            let (counts, violations) = history.check();
-            let case = violations.first().map(|first| history.case(first));
-            (counts, violations, case, history.check_atomic())
-        });
-        let judged = judged.await.map_err(|error| format!("cannot check the history: {error}"));
-        let (counts, violations, case, (atomic, atomic_violations)) = judged?;
-        self.report.judged(counts, &violations, case);
-        self.report.add_atomic(atomic, &atomic_violations);
-        if !self.report.is_right() {
-            let first = self.report.first_violation().to_owned();
-            self.say(format!("consistency violation: {first}"));
-        }
-        Ok(())
-    }
-
-    /// Whether all nodes hold the same; nobody writes any more. Gives what the RW holds.
-    async fn compare(&mut self, rw: usize) -> Result<Snapshot, String> {
-        let expected = contents(&self.cluster.nodes[rw]).await?;
-        let mut differing = Vec::new();
-        for node in &self.cluster.nodes {
-            audit(node)
-                .await
-                .map_err(|error| format!("cannot list the shards of {}: {error}", node.name()))?;
-            if contents(node).await? != expected {
-                differing.push(node.name());
-            }
-        }
-        if self.cluster.restored(rw).await? != expected {
-            differing.push("the restored archive");
-        }
-        self.report.diverged = differing.len() as u64;
-        self.say(match &differing[..] {
-            [] => "all nodes and the restored archive are identical".into(),
-            _ => format!("{} differ from the RW", differing.join(", ")),
-        });
-        Ok(expected)
-    }
-
-    /// Whether everything is there that was acknowledged.
-    fn find_lost_writes(&mut self, holds: &Snapshot) {
-        let lost = self.history.lost_writes(holds);
-        self.report.lost_writes = lost.len() as u64;
-        self.say(format!("{} acknowledged writes are lost", lost.len()));
-        self.report.violations(lost.into_iter().map(|lost| format!("lost: {lost}")));
-    }
-
     /// Ends the nodes, and completes the report.
     fn end(&mut self) {
         (0..self.cluster.nodes.len()).for_each(|node| self.cluster.kill(node));
@@ -465,7 +301,7 @@ impl Chaos {
 
 #[cfg(test)]
 mod tests {
-    use clap::FromArgMatches;
+    use clap::{Args, Command, FromArgMatches};
 
     use super::*;
 

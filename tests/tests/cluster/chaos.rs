@@ -1,13 +1,27 @@
 //! `headwater chaos`: the clients' history stays linearizable under faults, and writes resume.
 
 use std::process::Command;
+use std::sync::RwLock;
 
 use headwater_harness::accidents::Accident;
 use headwater_tests::cluster::program;
 use serde_json::Value;
 
-/// Runs it, asserts that it did some work and found no violation, and returns its report.
+/// Each run keeps a core busy. The one with etcd runs apart from the others, or its 2 s leases would keep expiring.
+static CPU: RwLock<()> = RwLock::new(());
+
+/// Like [`run_briefly`], for a run that is long enough for every kind of atomic operation.
 fn run_chaos(args: &[&str]) -> Value {
+    let _shared = CPU.read();
+    let report = run_briefly(args);
+    for kind in ["committed", "deletions", "multi_shard_reads", "watched_entries", "idempotent_appends"] {
+        assert!(report["atomic"][kind].as_u64() > Some(0), "{kind}: {report:#}");
+    }
+    report
+}
+
+/// Runs it, asserts that it did some work and found no violation, and returns its report.
+fn run_briefly(args: &[&str]) -> Value {
     let mut chaos = Command::new(program("headwater"));
     let output = chaos.args(["chaos", "--seed", "8", "--json"]).args(args).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -21,9 +35,6 @@ fn run_chaos(args: &[&str]) -> Value {
     // How much gets done in that time is the machine's business.
     for kind in ["committed", "mismatched", "strong_reads"] {
         assert!(operations[kind].as_u64() > Some(0), "{kind}: {report:#}");
-    }
-    for kind in ["committed", "deletions", "multi_shard_reads", "watched_entries", "idempotent_appends"] {
-        assert!(report["atomic"][kind].as_u64() > Some(0), "{kind}: {report:#}");
     }
     assert!(!report["faults"].as_object().unwrap().is_empty(), "{report:#}");
     assert!(report["without_writes_ms_max"].as_u64() > Some(0), "somebody reigned throughout: {report:#}");
@@ -62,7 +73,9 @@ fn chaos_survives_every_operator_accident() {
 fn chaos_with_etcd_and_tls_resumes_writes_while_the_faults_last() {
     let faults = ["dead-rw", "isolated-rw"];
     let flags = ["--rounds", "1", "--pace-ms", "30", "--etcd", "on", "--tls", "on"];
-    let report = run_chaos(&[&flags[..], &["--only", &faults.join(",")]].concat());
+    let _exclusive = CPU.write();
+    let report = run_briefly(&[&flags[..], &["--only", &faults.join(",")]].concat());
+    assert!(report["atomic"]["committed"].as_u64() > Some(0), "{report:#}");
     for fault in faults {
         assert!(report["writes_resumed_ms_max"][fault].is_u64(), "{fault}: {report:#}");
     }

@@ -5,11 +5,10 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_archive::{Archive, Until};
-use headwater_client::{Client, ClientError, Options, ReadFrom};
+use headwater_client::{Client, Options, ReadFrom};
 use headwater_harness::accidents::Disk;
 use headwater_harness::cluster::{LeaseReadTally, Node};
 use headwater_harness::etcd::{EtcdProcess, FAST_TIMING, member_flags};
@@ -18,14 +17,13 @@ use headwater_harness::health::status;
 use headwater_harness::history::History;
 use headwater_harness::proxy::{Block, Mode, Proxy};
 use headwater_harness::small_disk::SmallDisk;
-use headwater_harness::snapshot::{Snapshot, snapshot};
-use headwater_protocol::{CommitMode, Consistency, Error};
+use headwater_protocol::CommitMode;
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
 
 use super::strace::{Injection, Tracer};
 use super::tls::Credentials;
-use super::{ChaosArgs, PATIENCE, files};
+use super::{ChaosArgs, files};
 
 /// By which transport each attaches while it is an RO.
 const TRANSPORTS: [&str; 4] = ["shm", "shm", "tcp", "tcp"];
@@ -333,8 +331,8 @@ impl Cluster {
         others
     }
 
-    /// Opens the network, lets every node go on, and starts those that do not run.
-    pub(super) fn restore(&mut self) {
+    /// Ends every network fault.
+    pub(super) fn reconnect(&self) {
         self.etcd_proxies.iter().for_each(|proxy| proxy.set(Mode::Open));
         for node in 0..self.nodes.len() {
             if self.running[node] && self.opens[node].is_none() {
@@ -342,6 +340,13 @@ impl Cluster {
                 self.proxies[node].set(Mode::Open);
             }
             self.set_network(node, Mode::Open);
+        }
+    }
+
+    /// Ends every network fault, resumes the paused nodes, and starts those that are down.
+    pub(super) fn restore(&mut self) {
+        self.reconnect();
+        for node in 0..self.nodes.len() {
             self.resume(node);
             if !self.nodes[node].is_running() {
                 self.kill(node);
@@ -355,31 +360,18 @@ impl Cluster {
         std::mem::take(&mut self.ended)
     }
 
-    /// What a new cluster holds that is made of the archive, once all is there that the RW shows; nobody writes any more.
-    pub(super) async fn restored(&self, rw: usize) -> Result<Snapshot, String> {
-        let began = Instant::now();
-        loop {
-            let positions = status(&self.nodes[rw]).await.map(|status| status.positions);
-            if positions.is_ok_and(|positions| positions.archived >= positions.visible) {
-                break;
-            }
-            if began.elapsed() > PATIENCE {
-                return Err(format!("{} did not archive its log within {PATIENCE:?}", self.nodes[rw].name()));
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        let mut node = Node::rw(&self.dir, "restored");
+    /// A standalone RW with the cluster's credentials. It is not started.
+    pub(super) fn standalone(&self, name: &str) -> Node {
+        let mut node = Node::rw(&self.dir, name);
         if let Some(credentials) = &self.credentials {
             credentials.configure(&mut node);
         }
-        let restored = match Archive::open(&archive(&self.dir).display().to_string()) {
-            Ok(archive) => archive.restore(&node.data_dir(), Until::End, |_, _| {}).await,
-            Err(error) => Err(error),
-        };
-        restored.map_err(|error| format!("cannot restore the archive: {error}"))?;
-        node.spawn();
-        node.serves().await?;
-        contents(&node).await
+        node
+    }
+
+    /// The directory of the cluster's archive.
+    pub(super) fn archive(&self) -> PathBuf {
+        archive(&self.dir)
     }
 
     /// A client that reaches every node directly, and whatever it learns from them.
@@ -402,21 +394,6 @@ async fn start_etcd(dir: &Path) -> Result<EtcdProcess, String> {
     Ok(etcd)
 }
 
-/// All that it holds. On a busy machine an RW may not hear from its ROs in time for a moment, and refuses then.
-pub(super) async fn contents(node: &Node) -> Result<Snapshot, String> {
-    let gives = |error| format!("cannot read the contents of {}: {error}", node.name());
-    let connection = node.open(PATIENCE).await.map_err(gives)?;
-    let began = Instant::now();
-    loop {
-        match snapshot(&connection, Consistency::Strong, PATIENCE).await {
-            Err(ClientError::Refused(Error::ReplicaBehind { .. })) if began.elapsed() < PATIENCE => {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            result => return result.map_err(gives),
-        }
-    }
-}
-
 /// Where the nodes keep their archive, in a folder that must be there.
 pub(super) fn archive(dir: &Path) -> PathBuf {
     dir.join("archive")
@@ -427,6 +404,7 @@ mod tests {
     use headwater_client::Connection;
     use headwater_security::Identity;
 
+    use super::super::PATIENCE;
     use super::super::tests::args;
     use super::*;
 

@@ -71,7 +71,7 @@ impl Chaos {
         self.cluster.nodes[node].serves().await?;
         let tracer = self.set_crash_point(node, None, &CRASH_POINTS)?;
         self.say(format!("   {} is reconnected", self.name(node)));
-        self.cluster.restore();
+        self.cluster.reconnect();
         self.crash_and_restart(node, tracer, TIME_LIMIT).await;
         self.expect_progress(fault, Duration::ZERO).await
     }
@@ -93,14 +93,13 @@ impl Chaos {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let was_killed = self.cluster.kill_traced(node).await;
-        match tracer.fatal_call().filter(|_| was_killed) {
+        match tracer.finish().filter(|_| was_killed) {
             Some(call) => {
                 self.report.file_operation_kills += 1;
                 self.say(format!("   {} is killed before {call}", self.name(node)));
             }
             None => self.say(format!("   kill {}, which did not reach its crash point", self.name(node))),
         }
-        drop(tracer);
         self.pause(0..300).await;
         self.say(format!("   restart {}", self.name(node)));
         self.cluster.spawn(node);

@@ -222,16 +222,22 @@ impl Chaos {
         // Every commit waits for the RW's flushes, and must fit into a client's deadline.
         let ms = self.rng.u64(if fault == Fault::SlowRwDisk { 100..500 } else { 400..1600 });
         self.say(format!("{fault}: each flush of {} takes {ms} ms", self.name(node)));
-        let _tracer = self.cluster.trace(node, None, FLUSHES, Injection::Delay(Duration::from_millis(ms)))?;
-        let Some(rw) = dead_rw else { return self.expect_progress(fault, LEASES_EXPIRED).await };
-        self.pause(0..3000).await;
-        self.dead_rw(fault, rw).await
+        let mut tracer =
+            self.cluster.trace(node, None, FLUSHES, Injection::Delay(Duration::from_millis(ms)))?;
+        if let Some(rw) = dead_rw {
+            self.pause(0..3000).await;
+            self.dead_rw(fault, rw).await?;
+        } else {
+            self.expect_progress(fault, LEASES_EXPIRED).await?;
+        }
+        tracer.check_attached()
     }
 
     pub(super) async fn hung_disk(&mut self, fault: Fault, node: usize) -> Result<(), String> {
         self.say(format!("{fault}: the disk of {} hangs", self.name(node)));
-        let _tracer = self.cluster.trace(node, None, WRITES_AND_FLUSHES, Injection::Delay(HANG))?;
-        self.expect_progress(fault, LEASES_EXPIRED).await
+        let mut tracer = self.cluster.trace(node, None, WRITES_AND_FLUSHES, Injection::Delay(HANG))?;
+        self.expect_progress(fault, LEASES_EXPIRED).await?;
+        tracer.check_attached()
     }
 
     pub(super) async fn full_rw_disk(&mut self, fault: Fault, rw: usize) -> Result<(), String> {

@@ -100,8 +100,22 @@ impl Tracer {
         attached
     }
 
+    /// Fails if `strace` has exited, and so injects nothing any more.
+    pub(super) fn check_attached(&mut self) -> Result<(), String> {
+        match self.strace.try_wait() {
+            Ok(None) => Ok(()),
+            _ => Err(format!("strace exited during the fault; see {}", self.log.display())),
+        }
+    }
+
+    /// Waits until `strace` has logged the end of the process, which must have ended. Returns the fatal call.
+    pub(super) fn finish(mut self) -> Option<String> {
+        self.strace.wait().ok()?;
+        self.fatal_call()
+    }
+
     /// The system call at which the process was killed, if it was.
-    pub(super) fn fatal_call(&self) -> Option<String> {
+    fn fatal_call(&self) -> Option<String> {
         last_call_before_kill(&self.output()).map(str::to_owned)
     }
 
