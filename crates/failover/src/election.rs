@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
 pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
-pub use handover::{Departure, Handover};
+pub use handover::{Departure, Handover, NoHandover};
 
 /// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);

@@ -148,6 +148,11 @@ impl NodeView {
         self.attached && !self.lease_expired
     }
 
+    /// Whether it is an RO whose last handshake has failed.
+    pub(crate) fn is_attach_failing(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.attach_failing)
+    }
+
     /// The time since recovery ended (F11). Older versions report only the age of their process.
     pub(crate) fn since_recovery(&self) -> Duration {
         self.log.as_ref().and_then(|log| log.recovered_ms_ago).map_or(self.uptime, Duration::from_millis)

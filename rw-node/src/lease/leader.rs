@@ -149,6 +149,7 @@ impl Fence {
                 while self.disk_works(key.ttl()) {
                     sleep(key.ttl() / 10).await;
                 }
+                warn!("no etcd leader lease, and the disk is full or hangs; stepping down");
             };
             let reacquired = async {
                 warn!("etcd leader lease lost; serving while every member confirms this RW");

@@ -182,11 +182,12 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
         |ro: &NodeView| !ro.is_leased() && ro.staleness.unwrap_or(ro.since_recovery()) >= ttl / 2;
     let is_affected = |ro: &&NodeView| match fault {
         Fault::Ended => !ro.attached,
+        // That RW can never commit again. It responds, so the promotion finds what a restarted RO lacks.
+        Fault::Superseded => ro.promised > epoch,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
         _ if quorum.may_have_lost_records(ro) => false,
         Fault::Unreachable | Fault::TooFewFollowers => has_long_been_stale(ro),
         Fault::DiskHung => true,
-        Fault::Superseded => ro.promised > epoch,
     };
     let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
     let has_successor = match fault {
@@ -197,9 +198,7 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
         // An election does not help ROs that are down, resynchronizing, or out of disk space or memory.
         Fault::TooFewFollowers => {
             let able = ros.clone().filter(|ro| ro.can_confirm(&quorum.members));
-            let is_shut_out = |ro: &&NodeView| {
-                has_long_been_stale(ro) && ro.log.as_ref().is_some_and(|log| log.attach_failing)
-            };
+            let is_shut_out = |ro: &&NodeView| has_long_been_stale(ro) && ro.is_attach_failing();
             let attached = able.clone().filter(|ro| ro.attached).count();
             let needed = quorum.replicas().unwrap_or_default();
             // The RW may be committing writes in a weaker mode (F6).

@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use headwater_protocol::Epoch;
+use headwater_protocol::replication::Member;
+use thiserror::Error;
 
 use super::Position;
 use crate::promotion::{Mode, Request};
@@ -23,6 +25,24 @@ pub enum Departure {
     Switchover(Request),
     /// It releases the leader key, because it cannot connect to the ROs that are attached to it. They elect a successor.
     Resign,
+}
+
+/// Why an RW keeps its role.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum NoHandover {
+    /// Space has returned, or it is no longer the RW.
+    #[error("the disk is no longer full")]
+    HasSpace,
+    /// Its requests to etcd fail.
+    #[error("etcd is unavailable")]
+    NoEtcd,
+    /// Fewer than *k* + 1 ROs are running, have space and could follow at once.
+    #[error("too few ROs are ready for the next RW to commit without this node")]
+    TooFewRos,
+    /// No switchover is possible, and an election could lose writes.
+    #[error("no attached RO can take over")]
+    NoTarget,
 }
 
 /// One node's observations of its own disk.
@@ -47,26 +67,37 @@ impl Handover {
         self.full_since.is_some_and(|since| now >= since + ttl * (1 << self.attempts.min(DOUBLINGS_MAX)))
     }
 
-    /// What to do, given the responding `nodes`; `None` unless the next RW could commit without this node. Each attempt
-    /// doubles the wait for the next.
-    pub fn plan(&mut self, nodes: &[NodeView], published: &[Position]) -> Option<Departure> {
+    /// What to do, given the responding `nodes`, of which this node is the first. Each attempt doubles the wait for the
+    /// next.
+    pub fn plan(&mut self, nodes: &[NodeView], published: &[Position]) -> Result<Departure, NoHandover> {
+        let rw = nodes.first().filter(|own| own.log_cannot_grow).ok_or(NoHandover::HasSpace)?;
         // No node becomes the RW during an etcd outage.
-        let rw = nodes.first().filter(|own| own.log_cannot_grow && !own.etcd_failing)?;
+        if rw.etcd_failing {
+            return Err(NoHandover::NoEtcd);
+        }
         let quorum = Quorum::of(nodes.iter());
-        let needed = quorum.replicas()? + 1;
-        let follows = |ro: &&NodeView| ro.role == NodeRole::Ro && ro.epoch == rw.epoch && ro.is_leased();
-        let able = nodes.iter().filter(follows).filter(|ro| ro.can_confirm(&quorum.members));
-        let unreachable = rw.followers.saturating_sub(nodes.len() - 1);
-        let departure = if able.clone().count() >= needed {
-            let targets = able.filter(|ro| super::reaches_etcd(ro, published));
-            let target = targets.max_by_key(|ro| (!ro.has_bad_disk(), ro.received))?;
-            Departure::Switchover(Request::new(Mode::Switchover, Some(target.address.clone()), Epoch::NONE))
-        } else if quorum.fences() && able.count() + unreachable >= needed {
+        let replicas = quorum.replicas().ok_or(NoHandover::TooFewRos)?;
+        let able = nodes.iter().filter(|ro| ro.can_confirm(&quorum.members));
+        let attached = able.clone().filter(|ro| ro.epoch == rw.epoch && ro.is_leased());
+        // An RO that is cut off from this node may still follow the next RW. Its key in etcd shows that it is running.
+        let shut_out = able.filter(|ro| !ro.attached && ro.is_attach_failing()).count();
+        let is_running = |member: &&Member| member.counts && published.iter().any(|at| at.id == member.node);
+        let silent = quorum.missing(nodes.iter()).into_iter().filter(is_running).count();
+        if attached.clone().count() + shut_out + silent <= replicas {
+            return Err(NoHandover::TooFewRos);
+        }
+        // F4. The log must reach a commit quorum while this node steps down.
+        let departure = if attached.clone().count() >= replicas.max(1) {
+            let targets = attached.filter(|ro| super::reaches_etcd(ro, published));
+            let target = targets.max_by_key(|ro| (!ro.has_bad_disk(), ro.received));
+            let address = target.ok_or(NoHandover::NoTarget)?.address.clone();
+            Departure::Switchover(Request::new(Mode::Switchover, Some(address), Epoch::NONE))
+        } else if quorum.fences() && rw.followers >= replicas && silent > 0 {
             Departure::Resign
         } else {
-            return None;
+            return Err(NoHandover::NoTarget);
         };
         (self.full_since, self.attempts) = (None, self.attempts + 1);
-        Some(departure)
+        Ok(departure)
     }
 }

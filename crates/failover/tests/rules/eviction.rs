@@ -156,6 +156,15 @@ fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
     assert!(!promoted_may_evict(FIRST, NEXT_TERM, TTL));
 }
 
+#[test]
+fn f14_restarted_ros_evict_an_rw_that_their_promises_have_superseded() {
+    let mut nodes = cluster(3, 2);
+    for ro in &mut nodes[1..] {
+        (ro.attached, ro.promised, log(ro).catching_up) = (false, NEXT_TERM, true);
+    }
+    assert!(may_evict(Fault::Superseded, FIRST, TTL, &nodes));
+}
+
 /// Its promises keep the RW from counting as ended, so only the TTL can end the outage.
 #[test]
 fn f14_an_rw_that_refuses_connections_for_a_ttl_is_unreachable() {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use headwater_failover::NodeView;
-use headwater_failover::election::{Departure, Handover, Position};
+use headwater_failover::election::{Departure, Handover, NoHandover, Position};
 use headwater_failover::promotion::Mode;
 use headwater_protocol::Lsn;
 
-use crate::fixtures::{changed, cluster};
+use crate::fixtures::{changed, cluster, log};
 
 const TTL: Duration = Duration::from_secs(5);
 
@@ -21,12 +21,16 @@ fn published(nodes: &[NodeView]) -> Vec<Position> {
     nodes.iter().map(|node| Position::new(node.id, node.epoch, node.received)).collect()
 }
 
+fn plan(nodes: &[NodeView]) -> Result<Departure, NoHandover> {
+    Handover::default().plan(nodes, &published(nodes))
+}
+
 fn target(nodes: &[NodeView]) -> Option<String> {
     target_among(nodes, nodes)
 }
 
 fn target_among(nodes: &[NodeView], with_etcd: &[NodeView]) -> Option<String> {
-    let departure = Handover::default().plan(nodes, &published(with_etcd))?;
+    let departure = Handover::default().plan(nodes, &published(with_etcd)).ok()?;
     let Departure::Switchover(request) = departure else { panic!("{departure:?}") };
     assert_eq!(request.mode, Mode::Switchover);
     request.target
@@ -40,7 +44,7 @@ fn f16_a_handover_is_due_after_a_ttl_and_backs_off_until_the_node_has_had_space(
     let attempts = (0..60).filter(|second| {
         let own = if [3, 50].contains(second) { &has_space } else { &nodes[0] };
         handover.is_due(own, TTL, Duration::from_secs(*second))
-            && handover.plan(&nodes, &published(&nodes)).is_some()
+            && handover.plan(&nodes, &published(&nodes)).is_ok()
     });
     assert_eq!(Vec::from_iter(attempts), [9, 20, 41, 56]);
 }
@@ -62,33 +66,44 @@ fn f16_the_target_is_the_best_ro_that_can_serve() {
 
 #[test]
 fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
-    assert_eq!(target(&with_full_rw(3, 2)), None, "commits need every node");
+    assert_eq!(plan(&with_full_rw(3, 2)), Err(NoHandover::TooFewRos), "commits need every node");
     let mut nodes = with_full_rw(3, 1);
     nodes[0].followers = 1;
-    assert_eq!(target(&nodes[..2]), None, "one RO is down");
-    assert_eq!(target(&cluster(3, 1)), None, "space has returned");
+    assert_eq!(plan(&nodes[..2]), Err(NoHandover::TooFewRos), "one RO is down");
+    assert_eq!(plan(&cluster(3, 1)), Err(NoHandover::HasSpace));
     type Change = fn(&mut NodeView);
-    let changes: [(usize, Change); 4] = [
-        (0, |rw| rw.etcd_failing = true),
-        (1, |ro| ro.disk_full = true),
-        (1, |ro| ro.attached = false),
-        (1, |ro| ro.keeps_log = false),
+    let changes: [(usize, Change, NoHandover); 4] = [
+        (0, |rw| rw.etcd_failing = true, NoHandover::NoEtcd),
+        (1, |ro| ro.disk_full = true, NoHandover::TooFewRos),
+        (1, |ro| ro.attached = false, NoHandover::TooFewRos),
+        (1, |ro| ro.keeps_log = false, NoHandover::TooFewRos),
     ];
-    for (case, (node, change)) in changes.into_iter().enumerate() {
+    for (case, (node, change, expected)) in changes.into_iter().enumerate() {
         let mut nodes = with_full_rw(3, 1);
         change(&mut nodes[node]);
-        assert_eq!(target(&nodes), None, "case {case}");
+        assert_eq!(plan(&nodes), Err(expected), "case {case}");
     }
 }
 
 #[test]
+fn f16_an_ro_that_is_cut_off_from_the_rw_can_follow_the_next_one() {
+    let mut nodes = with_full_rw(3, 1);
+    (nodes[0].followers, nodes[2].attached, log(&mut nodes[2]).attach_failing) = (1, false, true);
+    assert_eq!(target(&nodes).as_deref(), Some("host1"), "it responds");
+    assert_eq!(target_among(&nodes[..2], &nodes).as_deref(), Some("host1"), "only etcd shows it");
+}
+
+#[test]
 fn f16_an_rw_that_cannot_connect_to_its_ros_resigns_unless_that_could_lose_writes() {
-    for (k, expected) in [(0, None), (1, Some(Departure::Resign)), (2, None)] {
-        let nodes = with_full_rw(3, k);
-        for reached in [1, 2] {
-            let departure = Handover::default().plan(&nodes[..reached], &published(&nodes));
-            // With `local`, one RO is enough for a switchover.
-            assert!(departure == expected || (k, reached) == (0, 2), "{k} {reached}: {departure:?}");
-        }
+    for (k, followers, expected) in [
+        (0, 2, Err(NoHandover::NoTarget)),
+        (1, 2, Ok(Departure::Resign)),
+        (1, 1, Ok(Departure::Resign)),
+        (1, 0, Err(NoHandover::NoTarget)),
+        (2, 2, Err(NoHandover::TooFewRos)),
+    ] {
+        let mut nodes = with_full_rw(3, k);
+        nodes[0].followers = followers;
+        assert_eq!(Handover::default().plan(&nodes[..1], &published(&nodes)), expected, "{k} {followers}");
     }
 }

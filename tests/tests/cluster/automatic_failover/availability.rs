@@ -3,17 +3,17 @@
 use std::time::Duration;
 use std::{fs, io};
 
-use headwater_client::{Options, Promotion};
+use headwater_client::{Cas, Options, Promotion};
 use headwater_harness::small_disk::SmallDisk;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually, report_skipped};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::proxy::{Mode, Proxy};
+use headwater_tests::proxy::{Block, Mode, Proxy};
 use tempfile::TempDir;
 
-use super::{SHORT_TTL, add_ro, append, cluster, settled};
+use super::{SHORT_TTL, append, cluster, settled};
 
 const FIRST: Epoch = Epoch::new(1);
 /// Longer than a test waits, so only an eviction can free the key.
@@ -49,24 +49,38 @@ async fn behind_proxy(etcd: &Etcd, rw_etcd: &str, ttl: &str) -> (Cluster, Proxy)
     (cluster, proxy)
 }
 
-/// Starts `rw`, which reaches etcd at `rw_etcd`, and two ROs.
-async fn around(mut rw: Node, dir: TempDir, etcd: &Etcd, rw_etcd: &str) -> Cluster {
+/// Starts `rw`, which reaches etcd at `rw_etcd`, and two ROs that advertise the returned proxies.
+async fn around(mut rw: Node, dir: TempDir, etcd: &Etcd, rw_etcd: &str) -> (Cluster, Vec<Proxy>) {
     for (flag, value) in flags(rw_etcd, SHORT_TTL) {
         rw.set(flag, value);
     }
     rw.start().await;
     let mut cluster = Cluster { rw, ros: Vec::new(), dir };
+    let mut proxies = Vec::new();
     for transport in ["shm", "tcp"] {
-        add_ro(&mut cluster, transport, &flags(etcd.endpoint(), SHORT_TTL)).await;
+        let mut ro = cluster.ro(&format!("ro{}", proxies.len()), cluster.rw.address(), transport);
+        let proxy = Proxy::start(ro.address()).await;
+        for (flag, value) in flags(etcd.endpoint(), SHORT_TTL) {
+            ro.set(flag, value);
+        }
+        ro.set("advertise", proxy.address()).start().await;
+        ro.attached().await;
+        cluster.ros.push(ro);
+        proxies.push(proxy);
     }
     prepare(&cluster).await;
-    cluster
+    (cluster, proxies)
 }
 
 /// Waits until one of the ROs is the RW, has the entry "before", and acknowledges another.
 async fn an_ro_takes_over(cluster: &Cluster) {
-    let (name, _) = settled(&Vec::from_iter(&cluster.ros), FIRST).await;
-    let client = cluster.ros.iter().find(|ro| ro.name() == name).unwrap().client(PATIENCE).await;
+    one_takes_over(&Vec::from_iter(&cluster.ros)).await;
+}
+
+/// The same for one of `nodes`, in a new epoch.
+async fn one_takes_over(nodes: &[&Node]) {
+    let (name, _) = settled(nodes, FIRST).await;
+    let client = nodes.iter().find(|ro| ro.name() == name).unwrap().client(PATIENCE).await;
     let head = client.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "before");
     append(&client, "after").await;
@@ -114,7 +128,7 @@ async fn replace_hung_rw(to_etcd: Mode) {
     let (dir, proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
     let mut rw = Node::rw(dir.path(), "rw");
     let host = FaultyHost::of(&mut rw, dir.path());
-    let cluster = around(rw, dir, &etcd, proxy.address()).await;
+    let (cluster, _to_ros) = around(rw, dir, &etcd, proxy.address()).await;
     proxy.set(to_etcd);
     host.set_disk_hangs(true);
     start_uncommitted_write(&cluster.rw).await;
@@ -145,28 +159,55 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
         ro.set("transport", "shm").spawn();
     }
     start_uncommitted_write(&cluster.rw).await;
-    an_ro_takes_over(&cluster).await;
-    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    // The evicted RW may win a second election, and then has a new socket.
+    one_takes_over(&Vec::from_iter(cluster.nodes())).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn f16_an_rw_with_a_full_disk_hands_over() {
+/// Fills the RW's disk, after setting its links `to_etcd` and its own connections `to_ros`. Waits for the RW to log `why`.
+async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     let etcd = Etcd::start().await;
-    let dir = tempfile::tempdir().unwrap();
-    let disk = match SmallDisk::mount(&dir.path().join("disk"), 2 << 20) {
+    let (dir, etcd_proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
+    let mounts = tempfile::tempdir().unwrap();
+    let disk = match SmallDisk::mount(&mounts.path().join("disk"), 2 << 20) {
         Ok(disk) => disk,
         Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
     };
     let mut rw = Node::rw(dir.path(), "rw");
     rw.set("data-dir", disk.path().join("rw").display());
-    let cluster = around(rw, dir, &etcd, etcd.endpoint()).await;
+    let (cluster, proxies) = around(rw, dir, &etcd, etcd_proxy.address()).await;
+    etcd_proxy.set(to_etcd);
+    if let Some(block) = to_ros {
+        proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), block));
+    }
     let ballast = disk.path().join("ballast");
     io::copy(&mut io::repeat(0), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
-    let (writer, shard) = (cluster.rw.client(PATIENCE).await, ShardName::new("filler").unwrap());
-    while writer.append(&shard, vec![0; 4000].into()).await.is_ok() {}
+    // A client would follow the handover, and keep writing.
+    let (writer, shard, mut head) = (cluster.rw.connect().await, ShardName::new("filler").unwrap(), None);
+    while let Ok(Cas::Committed(seqno, _)) =
+        writer.compare_and_set(&shard, head, vec![0; 4000].into(), PATIENCE).await
+    {
+        head = Some(seqno);
+    }
+    cluster.rw.logged(why).await;
     an_ro_takes_over(&cluster).await;
     fs::remove_file(ballast).unwrap();
+    proxies.iter().chain([&etcd_proxy]).for_each(|proxy| proxy.set(Mode::Open));
     settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f16_an_rw_with_a_full_disk_hands_over() {
+    replace_full_rw(Mode::Open, None, "handing the RW role over").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f16_a_full_rw_that_cannot_connect_to_its_ros_resigns() {
+    replace_full_rw(Mode::Open, Some(Block::Cut), "releasing the leader key").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_a_full_rw_without_the_key_steps_down() {
+    replace_full_rw(Mode::Cut, None, "the disk is full or hangs").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
