@@ -70,7 +70,7 @@ async fn a_stop_ends_sessions_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_can_be_cancelled_and_a_session_goes_on() {
-    let cluster = cluster(0).await;
+    let cluster = Cluster::start(&[DOOR, ("deadline", "5m")], &[]).await;
     let address = door(&cluster.rw).await;
     let client = connect(&address).await;
     client.batch_execute("SET headwater.consistency = 'at-least:1000000'").await.unwrap();
@@ -90,7 +90,8 @@ async fn a_read_can_be_cancelled_and_a_session_goes_on() {
 
     // The timeout must end the read's wait. One that passes before the read starts is reported as 57014.
     client.batch_execute("SET statement_timeout = '2s'").await.unwrap();
-    assert_eq!(code(&client.query(read, &[]).await.unwrap_err()), &SqlState::T_R_SERIALIZATION_FAILURE);
+    let timed_out = tokio::time::timeout(PATIENCE, client.query(read, &[])).await.unwrap();
+    assert_eq!(code(&timed_out.unwrap_err()), &SqlState::T_R_SERIALIZATION_FAILURE);
     client.batch_execute("RESET ALL").await.unwrap();
     client.query(read, &[]).await.unwrap();
 }

@@ -177,19 +177,22 @@ impl Watchdog {
 /// affects are a promotion quorum, and the next RW could commit.
 pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
     let quorum = Quorum::of(nodes.iter());
+    let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
+    let rws = nodes.iter().filter(|node| node.role == NodeRole::Rw);
+    let keeps_commits = rws.clone().all(|rw| ros.clone().any(|ro| !ro.lacks_commits_of(rw)));
     // Only the caller has probed for a TTL. Another RO may just have restarted, or have missed one renewal.
     let has_long_been_stale =
         |ro: &NodeView| !ro.is_leased() && ro.staleness.unwrap_or(ro.since_recovery()) >= ttl / 2;
     let is_affected = |ro: &&NodeView| match fault {
         Fault::Ended => !ro.attached,
-        // That RW can never commit again. It responds, so the promotion finds what a restarted RO lacks.
-        Fault::Superseded => ro.promised > epoch,
+        // That RW can never commit again, so its status shows whether a restart has cost the ROs a write.
+        Fault::Superseded if rws.clone().next().is_some() && keeps_commits => ro.promised > epoch,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
         _ if quorum.may_have_lost_records(ro) => false,
         Fault::Unreachable | Fault::TooFewFollowers => has_long_been_stale(ro),
         Fault::DiskHung => true,
+        Fault::Superseded => ro.promised > epoch,
     };
-    let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
     let has_successor = match fault {
         // Nodes that share a disk hang together. A disk that every commit needs would only slow the election down too.
         Fault::DiskHung => {
@@ -202,8 +205,6 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
             let attached = able.clone().filter(|ro| ro.attached).count();
             let needed = quorum.replicas().unwrap_or_default();
             // The RW may be committing writes in a weaker mode (F6).
-            let mut rws = nodes.iter().filter(|node| node.role == NodeRole::Rw);
-            let keeps_commits = rws.all(|rw| ros.clone().any(|ro| !ro.lacks_commits_of(rw)));
             keeps_commits && attached < needed && attached + able.filter(is_shut_out).count() >= needed
         }
         _ => true,

@@ -3,11 +3,13 @@
 //! Such an RW rejects writes before it appends them, so the ROs see no fault. It can still ship its log, and so
 //! runs a switchover, which loses no write in any commit mode.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headwater_protocol::Epoch;
 use headwater_protocol::replication::Member;
 use thiserror::Error;
+use uuid::Uuid;
 
 use super::Position;
 use crate::promotion::{Mode, Request};
@@ -54,6 +56,8 @@ pub struct Handover {
     /// The attempts since it was last an RW with space. An RW needs more space than an RO, so nodes whose disks are
     /// all nearly full pass the role back and forth.
     attempts: u32,
+    /// The nodes whose disks were full when they last responded.
+    full_nodes: BTreeSet<Uuid>,
 }
 
 impl Handover {
@@ -62,7 +66,7 @@ impl Handover {
     pub fn is_due(&mut self, own: &NodeView, ttl: Duration, now: Duration) -> bool {
         self.full_since = own.log_cannot_grow.then(|| self.full_since.unwrap_or(now));
         if own.role == NodeRole::Rw && !own.log_cannot_grow {
-            self.attempts = 0;
+            *self = Handover::default();
         }
         self.full_since.is_some_and(|since| now >= since + ttl * (1 << self.attempts.min(DOUBLINGS_MAX)))
     }
@@ -77,12 +81,16 @@ impl Handover {
         }
         let quorum = Quorum::of(nodes.iter());
         let replicas = quorum.replicas().ok_or(NoHandover::TooFewRos)?;
+        self.full_nodes.retain(|id| nodes.iter().all(|node| node.id != *id));
+        self.full_nodes.extend(nodes.iter().filter(|node| node.disk_full).map(|node| node.id));
         let able = nodes.iter().filter(|ro| ro.can_confirm(&quorum.members));
         let attached = able.clone().filter(|ro| ro.epoch == rw.epoch && ro.is_leased());
         // An RO that is cut off from this node may still follow the next RW. Its key in etcd shows that it is running.
         let shut_out = able.filter(|ro| !ro.attached && ro.is_attach_failing()).count();
         let is_running = |member: &&Member| member.counts && published.iter().any(|at| at.id == member.node);
-        let silent = quorum.missing(nodes.iter()).into_iter().filter(is_running).count();
+        let missing = quorum.missing(nodes.iter()).into_iter();
+        let silent =
+            missing.filter(is_running).filter(|member| !self.full_nodes.contains(&member.node)).count();
         if attached.clone().count() + shut_out + silent <= replicas {
             return Err(NoHandover::TooFewRos);
         }

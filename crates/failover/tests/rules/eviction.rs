@@ -157,12 +157,15 @@ fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
 }
 
 #[test]
-fn f14_restarted_ros_evict_an_rw_that_their_promises_have_superseded() {
-    let mut nodes = cluster(3, 2);
+fn f14_restarted_ros_evict_a_superseded_rw_if_they_have_its_commits() {
+    let mut nodes = cluster(3, 1);
     for ro in &mut nodes[1..] {
         (ro.attached, ro.promised, log(ro).catching_up) = (false, NEXT_TERM, true);
     }
     assert!(may_evict(Fault::Superseded, FIRST, TTL, &nodes));
+    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &nodes[1..]), "the RW's commits are unknown");
+    set_log(&mut nodes[0], 150, 150);
+    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &nodes), "only the RW has an acknowledged write");
 }
 
 /// Its promises keep the RW from counting as ended, so only the TTL can end the outage.

@@ -94,6 +94,17 @@ fn f16_an_ro_that_is_cut_off_from_the_rw_can_follow_the_next_one() {
 }
 
 #[test]
+fn f16_a_silent_ro_does_not_count_if_it_was_last_seen_full() {
+    let (mut nodes, mut handover) = (with_full_rw(3, 1), Handover::default());
+    let with_etcd = published(&nodes);
+    for is_full in [true, false] {
+        (nodes[2].attached, nodes[2].disk_full) = (false, is_full);
+        assert_eq!(handover.plan(&nodes, &with_etcd), Err(NoHandover::TooFewRos));
+        assert_eq!(handover.plan(&nodes[..2], &with_etcd).is_err(), is_full);
+    }
+}
+
+#[test]
 fn f16_an_rw_that_cannot_connect_to_its_ros_resigns_unless_that_could_lose_writes() {
     for (k, followers, expected) in [
         (0, 2, Err(NoHandover::NoTarget)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_client::{ControlPlane, run_promotion};
-use headwater_failover::election::{Departure, Handover};
+use headwater_failover::election::{Departure, Handover, NoHandover};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -22,12 +22,15 @@ impl Coordination {
                 reason = LastReason::default();
                 continue;
             }
-            let Ok(members) = self.coordinator.members().await else { continue };
-            match handover.plan(&self.peers.survey().await, &positions(&members)) {
+            let plan = match self.coordinator.members().await {
+                Ok(members) => handover.plan(&self.peers.survey().await, &positions(&members)),
+                Err(_) => Err(NoHandover::NoEtcd),
+            };
+            match plan {
                 Ok(Departure::Switchover(request)) => {
                     warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
                     if let Err(error) = run_promotion(&self.peers, &request).await {
-                        warn!(why = %error, "cannot hand the RW role over");
+                        warn!(%error, "handover failed");
                     }
                 }
                 Ok(Departure::Resign) => {

@@ -163,7 +163,7 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
     one_takes_over(&Vec::from_iter(cluster.nodes())).await;
 }
 
-/// Fills the RW's disk, after setting its links `to_etcd` and its own connections `to_ros`. Waits for the RW to log `why`.
+/// Fills the RW's disk, with these faults on its connections. The RW must log `why`, and an RO must take over.
 async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     let etcd = Etcd::start().await;
     let (dir, etcd_proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
@@ -175,7 +175,6 @@ async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     let mut rw = Node::rw(dir.path(), "rw");
     rw.set("data-dir", disk.path().join("rw").display());
     let (cluster, proxies) = around(rw, dir, &etcd, etcd_proxy.address()).await;
-    etcd_proxy.set(to_etcd);
     if let Some(block) = to_ros {
         proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), block));
     }
@@ -188,6 +187,7 @@ async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     {
         head = Some(seqno);
     }
+    etcd_proxy.set(to_etcd);
     cluster.rw.logged(why).await;
     an_ro_takes_over(&cluster).await;
     fs::remove_file(ballast).unwrap();
@@ -197,7 +197,7 @@ async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f16_an_rw_with_a_full_disk_hands_over() {
-    replace_full_rw(Mode::Open, None, "handing the RW role over").await;
+    replace_full_rw(Mode::Open, None, "disk full").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
