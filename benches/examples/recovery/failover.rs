@@ -37,18 +37,21 @@ enum Fault {
     RwDiskFull,
     /// Its shared memory socket is deleted, and the ROs restart.
     RwNotAttachable,
+    /// With `flushed 2`, one RO's connections to the RW stall.
+    NeededRoCutOff,
     RoKilled,
     RoFrozen,
     EtcdFrozen,
 }
 
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 10] = [
     Fault::RwKilled,
     Fault::RwFrozen,
     Fault::RwIsolated,
     Fault::RwDiskHung,
     Fault::RwDiskFull,
     Fault::RwNotAttachable,
+    Fault::NeededRoCutOff,
     Fault::RoKilled,
     Fault::RoFrozen,
     Fault::EtcdFrozen,
@@ -105,13 +108,13 @@ pub(crate) async fn survives_cpu_load(duration: Duration) -> bool {
 }
 
 impl Cluster {
-    /// A cluster with `flushed 1` and otherwise default settings, and the means to inject `fault`.
+    /// A cluster with etcd, a commit mode and otherwise default settings, and the means to inject `fault`.
     async fn start(fault: Fault, round: usize) -> Result<Cluster, String> {
         let (dir, etcd) = (tempfile::tempdir().expect("a temporary directory"), Etcd::start().await);
         let mut rw = Node::rw(dir.path(), "rw").as_shipped();
         let (mut proxy, mut host, mut disk) = (None, None, None);
         match fault {
-            Fault::RwIsolated => {
+            Fault::RwIsolated | Fault::NeededRoCutOff => {
                 let started = proxy.insert(Proxy::start(rw.address()).await);
                 rw.set("advertise", started.address());
             }
@@ -126,8 +129,9 @@ impl Cluster {
             proxy.as_ref().map_or((rw.address(), "shm"), |proxy| (proxy.address(), "tcp"));
         let ros = ["ro-1", "ro-2"].map(|name| Node::ro(dir.path(), name, seed, transport).as_shipped());
         let mut nodes = Vec::from_iter([rw].into_iter().chain(ros));
+        let commit = if fault == Fault::NeededRoCutOff { "flushed 2" } else { "flushed 1" };
         for node in &mut nodes {
-            node.set("etcd", etcd.endpoint()).set("commit", "flushed 1").start().await;
+            node.set("etcd", etcd.endpoint()).set("commit", commit).start().await;
         }
         for node in &nodes {
             node.until("all members count", |node| {
@@ -162,6 +166,9 @@ impl Cluster {
                     ro.kill();
                     ro.spawn();
                 }
+            }
+            Fault::NeededRoCutOff => {
+                self.proxy.iter().for_each(|proxy| proxy.set(Mode::HeldOf(self.nodes[1].pid())))
             }
             Fault::RoKilled => self.nodes[1].kill(),
             Fault::RoFrozen => self.nodes[1].pause(),

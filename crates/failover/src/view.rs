@@ -9,6 +9,8 @@ use uuid::Uuid;
 
 /// A disk is slow once a single write or flush has taken this long.
 const SLOW_DISK: Duration = Duration::from_secs(1);
+/// A link is silent once the RO has reported nothing for this long.
+const SILENT_LINK: Duration = Duration::from_secs(1);
 
 /// A node's part in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -77,6 +79,8 @@ pub struct NodeView {
     pub staleness: Option<Duration>,
     /// On the RW: the attached ROs that count toward the commit quorum.
     pub followers: usize,
+    /// How many of those it has not heard from for a second. Their links time out only after six leases.
+    pub silent_followers: usize,
     /// Its log; `None` from version 0.1.0.
     pub log: Option<FailoverStatus>,
 }
@@ -90,6 +94,7 @@ impl NodeView {
             (Role::Ro, _) => NodeRole::Ro,
         };
         let counts = |address: &str| report.members.nodes.iter().any(|m| m.counts && m.address == address);
+        let followers = report.replicas.iter().filter(|ro| counts(&ro.address));
         let upstream = report.upstream.as_ref();
         let health = report.health.as_ref();
         NodeView {
@@ -117,7 +122,10 @@ impl NodeView {
             attached: upstream.is_some_and(|rw| rw.connected),
             lease_expired: upstream.is_some_and(|rw| rw.lease_ms == 0),
             staleness: health.and_then(|health| health.staleness_ms).map(Duration::from_millis),
-            followers: report.replicas.iter().filter(|ro| counts(&ro.address)).count(),
+            followers: followers.clone().count(),
+            silent_followers: followers
+                .filter(|ro| Duration::from_millis(ro.silent_ms) >= SILENT_LINK)
+                .count(),
             log: report.failover.clone(),
         }
     }
@@ -148,7 +156,7 @@ impl NodeView {
         self.attached && !self.lease_expired
     }
 
-    /// Whether it is an RO whose last handshake has failed.
+    /// Whether it is an RO that has lost its link or failed a handshake, and is retrying.
     pub(crate) fn is_attach_failing(&self) -> bool {
         self.log.as_ref().is_some_and(|log| log.attach_failing)
     }

@@ -15,6 +15,7 @@ mod keep_alive;
 mod link;
 mod machine;
 
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -129,18 +130,21 @@ impl Driver {
         let _ = state.follower.set(std::thread::current());
         let has_log = state.identity.lock().is_some();
         let mut machine = Machine::new(self.task.peer.rw.clone(), has_log);
-        let mut step = Step::Attach;
+        let (mut step, mut has_lost_link) = (Step::Attach, false);
         loop {
             // The one place that lets promises proceed. Only `Stream` continues what the previous step began to follow.
             // A step that fails leaves them waiting, because the log may be about to be quarantined.
             if !matches!(step, Step::Stream(_)) {
                 state.control.detach(self.held.stand());
             }
-            if !matches!(step, Step::Attach) {
-                let has_failed =
-                    matches!(&step, Step::Retry(error, _) if !matches!(error, AttachError::Region(_)));
-                state.attach_failing.store(has_failed, Ordering::Relaxed);
-            }
+            has_lost_link |= matches!(step, Step::Flush(_));
+            let is_failing = match &step {
+                // In a partition, the first handshake would fail only when it times out.
+                Step::Attach => take(&mut has_lost_link) || state.attach_failing.load(Ordering::Relaxed),
+                Step::Retry(error, _) => !matches!(error, AttachError::Region(_)),
+                _ => false,
+            };
+            state.attach_failing.store(is_failing, Ordering::Relaxed);
             let event = match step {
                 // After the role has stopped, the files may lack records that a full disk did not take.
                 Step::Attach if self.is_ending() => return Ok((self.held, state.identity.lock().clone())),

@@ -51,7 +51,7 @@ pub enum Fault {
     /// The ROs have promised a later epoch to an attempt that never completed.
     #[error("the ROs have promised a later epoch")]
     Superseded,
-    /// It responds, but fewer ROs are attached than its commits wait for.
+    /// It responds, but it hears from fewer ROs than its commits wait for.
     #[error("too few ROs can attach to it")]
     TooFewFollowers,
 }
@@ -116,7 +116,7 @@ impl Watchdog {
             Probe::Responded(rw) if is_holder(rw) && own.promised > rw.epoch => Some(Fault::Superseded),
             _ if own.is_leased() => None,
             Probe::Responded(rw) if is_holder(rw) => {
-                (rw.followers < needed).then_some(Fault::TooFewFollowers)
+                (rw.followers < needed + rw.silent_followers).then_some(Fault::TooFewFollowers)
             }
             Probe::Responded(_) if self.has_served(own) => return Some(Fault::Ended),
             // It is running its election.

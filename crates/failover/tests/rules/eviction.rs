@@ -204,6 +204,16 @@ fn f14_an_rw_that_too_few_ros_can_attach_to_loses_the_key() {
 }
 
 #[test]
+fn f14_a_silent_follower_is_missed_before_its_link_times_out() {
+    let mut nodes = shut_out(3, 2, 3);
+    for (silent, expected) in [(0, None), (1, Some((Fault::TooFewFollowers, 3)))] {
+        nodes[0].silent_followers = silent;
+        assert_eq!(first_fault(watchdog(), |_| (nodes[1].clone(), Probe::Responded(&nodes[0]))), expected);
+    }
+    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes), "that RO has not tried to attach again");
+}
+
+#[test]
 fn f14_an_ro_that_comes_back_within_reach_gets_time_to_attach() {
     let (nodes, mut watchdog) = (shut_out(3, 2, 2), watchdog());
     let evicted = (0..60).find(|second| {

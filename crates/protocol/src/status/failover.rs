@@ -19,7 +19,8 @@ pub struct FailoverStatus {
     pub rollback_detected: bool,
     /// This RO has not reached an RW's commit LSN since it started, so it may lack records that it had received.
     pub catching_up: bool,
-    /// This RO's last handshake has failed. It is false while the RO resynchronizes, or waits for disk space or memory.
+    /// This RO has lost its link or failed a handshake, and is retrying. It is false while the RO resynchronizes, or waits
+    /// for disk space or memory.
     pub attach_failing: bool,
     /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
     pub recovered_ms_ago: Option<u64>,

@@ -245,7 +245,7 @@ impl Standby<'_> {
         }
     }
 
-    /// The key to evict `holder` from, unless it has changed hands.
+    /// The key to evict `holder` from, unless it has changed hands or the holder has recovered.
     async fn confirm(
         &mut self,
         own: &NodeView,
@@ -253,12 +253,14 @@ impl Standby<'_> {
         fault: Fault,
     ) -> Result<Option<Holding>, NotAcquired> {
         let holding = self.node.holding_of(holder).await?;
-        if fault != Fault::Ended {
+        if !matches!(fault, Fault::Ended | Fault::DiskHung) {
             return Ok(holding);
         }
         // An ended RW is not waited for. Only a probe after the read shows that this very holder has ended.
+        // A hung flush may have completed during the survey.
         let Some(monitor) = &mut self.monitor else { return Ok(None) };
-        let has_ended = monitor.check(&self.node.peers, own).await == Some(Fault::Ended);
-        Ok(holding.filter(|_| has_ended).map(Holding::ended))
+        let persists = monitor.check(&self.node.peers, own).await == Some(fault);
+        let holding = holding.filter(|_| persists);
+        Ok(if fault == Fault::Ended { holding.map(Holding::ended) } else { holding })
     }
 }
