@@ -2,14 +2,13 @@
 
 mod campaign;
 mod etcd;
+mod log;
 mod scenario;
 
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::Mutex;
 
 use clap::Parser;
 use headwater_node::terminated;
@@ -78,15 +77,7 @@ pub(crate) fn main() -> ExitCode {
     kernel::end_after(SEED_MAX);
     let dir = tempfile::tempdir().expect("cannot create a temporary directory");
     if let Some(path) = &args.log {
-        let file = File::create(path).expect("cannot create the --log file");
-        let log = Log(Mutex::new(file));
-        let filter = tracing_subscriber::EnvFilter::new(&args.level);
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_ansi(false)
-            .without_time()
-            .with_writer(log)
-            .init();
+        log::write_to(File::create(path).expect("cannot create the --log file"), &args.level);
     }
     let trace = args.trace.map(|path| File::create(path).expect("cannot create the --trace file"));
     kernel::begin(seed, trace);
@@ -129,36 +120,4 @@ fn is_the_same_each_time() -> bool {
     command.env("TOKIO_WORKER_THREADS", "2");
     eprintln!("cannot re-execute the simulator: {}", command.exec());
     false
-}
-
-/// Logs go to a real file, each line with the world's time, s, and the host that it is from.
-struct Log(Mutex<File>);
-
-impl<'a> tracing_subscriber::fmt::MakeWriter<'a> for Log {
-    type Writer = Line<'a>;
-    fn make_writer(&'a self) -> Line<'a> {
-        Line(self)
-    }
-}
-
-struct Line<'a>(&'a Log);
-
-impl Write for Line<'_> {
-    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        kernel::outside(|| {
-            let mut file = self.0.0.lock().expect("the lock is not poisoned");
-            file.write_all(
-                &[
-                    format!("{:11.6} host {} ", kernel::now() as f64 / 1e9, kernel::host_of_this_thread())
-                        .as_bytes(),
-                    line,
-                ]
-                .concat(),
-            )?;
-            Ok(line.len())
-        })
-    }
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
 }

@@ -6,6 +6,7 @@
 use std::process::Command;
 
 use headwater_harness::accidents::Accident;
+use tempfile::NamedTempFile;
 
 /// Runs `simulate`; gives whether all was right, and what it printed.
 fn simulate(args: &[&str]) -> (bool, String) {
@@ -40,15 +41,17 @@ fn clusters_keep_their_promises() {
     }
 }
 
-/// What a seed does once it does again, to the last call.
+/// A seed repeats every system call, also with the log that its failure asks for.
 #[test]
 fn a_seed_replays_exactly() {
     // The first seed uses etcd. Odd seeds use read leases, and multiples of 7 a memory quota.
-    for seed in ["1000", "1001"] {
-        let run = || simulate(&["--seed", seed, "--turns", "2", "--accidents", "1"]).1;
-        let first = run();
+    for seed in ["1000", "1029"] {
+        let (args, log) =
+            (["--seed", seed, "--turns", "2", "--accidents", "1"], NamedTempFile::new().unwrap());
+        let first = simulate(&args).1;
         assert!(first.contains("digest"), "{first}");
-        assert_eq!(first, run());
+        assert_eq!(first, simulate(&[&args[..], &["--log", log.path().to_str().unwrap()]].concat()).1);
+        assert!(std::fs::read_to_string(log).unwrap().contains("cluster recovered"));
     }
 }
 

@@ -20,6 +20,7 @@ const READING: u64 = 40;
 
 thread_local! {
     static HOST: Cell<usize> = const { Cell::new(0) };
+    static ARE_READINGS_FREE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The host that this thread is on.
@@ -50,9 +51,14 @@ pub(crate) fn set_off_by(host: usize, ns: i64) {
     OFF_BY[host].store(ns, Ordering::Relaxed);
 }
 
+/// Sets whether this thread reads the clocks without advancing them.
+pub(crate) fn set_readings_free(are_free: bool) {
+    ARE_READINGS_FREE.set(are_free);
+}
+
 /// What a clock of this thread's host shows, ns.
 pub(crate) fn read(clock: clockid_t) -> u64 {
-    advance(READING);
+    advance(if ARE_READINGS_FREE.get() { 0 } else { READING });
     now() + ahead(clock)
 }
 

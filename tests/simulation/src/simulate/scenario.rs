@@ -104,6 +104,8 @@ struct Cluster {
     may_end: [bool; NODES_MAX],
     /// The process of etcd, if the cluster uses it.
     etcd: Option<usize>,
+    /// An RW that has served without the leader key has it again by then. Its status does not show that.
+    key_restored_at: Instant,
     promotions: JoinSet<bool>,
     outcome: Outcome,
 }
@@ -183,6 +185,7 @@ impl Cluster {
             disks: [Faults::default(); NODES_MAX],
             may_end: [false; NODES_MAX],
             etcd: None,
+            key_restored_at: Instant::now(),
             promotions: JoinSet::new(),
             outcome,
         }

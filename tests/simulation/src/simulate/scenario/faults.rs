@@ -1,13 +1,14 @@
 //! The faults of one turn. They overlap, and last until the turn ends.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_harness::accidents::Testbed;
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
+use tokio::time::sleep_until;
 use tracing::info;
 
-use super::{CLIENTS, Cluster, ETCD, LEASE, NODES, host};
+use super::{CLIENTS, Cluster, ETCD, ETCD_TTL, LEASE, NODES, host};
 use crate::kernel::{self, Faults, Link};
 
 /// The most faults in one turn.
@@ -119,6 +120,10 @@ impl Cluster {
         let (limit, is_promoting) = (self.draw_limit(), !self.promotions.is_empty());
         let mut node = if self.chance.bool() { rw } else { self.chance.usize(..NODES) };
         let (count, mut faults) = (self.chance.usize(1..=FAULTS_MAX), Vec::new());
+        if count == 1 && Instant::now() < self.key_restored_at {
+            // Otherwise the fault would not be a single one.
+            sleep_until(self.key_restored_at.into()).await;
+        }
         loop {
             let fault = self.draw_fault(limit);
             self.inject(fault, node, limit).await;
@@ -143,7 +148,13 @@ impl Cluster {
             let longest = self.outcome.outage_ms.entry(faults[0].name().into()).or_default();
             *longest = (outage.as_millis() as u64).max(*longest);
         }
-        if self.heal().await? == rw || self.etcd.is_none() || faults.contains(&Fault::Promotion) {
+        let is_same_rw = self.heal().await? == rw;
+        if self.etcd.is_some()
+            && faults.iter().any(|fault| fault.is_about_etcd() || *fault == Fault::Isolation)
+        {
+            self.key_restored_at = Instant::now() + 2 * ETCD_TTL;
+        }
+        if is_same_rw || self.etcd.is_none() || faults.contains(&Fault::Promotion) {
             return Ok(());
         }
         self.outcome.failovers += 1;
