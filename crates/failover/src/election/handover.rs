@@ -71,6 +71,12 @@ impl Handover {
         self.full_since.is_some_and(|since| now >= since + ttl * (1 << self.attempts.min(DOUBLINGS_MAX)))
     }
 
+    /// Whether `own` resigns, because its switchover from `epoch` has stalled. Stepping down takes a flush, and the ROs
+    /// cannot notice a hung one while no write waits for it.
+    pub fn resigns_if_stalled(own: &NodeView, epoch: Epoch) -> bool {
+        own.role == NodeRole::Rw && own.epoch == epoch && Quorum::of([own].into_iter()).fences()
+    }
+
     /// What to do, given the responding `nodes`, of which this node is the first. Each attempt doubles the wait for the
     /// next.
     pub fn plan(&mut self, nodes: &[NodeView], published: &[Position]) -> Result<Departure, NoHandover> {

@@ -7,7 +7,7 @@ use headwater_failover::election::{Departure, Handover, NoHandover, Position};
 use headwater_failover::promotion::Mode;
 use headwater_protocol::Lsn;
 
-use crate::fixtures::{changed, cluster, log};
+use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, log};
 
 const TTL: Duration = Duration::from_secs(5);
 
@@ -102,6 +102,18 @@ fn f16_a_silent_ro_does_not_count_if_it_was_last_seen_full() {
         assert_eq!(handover.plan(&nodes, &with_etcd), Err(NoHandover::TooFewRos));
         assert_eq!(handover.plan(&nodes[..2], &with_etcd).is_err(), is_full);
     }
+}
+
+#[test]
+fn f16_a_stalled_switchover_ends_the_role_only_if_an_election_is_safe() {
+    let nodes = with_full_rw(3, 1);
+    assert!(Handover::resigns_if_stalled(&nodes[0], FIRST));
+    assert!(!Handover::resigns_if_stalled(&nodes[1], FIRST), "it has stepped down");
+    assert!(
+        !Handover::resigns_if_stalled(&changed(&nodes[0], |rw| rw.epoch = NEXT_TERM), FIRST),
+        "rolled back"
+    );
+    assert!(!Handover::resigns_if_stalled(&with_full_rw(3, 0)[0], FIRST), "`local`");
 }
 
 #[test]

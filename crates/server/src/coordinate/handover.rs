@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::election::{Departure, Handover, NoHandover};
+use headwater_protocol::Epoch;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -29,8 +30,15 @@ impl Coordination {
             match plan {
                 Ok(Departure::Switchover(request)) => {
                     warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
-                    if let Err(error) = run_promotion(&self.peers, &request).await {
-                        warn!(%error, "handover failed");
+                    tokio::select! {
+                        biased;
+                        result = run_promotion(&self.peers, &request) => if let Err(error) = result {
+                            warn!(%error, "handover failed");
+                        },
+                        () = self.until_stalled(own.epoch) => {
+                            warn!("the handover has stalled; releasing the leader key");
+                            self.resign().await;
+                        }
                     }
                 }
                 Ok(Departure::Resign) => {
@@ -40,6 +48,15 @@ impl Coordination {
                 Err(why) if reason.changes_to(&why) => warn!(%why, "cannot hand the RW role over"),
                 _ => {}
             }
+        }
+    }
+
+    /// Completes if this node must stop waiting for its switchover from `epoch`.
+    async fn until_stalled(&self, epoch: Epoch) {
+        // The switchover's survey may take a TTL.
+        sleep(2 * self.coordinator.ttl()).await;
+        if !self.peers.own().await.is_some_and(|own| Handover::resigns_if_stalled(&own, epoch)) {
+            std::future::pending().await
         }
     }
 }

@@ -163,8 +163,16 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
     one_takes_over(&Vec::from_iter(cluster.nodes())).await;
 }
 
-/// Fills the RW's disk, with these faults on its connections. The RW must log `why`, and an RO must take over.
-async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
+/// What else is wrong with an RW whose disk is full.
+enum Also {
+    Nothing,
+    CutFromEtcd,
+    CannotConnectToRos,
+    DiskHangs,
+}
+
+/// The RW must log `why`, and an RO must take over.
+async fn replace_full_rw(also: Also, why: &str) {
     let etcd = Etcd::start().await;
     let (dir, etcd_proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
     let mounts = tempfile::tempdir().unwrap();
@@ -174,10 +182,8 @@ async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     };
     let mut rw = Node::rw(dir.path(), "rw");
     rw.set("data-dir", disk.path().join("rw").display());
+    let host = FaultyHost::of(&mut rw, dir.path());
     let (cluster, proxies) = around(rw, dir, &etcd, etcd_proxy.address()).await;
-    if let Some(block) = to_ros {
-        proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), block));
-    }
     let ballast = disk.path().join("ballast");
     io::copy(&mut io::repeat(0), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
     // A client would follow the handover, and keep writing.
@@ -187,27 +193,40 @@ async fn replace_full_rw(to_etcd: Mode, to_ros: Option<Block>, why: &str) {
     {
         head = Some(seqno);
     }
-    etcd_proxy.set(to_etcd);
+    match also {
+        Also::Nothing => {}
+        Also::CutFromEtcd => etcd_proxy.set(Mode::Cut),
+        Also::CannotConnectToRos => {
+            proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), Block::Cut))
+        }
+        Also::DiskHangs => host.set_disk_hangs(true),
+    }
     cluster.rw.logged(why).await;
     an_ro_takes_over(&cluster).await;
     fs::remove_file(ballast).unwrap();
+    host.set_disk_hangs(false);
     proxies.iter().chain([&etcd_proxy]).for_each(|proxy| proxy.set(Mode::Open));
     settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f16_an_rw_with_a_full_disk_hands_over() {
-    replace_full_rw(Mode::Open, None, "disk full").await;
+    replace_full_rw(Also::Nothing, "disk full").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f16_a_full_rw_that_cannot_connect_to_its_ros_resigns() {
-    replace_full_rw(Mode::Open, Some(Block::Cut), "releasing the leader key").await;
+    replace_full_rw(Also::CannotConnectToRos, "releasing the leader key").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f16_a_full_rw_whose_disk_hangs_is_replaced() {
+    replace_full_rw(Also::DiskHangs, "disk full").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f14_a_full_rw_without_the_key_steps_down() {
-    replace_full_rw(Mode::Cut, None, "the disk is full or hangs").await;
+    replace_full_rw(Also::CutFromEtcd, "the disk is full or hangs").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
