@@ -79,7 +79,8 @@ pub struct NodeView {
     pub staleness: Option<Duration>,
     /// On the RW: the attached ROs that count toward the commit quorum.
     pub followers: usize,
-    /// How many of those it has not heard from for a second. Their links time out only after six leases.
+    /// How many of those have reported nothing for a second. Their links time out only after six leases. With a long
+    /// lease this includes idle ROs, so it only starts a suspicion.
     pub silent_followers: usize,
     /// Its log; `None` from version 0.1.0.
     pub log: Option<FailoverStatus>,

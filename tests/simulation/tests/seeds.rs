@@ -41,7 +41,7 @@ fn clusters_keep_their_promises() {
     }
 }
 
-/// A seed repeats every system call, also with the log that its failure asks for.
+/// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {
     // The first seed uses etcd. Odd seeds use read leases, and multiples of 7 a memory quota.

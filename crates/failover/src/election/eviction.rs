@@ -51,7 +51,7 @@ pub enum Fault {
     /// The ROs have promised a later epoch to an attempt that never completed.
     #[error("the ROs have promised a later epoch")]
     Superseded,
-    /// It responds, but it hears from fewer ROs than its commits wait for.
+    /// It responds, but fewer ROs are attached and reporting than its commits wait for.
     #[error("too few ROs can attach to it")]
     TooFewFollowers,
 }

@@ -1,7 +1,7 @@
 //! Gives up the role when this node is an RW whose disk stays full (F16).
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::election::{Departure, Handover, NoHandover};
@@ -9,7 +9,10 @@ use headwater_protocol::Epoch;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Coordination, LastReason, positions};
+use super::{Coordination, LastReason, RETRY, positions};
+
+/// How long this node may take to step down. It is shorter than the time for which a switchover retries.
+const STEP_DOWN_MAX: Duration = Duration::from_secs(10);
 
 impl Coordination {
     /// Runs in both roles, because the switchover continues after this node has stepped down.
@@ -53,10 +56,9 @@ impl Coordination {
 
     /// Completes if this node must stop waiting for its switchover from `epoch`.
     async fn until_stalled(&self, epoch: Epoch) {
-        // The switchover's survey may take a TTL.
-        sleep(2 * self.coordinator.ttl()).await;
-        if !self.peers.own().await.is_some_and(|own| Handover::resigns_if_stalled(&own, epoch)) {
-            std::future::pending().await
+        sleep(STEP_DOWN_MAX).await;
+        while !self.peers.own().await.is_some_and(|own| Handover::resigns_if_stalled(&own, epoch)) {
+            sleep(RETRY).await;
         }
     }
 }

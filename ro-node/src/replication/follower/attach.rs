@@ -50,7 +50,11 @@ impl Driver {
         let offer = self.held.prefix(state.control.offer(self.held.stand().received.lsn));
         match self.handshake(&peer, offer) {
             None => Ok(Event::Interrupted),
-            Some(Ok((attached, formats))) => self.judge(peer, attached, formats),
+            Some(Ok((attached, formats))) => {
+                // What remains depends on this node's disk, and would take as long with another RW.
+                state.attach_failing.store(false, Ordering::Relaxed);
+                self.judge(peer, attached, formats)
+            }
             Some(Err(error)) => Ok(Event::Rejected(Box::new(peer), error)),
         }
     }
