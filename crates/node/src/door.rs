@@ -17,6 +17,7 @@ use tracing::{debug, info, warn};
 use crate::config::{Common, ConfigError};
 use crate::host::address::{name_or_ip, parse};
 use crate::host::security::check_exposure;
+use crate::pace::Sliced;
 use crate::server::{ACCEPT_PAUSE, Server, ServerError};
 use crate::{Place, Places, Stop};
 
@@ -159,7 +160,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                 if let Err(error) = enable_keepalive(&stream) {
                     debug!(%peer, %error, "cannot enable TCP keepalive");
                 }
-                let session = sessions.spawn(serve(stream, peer, place));
+                let session = sessions.spawn(Sliced::new(serve(stream, peer, place)));
                 if most.is_some() {
                     oldest.push_back((peer, session));
                 }

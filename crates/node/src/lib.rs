@@ -39,6 +39,8 @@ mod stop;
 mod limits;
 pub mod memory;
 mod fault;
+mod pace;
+mod compat;
 
 pub use counters::{Counters, Timer};
 pub use current::Current;
@@ -51,6 +53,7 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{Place, Places, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
+pub use pace::{next_slice, offload, pace, slice_is_over};
 pub use prefix_watch::watch_prefix;
 pub use read::Query;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};

@@ -21,9 +21,16 @@
 //!
 //! A cgroup's limit is its `memory.max`, `memory.high` or `memory.limit_in_bytes`.
 //!
-//! The buffers hold large requests, which need up to four times their size, and the writes of open SQL
-//! transactions. A connection that stalls for a minute within a large request is closed. The last quarter of
-//! the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
+//! The last quarter of the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
+//!
+//! # Memory for clients
+//!
+//! ```text
+//! budget = buffers + (3/4 of the capacity - usage) / 2, at most 3 * buffers
+//! ```
+//!
+//! Everything that grows with clients is charged to it, through one [`Account`] per connection. Accounts above
+//! 256 KiB leave an eighth of the budget to smaller ones.
 //!
 //! # Bounds beyond the quota
 //!
@@ -36,8 +43,8 @@
 
 mod admission;
 mod allocator;
-mod buffers;
 mod cgroup;
+mod clients;
 mod growth;
 mod limits;
 mod loading;
@@ -55,7 +62,7 @@ use parking_lot::Mutex;
 
 pub use admission::{Demand, Frees};
 pub use allocator::configure_allocator;
-pub use buffers::BufferCharge;
+pub use clients::{Account, BufferCharge};
 pub use limits::Limits;
 pub use loading::Loading;
 pub use plan::{Needs, Plan, Quota};
@@ -72,8 +79,9 @@ pub struct Memory(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     plan: Plan,
-    /// The sum of all [`BufferCharge`]s; at most `plan.buffers`.
+    /// What all [`Account`]s are billed.
     buffered: AtomicU64,
+    evictable: clients::Evictable,
     reclaimer: Reclaimer,
     /// When a write was last rejected, and the stored bytes at that time.
     rejected: Mutex<Option<(Instant, u64)>>,

@@ -156,7 +156,7 @@ async fn serve<S: Service>(
     stop: Stop,
 ) -> io::Result<()> {
     let mut session = Session {
-        charge: limits.memory.buffer_charge(),
+        charge: limits.memory.reserved_account().charge(),
         principal,
         service,
         limits,

@@ -74,7 +74,7 @@ pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     let stop = session.node.shared.stop.clone();
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
     let mut connection = Connection {
-        writes: wire.memory.buffer_charge(),
+        writes: wire.account.charge(),
         wire,
         session,
         portals,

@@ -90,7 +90,7 @@ async fn converse(stream: TcpStream, peer: SocketAddr, endpoint: &Endpoint) -> i
             parts.read_buf,
             GREETING_BYTES_MAX,
             endpoint.startup.shared.stop.clone(),
-            endpoint.memory.clone(),
+            endpoint.memory.reserved_account(),
         );
         let welcomed = welcome(&mut wire, is_of_this_host, &endpoint.startup).await?;
         Ok::<_, io::Error>(Some((wire, welcomed)))

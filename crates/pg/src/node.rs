@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
+use headwater_node::memory::Account;
 use headwater_node::{Call, Current, Stop};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
@@ -61,6 +62,8 @@ impl UpdateQueues {
 /// The node, as one session uses it.
 pub(crate) struct Node {
     pub(crate) shared: Arc<Shared>,
+    /// The connection's memory.
+    pub(crate) account: Account,
     pub(crate) principal: Principal,
     pub(crate) cancel: Cancel,
     pub(crate) catalog: CatalogCache,
@@ -74,9 +77,16 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(shared: Arc<Shared>, principal: Principal, cancel: Cancel, database: String) -> Node {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        account: Account,
+        principal: Principal,
+        cancel: Cancel,
+        database: String,
+    ) -> Node {
         Node {
             shared,
+            account,
             principal,
             cancel,
             catalog: CatalogCache::new(database),
@@ -233,6 +243,7 @@ pub(crate) fn stopping() -> SqlError {
 
 #[cfg(test)]
 mod tests {
+    use headwater_node::memory::Memory;
     use headwater_protocol::{Seqno, ShardName};
 
     use super::*;
@@ -249,7 +260,13 @@ mod tests {
             updates: UpdateQueues::default(),
             catalog_changes: AtomicU64::new(0),
         };
-        let mut node = Node::new(Arc::new(shared), Principal::anybody(), Cancel::default(), String::new());
+        let mut node = Node::new(
+            Arc::new(shared),
+            Memory::default().reserved_account(),
+            Principal::anybody(),
+            Cancel::default(),
+            String::new(),
+        );
         node.cancel.request();
         let write = Request::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO, commit: None };
         // The node has no role.

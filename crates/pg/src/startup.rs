@@ -81,7 +81,13 @@ pub(crate) async fn welcome(
     let (id, secret, cancellable) = context.sessions.cancellable();
     let database =
         startup.parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&user).clone();
-    let node = Node::new(context.shared.clone(), principal, cancellable.cancel.clone(), database);
+    let node = Node::new(
+        context.shared.clone(),
+        wire.account.clone(),
+        principal,
+        cancellable.cancel.clone(),
+        database,
+    );
     let mut session = Session::new(node, settings, user, Store::new(context.message_bytes_max));
     let is_read_only = match session.is_read_only().await {
         Ok(is_read_only) => is_read_only,

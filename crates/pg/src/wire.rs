@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use headwater_node::Stop;
-use headwater_node::memory::{BufferCharge, Memory};
+use headwater_node::memory::{Account, BufferCharge};
 use pgwire::messages::{DecodeContext, PgWireBackendMessage, PgWireFrontendMessage, ProtocolVersion};
 use pgwire::tokio::server::MaybeTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,7 +46,7 @@ pub(crate) struct Wire {
     pass_over: usize,
     /// Covers a large message from its arrival until it has been processed.
     charge: BufferCharge,
-    pub(crate) memory: Memory,
+    pub(crate) account: Account,
     /// The node's.
     stop: Stop,
 }
@@ -67,7 +67,7 @@ impl Wire {
         input: BytesMut,
         message_bytes_max: usize,
         stop: Stop,
-        memory: Memory,
+        account: Account,
     ) -> Wire {
         // The first message has no type; encryption is agreed on before this.
         let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
@@ -81,8 +81,8 @@ impl Wire {
             context,
             message_bytes_max,
             pass_over: 0,
-            charge: memory.buffer_charge(),
-            memory,
+            charge: account.charge(),
+            account,
             stop,
         }
     }
@@ -241,6 +241,7 @@ impl Wire {
 
 #[cfg(test)]
 mod tests {
+    use headwater_node::memory::Memory;
     use std::sync::Arc;
 
     use bytes::BufMut;
@@ -296,7 +297,7 @@ mod tests {
             BytesMut::new(),
             2 * STATEMENT_BYTES,
             Stop::default(),
-            Memory::default(),
+            Memory::default().reserved_account(),
         );
         wire.has_started();
         let sends = async {
@@ -319,7 +320,7 @@ mod tests {
         let (socket, _client) = encrypted().await;
         let stop = Stop::default();
         stop.stop();
-        let mut wire = Wire::new(socket, BytesMut::new(), 0, stop, Memory::default());
+        let mut wire = Wire::new(socket, BytesMut::new(), 0, stop, Memory::default().reserved_account());
         let left = loop {
             wire.out.put_bytes(0, READ_BYTES);
             if let Err(error) = wire.flush().await {

@@ -65,8 +65,10 @@ pub struct Plan {
     /// The usage beyond which a start fails. It is all that the limits can hold, whatever the quota, so that data
     /// written under a higher quota or under none still opens and can be truncated.
     pub startup_max: u64,
-    /// The memory for large requests that are being received.
+    /// The memory that clients have whatever the usage.
     pub buffers: u64,
+    /// The usage below which clients may also borrow from the memory for data.
+    pub lendable: u64,
     /// How far the heap may exceed the usage before the excess counts toward the quota.
     pub tolerance: u64,
     /// The limits that the bounds derive from.
@@ -144,6 +146,7 @@ impl Plan {
             plan.buffers = (room / 16).max(4 * (needs.entry + MIB)).min(room / 5 * 2);
             let capacity = room - plan.buffers;
             plan.quota = capacity / 4 * 3;
+            plan.lendable = plan.quota;
             plan.recovery_max = capacity + plan.buffers / 4;
             plan.startup_max =
                 needs.bounds(limits).map(|bound| bound.ceiling(needs.ring)).min().unwrap_or(room);
@@ -190,6 +193,7 @@ impl Default for Plan {
             recovery_max: u64::MAX,
             startup_max: u64::MAX,
             buffers: u64::MAX,
+            lendable: 0,
             tolerance: u64::MAX,
             limits: Limits::default(),
             source: None,

@@ -74,6 +74,10 @@ struct Trims {
 }
 
 impl Reclaimer {
+    pub(super) fn stored(&self) -> u64 {
+        self.stored.load(Relaxed)
+    }
+
     #[inline]
     pub(super) fn excess(&self) -> u64 {
         self.excess.load(Relaxed)
@@ -93,6 +97,7 @@ impl Memory {
         if stored.abs_diff(reclaimer.stored.load(Relaxed)) >= STEP {
             reclaimer.stored.store(stored, Relaxed);
             reclaimer.peak.fetch_max(stored, Relaxed);
+            self.evict_overdraft();
             self.request_reclaim();
         }
     }
@@ -157,13 +162,13 @@ impl Memory {
         self.0.reclaimer.is_cramped() && self.headroom() < self.plan().buffers / 2
     }
 
-    /// The address space left under the rlimits, counting that of the requests being received as free.
+    /// The address space left under the rlimits, counting what is charged to clients as free.
     #[cold]
     fn headroom(&self) -> u64 {
         self.plan().limits.headroom().unwrap_or(u64::MAX).saturating_add(self.0.buffered.load(Relaxed))
     }
 
-    /// The resident heap beyond the data and the requests being received.
+    /// The resident heap beyond the data and what is charged to clients.
     fn waste(&self) -> Option<u64> {
         let private = Resident::read()?.private;
         Some(private.saturating_sub(self.0.reclaimer.stored.load(Relaxed) + self.0.buffered.load(Relaxed)))

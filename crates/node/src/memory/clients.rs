@@ -1,0 +1,249 @@
+//! Charges the memory that grows with clients to one budget, over all endpoints.
+//!
+//! Each connection has an [`Account`], and each of its buffers a [`BufferCharge`] on that account. When the budget
+//! runs short, the largest user loses: a growing account is refused, and larger accounts are evicted for it.
+//! [`Ledger`] decides.
+
+mod ledger;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use headwater_protocol::Error;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::Memory;
+use ledger::{CONNECTION_BYTES, Ledger, Use};
+
+/// After this much is released at once, the allocator may hold memory that is worth returning.
+const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
+/// How long an account may hold more than [`CONNECTION_BYTES`] before it can be evicted.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The accounts that wait for their clients and can be evicted, by size and address.
+pub(super) type Evictable = Mutex<BTreeMap<(u64, usize), Arc<Notify>>>;
+
+/// The memory of one connection. Clones refer to the same account.
+#[derive(Clone)]
+pub struct Account(Arc<Shared>);
+
+/// Invariant: the node's sum includes [`Balance::billed`] until this is dropped.
+struct Shared {
+    memory: Memory,
+    balance: Mutex<Balance>,
+    eviction: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Balance {
+    /// The sum of the account's charges.
+    bytes: u64,
+    /// Since when it has been billed more than [`CONNECTION_BYTES`].
+    large_since: Option<Instant>,
+}
+
+impl Balance {
+    fn billed(&self) -> u64 {
+        ledger::billed(self.bytes)
+    }
+}
+
+/// One buffer's share of an [`Account`], released when dropped.
+pub struct BufferCharge {
+    account: Account,
+    bytes: u64,
+}
+
+impl Memory {
+    /// Opens the account of a new connection, unless there is no memory for one.
+    pub fn account(&self) -> Result<Account, Error> {
+        self.take(CONNECTION_BYTES, CONNECTION_BYTES, Use::Connection)?;
+        Ok(self.opened())
+    }
+
+    /// Like [`Memory::account`], for connections whose number is small and bounded otherwise.
+    pub fn reserved_account(&self) -> Account {
+        self.0.buffered.fetch_add(CONNECTION_BYTES, Relaxed);
+        self.opened()
+    }
+
+    /// The memory that is charged to clients, and the most that can be at the current usage.
+    pub fn client_bytes(&self) -> (u64, u64) {
+        (self.0.buffered.load(Relaxed), self.ledger().budget())
+    }
+
+    fn opened(&self) -> Account {
+        Account(Arc::new(Shared {
+            memory: self.clone(),
+            balance: Mutex::default(),
+            eviction: Arc::default(),
+        }))
+    }
+
+    fn ledger(&self) -> Ledger {
+        Ledger::new(self.plan(), self.0.reclaimer.stored())
+    }
+
+    /// Takes `more` bytes for an account that then has `total`.
+    fn take(&self, more: u64, total: u64, purpose: Use) -> Result<(), Error> {
+        let limit = self.ledger().limit(purpose);
+        let add = |sum: u64| sum.checked_add(more).filter(|sum| *sum <= limit);
+        let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else { return Ok(()) };
+        if total > limit {
+            return Err(Error::memory_quota(format_args!(
+                "this connection needs {}, but the node has {} for requests; nothing was written. \
+                 Request less at a time, or give the node more memory",
+                ByteSize(total),
+                ByteSize(limit)
+            )));
+        }
+        self.evict(sum.saturating_add(more) - limit, total);
+        Err(Error::Overloaded(format!("other clients occupy the node's {} for requests", ByteSize(limit))))
+    }
+
+    /// Evicts accounts if the budget is overdrawn, as it is after stored data has taken memory back.
+    pub(super) fn evict_overdraft(&self) {
+        let (sum, budget) = self.client_bytes();
+        if sum > budget {
+            self.evict(sum - budget, 0);
+        }
+    }
+
+    /// Evicts the largest accounts above `larger_than`, if together they free `missing` bytes.
+    #[cold]
+    fn evict(&self, missing: u64, larger_than: u64) {
+        let mut evictable = self.0.evictable.lock();
+        let sizes = evictable.keys().rev().map(|(bytes, _)| *bytes);
+        for _ in 0..ledger::victims(sizes, missing, larger_than) {
+            evictable.pop_last().into_iter().for_each(|(_, eviction)| eviction.notify_waiters());
+        }
+    }
+}
+
+impl Account {
+    /// A charge of zero bytes.
+    pub fn charge(&self) -> BufferCharge {
+        BufferCharge { account: self.clone(), bytes: 0 }
+    }
+
+    /// How much more the account can be charged now. Use it to size a batch; it reserves nothing.
+    pub fn room(&self) -> u64 {
+        let Shared { memory, balance, .. } = &*self.0;
+        memory.ledger().room(memory.0.buffered.load(Relaxed), balance.lock().bytes)
+    }
+
+    /// Whether the account holds so little that it is never evicted.
+    pub fn is_minimal(&self) -> bool {
+        self.0.balance.lock().large_since.is_none()
+    }
+
+    /// Completes when the node needs this account's memory. Cancel-safe.
+    ///
+    /// Await it wherever the connection waits for its client. Then send the error if possible, and close.
+    pub async fn evicted(&self) -> Error {
+        let Shared { memory, balance, eviction } = &*self.0;
+        let Some(since) = balance.lock().large_since else { return std::future::pending().await };
+        tokio::time::sleep_until((since + GRACE).into()).await;
+        let bytes = balance.lock().billed();
+        let evicted = eviction.notified();
+        let key = (bytes, Arc::as_ptr(eviction).addr());
+        memory.0.evictable.lock().insert(key, eviction.clone());
+        let _listed = Listed(&memory.0.evictable, key);
+        memory.evict_overdraft();
+        evicted.await;
+        warn!(bytes, "memory for clients exhausted; closing the largest connection");
+        Error::Overloaded(format!(
+            "the node is short of memory for requests, and closed this connection because it held the most: {}",
+            ByteSize(bytes)
+        ))
+    }
+
+    /// Replaces a charge of `from` bytes with one of `to`. Unless `forced`, an increase can fail.
+    fn change(&self, from: u64, to: u64, forced: bool) -> Result<(), Error> {
+        let (memory, mut balance) = (&self.0.memory, self.0.balance.lock());
+        let bytes = (balance.bytes - from).saturating_add(to);
+        let (before, after) = (balance.billed(), ledger::billed(bytes));
+        if after > before && forced {
+            memory.0.buffered.fetch_add(after - before, Relaxed);
+            memory.evict_overdraft();
+        } else if after > before {
+            memory.take(after - before, after, Use::of(after))?;
+        } else if after < before {
+            memory.0.buffered.fetch_sub(before - after, Relaxed);
+            if before - after >= RECLAIMED_BYTES_MIN {
+                memory.request_reclaim();
+            }
+        }
+        balance.bytes = bytes;
+        balance.large_since =
+            (after > CONNECTION_BYTES).then(|| balance.large_since.unwrap_or_else(Instant::now));
+        Ok(())
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.memory.0.buffered.fetch_sub(self.balance.get_mut().billed(), Relaxed);
+    }
+}
+
+/// An entry of [`Evictable`], removed when dropped.
+struct Listed<'a>(&'a Evictable, (u64, usize));
+
+impl Drop for Listed<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
+}
+
+impl BufferCharge {
+    /// The current charge.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Raises the charge to at least `bytes`. On failure the charge is unchanged, and the caller rejects the request
+    /// with the error.
+    #[inline]
+    pub fn raise_to(&mut self, bytes: u64) -> Result<(), Error> {
+        if bytes > self.bytes {
+            self.account.change(self.bytes, bytes, false)?;
+            self.bytes = bytes;
+        }
+        Ok(())
+    }
+
+    /// Raises the charge by `bytes`, like [`BufferCharge::raise_to`].
+    pub fn add(&mut self, bytes: u64) -> Result<(), Error> {
+        self.raise_to(self.bytes.saturating_add(bytes))
+    }
+
+    /// Sets the charge, even beyond the budget. Use it to lower a charge, and for memory that cannot be refused, such
+    /// as the response to a committed write. An overdraft evicts the largest accounts.
+    #[inline]
+    pub fn set(&mut self, bytes: u64) {
+        if bytes != self.bytes && self.account.change(self.bytes, bytes, true).is_ok() {
+            self.bytes = bytes;
+        }
+    }
+
+    /// Lowers the charge to zero.
+    #[inline]
+    pub fn release(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Drop for BufferCharge {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! Decides who gets the memory for clients, without I/O.
+
+use crate::memory::Plan;
+
+/// What every connection is billed: its task, its first buffers and [`INCLUDED_BYTES`] of charges.
+pub(super) const CONNECTION_BYTES: u64 = 32 << 10;
+/// Charges that a connection can always make. They do not touch the node's sum, which all threads share.
+const INCLUDED_BYTES: u64 = 8 << 10;
+/// The largest account that may use the reserve.
+const SMALL_BYTES: u64 = 256 << 10;
+
+/// What an account with charges of `bytes` is billed.
+pub(super) fn billed(bytes: u64) -> u64 {
+    CONNECTION_BYTES.saturating_add(bytes.saturating_sub(INCLUDED_BYTES))
+}
+
+/// What memory is requested for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Use {
+    Small,
+    Connection,
+    Large,
+}
+
+impl Use {
+    /// The use of an account that is billed this much.
+    pub(super) fn of(billed: u64) -> Use {
+        if billed <= SMALL_BYTES { Use::Small } else { Use::Large }
+    }
+}
+
+/// The budget for clients at one level of stored data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ledger {
+    budget: u64,
+    /// The part of the budget that large accounts leave to small ones. New connections leave half of it.
+    reserve: u64,
+}
+
+impl Ledger {
+    /// Clients borrow half of the memory that data could use and does not. The other half covers the holes that they
+    /// leave in the heap, and the data that arrives until they are evicted.
+    pub(super) fn new(plan: &Plan, stored: u64) -> Ledger {
+        let loan = (plan.lendable.saturating_sub(stored) / 2).min(plan.buffers.saturating_mul(2));
+        let budget = plan.buffers.saturating_add(loan);
+        Ledger { budget, reserve: budget / 8 }
+    }
+
+    pub(super) fn budget(self) -> u64 {
+        self.budget
+    }
+
+    /// The sum of all accounts up to which memory is granted for `purpose`.
+    pub(super) fn limit(self, purpose: Use) -> u64 {
+        match purpose {
+            Use::Small => self.budget,
+            Use::Connection => self.budget - self.reserve / 2,
+            Use::Large => self.budget - self.reserve,
+        }
+    }
+
+    /// How much more an account with charges of `bytes` can be charged, while all accounts have `sum`.
+    pub(super) fn room(self, sum: u64, bytes: u64) -> u64 {
+        let left = |purpose| self.limit(purpose).saturating_sub(sum);
+        let as_small = left(Use::Small).min(SMALL_BYTES.saturating_sub(billed(bytes)));
+        as_small.max(left(Use::Large)).saturating_add(INCLUDED_BYTES.saturating_sub(bytes))
+    }
+}
+
+/// How many accounts to evict so that `missing` bytes become free, given their `sizes` in descending order.
+///
+/// For a request, only accounts above `larger_than` are evicted, and none if that would not suffice. For an
+/// overdraft, `larger_than` is 0, and every eviction helps.
+pub(super) fn victims(sizes: impl Iterator<Item = u64>, missing: u64, larger_than: u64) -> usize {
+    let (mut count, mut freed) = (0, 0);
+    for size in sizes.take_while(|size| *size > larger_than) {
+        (count, freed) = (count + 1, freed + size);
+        if freed >= missing {
+            return count;
+        }
+    }
+    if larger_than == 0 { count } else { 0 }
+}
