@@ -183,7 +183,7 @@ pub fn follow_v2(
         read_lease,
         kept,
         archive,
-        runtime: host.runtime.handle().clone(),
+        runtime: host.control().handle().clone(),
     };
     let held = Held { applied: beginning.applied, pending: beginning.tail };
     let ended = stop.clone();
@@ -203,6 +203,7 @@ pub fn follow_v2(
         Some(dir) => Some(checkpointer(host, dir, &state)?),
         None => None,
     };
+    // With the sessions, so that a strong read needs no other thread.
     let fetcher = host.runtime.spawn(state.clone().run_fetcher());
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
@@ -210,7 +211,7 @@ pub fn follow_v2(
     // Only now: the follower has closed the read queue, so no read depends on its timer.
     fetcher.abort();
     // A promise whose request has timed out may still be on its way to the disk, where the next role reads it.
-    drop(host.runtime.block_on(state.control.changing.lock()));
+    drop(host.control().block_on(state.control.changing.lock()));
     // Its error is the cause of everything else that went wrong.
     let (held, identity) = match stopped {
         Ok(left) => left,

@@ -37,7 +37,9 @@
 //!
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
-//! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits and timers. | Tokio |
+//! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits and the archiver. | Tokio |
+//! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
+//! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
 //! | `checkpoint` | Writes checkpoints. | A timer |
 //! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
 //! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |
@@ -160,6 +162,7 @@ pub fn run(
     let flusher = start_flusher(&wal, &commit)?;
     let archive =
         archive.map(|archive| Arc::new(Keeper::new(archive, wal.clone(), host.common.archive_every)));
+    // Not on the control thread: the archiver's work grows with the clients' writes.
     let archiving = archive.clone().map(|keeper| host.runtime.spawn(async move { keeper.run().await }));
     let checkpointer = start_checkpointer(host, &wal, &commit, archive.clone())?;
 
@@ -204,7 +207,7 @@ pub fn run(
         archive: archive.clone(),
         handover: Mutex::default(),
     });
-    let read_lease_timer = host.runtime.spawn(commit.clone().expire_read_leases());
+    let read_lease_timer = host.control().spawn(commit.clone().expire_read_leases());
     let tasks = BackgroundTasks::spawn(host, &service, lost);
 
     host.serve(server, service, entry_bytes_max, &stop)?;
@@ -225,7 +228,7 @@ pub fn run(
     if let Some(keeper) = archive.filter(|_| host.stop.is_stopped()) {
         // The handover does not wait for the archive, nor the archive for etcd.
         if let Some(key) = key {
-            host.runtime.spawn(async move { key.release().await });
+            host.control().spawn(async move { key.release().await });
         }
         finish_archive(host, &wal, &keeper);
     }
@@ -420,7 +423,7 @@ impl BackgroundTasks {
     fn spawn(host: &Host, rw: &Arc<Rw>, lease_lost: Option<BoxFuture<'static, ()>>) -> BackgroundTasks {
         let lease_watcher = lease_lost.map(|lost| {
             let (commit, stop) = (rw.commit.clone(), rw.stop.clone());
-            host.runtime.spawn(async move {
+            host.control().spawn(async move {
                 lost.await;
                 warn!("etcd leader lease lost; stepping down");
                 commit.writer.refuse();
@@ -429,8 +432,8 @@ impl BackgroundTasks {
             })
         });
         let (commit, stop) = (rw.commit.clone(), rw.stop.clone());
-        let drain_timeout = host.runtime.spawn(async move { commit.give_up_after(&stop).await });
-        let reconciler = host.runtime.spawn(reconciler::run(rw.clone(), rw.stop.clone()));
+        let drain_timeout = host.control().spawn(async move { commit.give_up_after(&stop).await });
+        let reconciler = host.control().spawn(reconciler::run(rw.clone(), rw.stop.clone()));
         BackgroundTasks { reconciler, drain_timeout, lease_watcher }
     }
 
@@ -447,7 +450,7 @@ impl BackgroundTasks {
 fn drain_and_close_wal(host: &Host, wal: &Wal, commit: &Commit) -> bool {
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
-    let drained = host.runtime.block_on(commit.settled());
+    let drained = host.control().block_on(commit.settled());
     if drained {
         match commit.writer.close() {
             Ok(end) => info!(%end, "close record written"),

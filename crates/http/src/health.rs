@@ -12,11 +12,14 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, ProblemKind, Role};
 use headwater_protocol::text::Message;
+use tokio::time::timeout;
 
 use crate::Node;
 
 /// An RO that is further behind than it can make up for in this time is not ready.
 const READ_MAX: Duration = Duration::from_secs(1);
+/// How much longer the probe waits for the read's own error.
+const SESSIONS_MAX: Duration = Duration::from_millis(500);
 
 /// Responds with 200, or with 503 and the reason.
 pub(crate) async fn ready(State(node): State<Node>) -> (StatusCode, String) {
@@ -37,10 +40,12 @@ async fn lacks(node: &Node) -> Option<String> {
         limit: 1,
         consistency: Consistency::Strong,
     };
-    if let Response::Error(error) = node.current.ask_now(read, READ_MAX).await {
-        return Some(error.to_string());
+    // On an RO, a session thread fetches the read's timestamp and enforces its deadline.
+    match timeout(READ_MAX + SESSIONS_MAX, node.current.ask_now(read, READ_MAX)).await {
+        Ok(Response::Error(error)) => Some(error.to_string()),
+        Ok(_) => refuses_writes(&status),
+        Err(_) => Some("a strong read timed out: the session threads do not respond".into()),
     }
-    refuses_writes(&status)
 }
 
 /// Why an RW rejects writes or cannot commit them. At its memory quota it stays ready, so that truncates reach it.

@@ -1,4 +1,4 @@
-//! The process state that outlives a role: the runtime, the listeners and the shutdown signal.
+//! The process state that outlives a role: the runtimes, the listeners and the shutdown signal.
 
 pub(crate) mod address;
 pub(crate) mod security;
@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZero;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_protocol::status;
 use headwater_security::{Guard, Identity};
@@ -25,7 +25,9 @@ use crate::{Current, Doors, Places, Service, Stop, Timer, terminated};
 
 /// Recursion over a statement's syntax tree needs up to 3 MiB in a debug build. Unused stack costs no memory.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
-/// How long the sessions' threads may take to end.
+/// The stack of the control and listener threads, and of the threads for their blocking calls.
+const SMALL_STACK_BYTES: usize = 2 << 20;
+/// How long all runtimes together may take to end.
 const END_MAX: Duration = Duration::from_secs(1);
 
 /// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
@@ -33,6 +35,11 @@ const END_MAX: Duration = Duration::from_secs(1);
 /// known need. The threads share one runtime: a runtime per thread makes the slowest reads much slower.
 pub(crate) fn session_threads() -> usize {
     (std::thread::available_parallelism().map_or(1, NonZero::get) - 1).max(1)
+}
+
+fn start_runtime(name: &str, threads: usize, stack_bytes: usize) -> io::Result<Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(threads).enable_all().thread_name(name).thread_stack_size(stack_bytes).build()
 }
 
 /// A node's process. Its roles serve one after another at the same address.
@@ -58,6 +65,8 @@ pub struct Host {
     /// The uptime.
     pub timer: Timer,
     pub(crate) certificates: crate::health::Certificates,
+    control: Runtime,
+    listener: Runtime,
     memory: Memory,
     rdma_tos: Option<u8>,
     listen: SocketAddr,
@@ -65,7 +74,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Starts the runtime, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
+    /// Starts the runtimes, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
     pub fn start(mut common: Common) -> Result<(Host, Server, Doors), ServerError> {
@@ -76,14 +85,13 @@ impl Host {
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(session_threads())
-            .enable_all()
-            .thread_name("sessions")
-            .thread_stack_size(STACK_BYTES)
-            .build()
+        let runtime = start_runtime("sessions", session_threads(), STACK_BYTES)
             .map_err(failed("cannot start the session threads"))?;
-        let server = runtime.block_on(Server::bind(&common.listen))?;
+        let control = start_runtime("control", 1, SMALL_STACK_BYTES)
+            .map_err(failed("cannot start the control thread"))?;
+        let listener = start_runtime("listener", 1, SMALL_STACK_BYTES)
+            .map_err(failed("cannot start the listener thread"))?;
+        let server = listener.block_on(Server::bind(&common.listen))?;
         let listen = server.address();
         let (guard, identity) = security::open(&common)?;
         security::check_exposure(&common, &guard, "listen", listen.ip())?;
@@ -91,12 +99,13 @@ impl Host {
         for error in guard.certificate_errors(&address, &identity) {
             warn!(%error, "clients will reject this node's TLS certificate");
         }
-        let doors = runtime.block_on(Doors::open(&common, &guard, listen, &address))?;
+        // An accepted socket belongs to the runtime of the task that accepts it, not to that of its listener.
+        let doors = listener.block_on(Doors::open(&common, &guard, listen, &address))?;
         let stop = Stop::default();
         let signalled =
-            runtime.block_on(async { terminated() }).map_err(failed("cannot install signal handlers"))?;
+            control.block_on(async { terminated() }).map_err(failed("cannot install signal handlers"))?;
         let stopping = stop.clone();
-        runtime.spawn(async move {
+        control.spawn(async move {
             signalled.await;
             stopping.stop();
         });
@@ -115,6 +124,8 @@ impl Host {
                 stop,
                 timer,
                 certificates: Default::default(),
+                control,
+                listener,
                 memory: Memory::default(),
                 rdma_tos: None,
                 listen,
@@ -123,6 +134,22 @@ impl Host {
             server,
             doors,
         ))
+    }
+
+    /// The runtime for leases, elections, membership and signals. It has one thread.
+    ///
+    /// Invariant: nothing that a client sends runs here, so no load delays a lease renewal. A socket or timer is driven
+    /// by the runtime that created it, so these tasks must create their own.
+    pub fn control(&self) -> &Runtime {
+        &self.control
+    }
+
+    /// The runtime for HTTP, and for native connections until their first read, write or watch. It has one thread.
+    ///
+    /// Probes, status requests, control commands and attaching ROs thus wait for no session. It is separate from
+    /// [`Host::control`] because any peer can keep it busy, for example with TLS handshakes.
+    pub fn listener(&self) -> &Runtime {
+        &self.listener
     }
 
     /// The memory budget. It has no bounds unless [`Host::set_memory`] was called.
@@ -150,16 +177,20 @@ impl Host {
         self.common.ready_file.as_deref().map_or(Ok(()), remove_ready_file)
     }
 
-    /// Shuts down the runtime. Threads blocked on I/O end with the process.
+    /// Shuts down the runtimes. Threads blocked on I/O end with the process.
     pub fn end(self) {
-        self.runtime.shutdown_timeout(END_MAX);
+        let deadline = Instant::now() + END_MAX;
+        // Each may still use sockets and timers of those after it.
+        for runtime in [self.runtime, self.listener, self.control] {
+            runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
+        }
     }
 
     /// A stop signal for one role. Process shutdown also triggers it.
     pub fn role_stop(&self) -> Stop {
         let (role, process) = (Stop::default(), self.stop.clone());
         let ends = role.clone();
-        self.runtime.spawn(async move {
+        self.control.spawn(async move {
             tokio::select! {
                 () = process.stopped() => ends.stop(),
                 () = ends.stopped() => {}
@@ -183,7 +214,7 @@ impl Host {
         if self.held_port.lock().is_some() {
             return Ok(Server::unbound(self.listen));
         }
-        self.runtime.block_on(Server::bind(&self.listen.to_string()))
+        self.listener.block_on(Server::bind(&self.listen.to_string()))
     }
 
     /// Opens the port before the first role serves, so that a promotion does not take this node for down (F4).
@@ -205,8 +236,8 @@ impl Host {
         };
         let listener = reclaimed.map_or_else(|| server.listen(), Ok)?;
         let failed = |source| ServerError::Listen { address: self.listen.to_string(), source };
-        *self.held_port.lock() =
-            Some(HeldPort::spawn(&listener, role.clone(), self.stop.clone()).map_err(failed)?);
+        let held = HeldPort::spawn(&listener, role.clone(), self.stop.clone(), self.listener.handle());
+        *self.held_port.lock() = Some(held.map_err(failed)?);
         Ok(listener)
     }
 

@@ -13,7 +13,9 @@
 //!
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
-//! | `sessions` (cores - 1, at least 1) | clients, fetches, position waits, read lease expiry | Tokio |
+//! | `sessions` (cores - 1, at least 1) | clients, fetches, position waits, the archiver | Tokio |
+//! | `control` | leases, elections, membership, signals ([`Host::control`]) | Tokio |
+//! | `listener` | HTTP, native handshakes, status, control commands ([`Host::listener`]) | Tokio |
 //! | `prefault`, during recovery | has the growing heap's pages allocated | its queue |
 //! | `reclaim`, on demand | returns freed memory to the system | a timer; it ends when done |
 //! | `log-writer` | writes to standard error, unless that is a regular file | its queue |

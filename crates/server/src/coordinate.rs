@@ -58,7 +58,7 @@ impl Coordination {
             config.etcd_security(),
         );
         let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
-        let coordinator = host.runtime.block_on(connect)?.with_membership(Arc::new(members));
+        let coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
         coordinator.set_affiliation(Affiliation::Joining);
         let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
         let probed = coordinator.clone();

@@ -10,21 +10,20 @@ pub(crate) struct Open(JoinSet<()>);
 impl Open {
     /// Starts a task for each listener.
     pub(crate) fn start(doors: Doors, host: &Host, entry_bytes_max: usize) -> Open {
-        let _guard = host.runtime.enter();
         let mut tasks = JoinSet::new();
         if let Some(pg) = doors.pg {
             info!(address = pg.address, "listening for PostgreSQL clients");
-            tasks.spawn(headwater_pg::serve(pg.listener, host, entry_bytes_max));
+            tasks.spawn_on(headwater_pg::serve(pg.listener, host, entry_bytes_max), host.runtime.handle());
         }
         if let Some(http) = doors.http {
             info!(address = http.address, "listening for HTTP clients");
-            tasks.spawn(headwater_http::serve(http.listener, host));
+            tasks.spawn_on(headwater_http::serve(http.listener, host), host.listener().handle());
         }
         Open(tasks)
     }
 
     /// Waits for the tasks, which end at shutdown.
     pub(crate) fn end(self, host: &Host) {
-        host.runtime.block_on(self.0.join_all());
+        host.control().block_on(self.0.join_all());
     }
 }

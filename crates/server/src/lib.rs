@@ -135,7 +135,8 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let coordination = Coordination::of(&config, &host, dir.as_ref())?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
     let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
-    let handover = node.coordination.clone().map(|etcd| node.host.runtime.spawn(etcd.hand_over_when_full()));
+    let handover =
+        node.coordination.clone().map(|etcd| node.host.control().spawn(etcd.hand_over_when_full()));
     let lived = node.live(server);
     if let Some(handover) = handover {
         handover.abort();
@@ -172,7 +173,7 @@ impl Node {
             }
         }
         if let Some(coordination) = &self.coordination {
-            self.host.runtime.block_on(coordination.resign());
+            self.host.control().block_on(coordination.resign());
         }
         info!("stopped");
         Ok(())
@@ -221,7 +222,7 @@ impl Node {
             return self.first_role();
         };
         let members = dir.members()?.nodes.into_iter().map(|member| member.address).collect();
-        let handover = self.host.runtime.spawn(coordination.clone().resign_for_candidate(members));
+        let handover = self.host.control().spawn(coordination.clone().resign_for_candidate(members));
         let role = self.first_role();
         handover.abort();
         role
@@ -231,10 +232,14 @@ impl Node {
     fn follow(&self, beginning: Beginning<RecordV2>, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
-            Some(coordination) => host.runtime.spawn(coordination.clone().stand_by(role.clone())),
+            Some(coordination) => host.control().spawn(coordination.clone().stand_by(role.clone())),
             None => {
                 let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
-                host.runtime.spawn(rollback::recover_switchover(Peers::of(host), pledge.epoch, role.clone()))
+                host.control().spawn(rollback::recover_switchover(
+                    Peers::of(host),
+                    pledge.epoch,
+                    role.clone(),
+                ))
             }
         };
         let ended = headwater_ro_node::follow_v2(
@@ -341,7 +346,7 @@ impl Node {
         let Some(coordination) = &self.coordination else { return true };
         let next = identity.history.epoch().next();
         let stop = &self.host.stop;
-        self.host.runtime.block_on(async {
+        self.host.control().block_on(async {
             tokio::select! {
                 granted = coordination.may_reign(identity.history.epoch(), next.max(epoch), stop) => granted,
                 () = stop.stopped() => false,

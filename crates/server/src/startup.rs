@@ -136,7 +136,7 @@ async fn find_objection(host: &Host, own: &NodeView, patience: Duration) -> Opti
 }
 
 fn until_stopped<T>(host: &Host, work: impl Future<Output = T>) -> Option<T> {
-    host.runtime.block_on(async {
+    host.control().block_on(async {
         tokio::select! {
             result = work => Some(result),
             () = host.stop.stopped() => None,

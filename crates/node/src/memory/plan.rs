@@ -16,9 +16,9 @@ const QUOTA_MIN: u64 = 64 << 10;
 const BASE_HEAP: u64 = 16 * MIB;
 /// The program's resident pages, and its socket buffers.
 const BASE_RESIDENT: u64 = 24 * MIB;
-/// The stacks of the threads outside the runtime.
+/// The stacks of the threads outside the session runtime.
 const OTHER_STACKS: u64 = 16 * MIB;
-/// The runtime's threads for blocking calls, whose stacks are as large as those of its workers.
+/// The session runtime's threads for blocking calls, whose stacks are as large as those of its workers.
 const BLOCKING_THREADS: u64 = 4;
 /// The objects that are being uploaded or downloaded.
 const ARCHIVE_BUFFERS: u64 = 32 * MIB;

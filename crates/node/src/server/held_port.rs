@@ -7,6 +7,7 @@ use std::io;
 use std::net::TcpListener;
 use std::os::fd::AsFd;
 
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::{ACCEPT_PAUSE, Listener};
@@ -20,11 +21,16 @@ pub(crate) struct HeldPort {
 
 impl HeldPort {
     /// Holds the port of `listener`, and closes its new connections after `role` ends.
-    pub(crate) fn spawn(listener: &Listener, role: Stop, process: Stop) -> io::Result<HeldPort> {
+    pub(crate) fn spawn(
+        listener: &Listener,
+        role: Stop,
+        process: Stop,
+        runtime: &Handle,
+    ) -> io::Result<HeldPort> {
         let socket = TcpListener::from(listener.0.as_fd().try_clone_to_owned()?);
         let reclaim = Stop::default();
         let reclaimed = reclaim.clone();
-        let task = tokio::spawn(async move {
+        let task = runtime.spawn(async move {
             role.stopped().await;
             let socket = tokio::net::TcpListener::from_std(socket).ok()?;
             loop {
