@@ -6,9 +6,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use headwater_node::Query;
+use headwater_node::{Lookup, Reply};
 use headwater_protocol::regions::region;
-use headwater_protocol::response::Response;
 use headwater_protocol::{Lsn, Served};
 use headwater_shard_log::ShardLog;
 use tokio::time::timeout_at;
@@ -42,8 +41,8 @@ pub(crate) fn tracks() -> bool {
 }
 
 /// Counts a wait as false if the shard was not changed after `found`, up to which everything was applied when the read came.
-pub(crate) fn judge_wait(log: &ShardLog, query: &Query, found: Lsn, response: &Response) {
-    let (Response::Head { reflects, .. } | Response::Scan { reflects, .. }) = response else { return };
+pub(crate) fn judge_wait(log: &ShardLog, query: &Lookup, found: Lsn, response: &Reply) {
+    let (Reply::Head { reflects, .. } | Reply::Scan { reflects, .. }) = response else { return };
     let bounds = query.shard().and_then(|shard| log.bounds(shard.as_str()));
     if reflects.served == Served::Waited && bounds.is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);
@@ -54,9 +53,9 @@ pub(crate) fn judge_wait(log: &ShardLog, query: &Query, found: Lsn, response: &R
 pub(crate) async fn read_alone(
     state: &State,
     upstream: &Upstream,
-    query: &Query,
+    query: &Lookup,
     deadline: Instant,
-) -> Result<Response, Interrupted> {
+) -> Result<Reply, Interrupted> {
     let mut levels = Levels::new(query, &upstream.layout, &state.log);
     let read = async {
         loop {

@@ -6,17 +6,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Answer, AnswerV2, Call, Counters, HealthProbe, Query, Service, SnapshotQuery, unsupported, watch,
-    watch_prefix,
+    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes, stream_entries,
 };
 use headwater_protocol::replication::{Refusal, ToRo, send};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
     SERVED_BY_LEASE, UpstreamStatus,
 };
-use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served, v2};
+use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served};
 use headwater_security::Wire;
 use headwater_timestamp::Nanos;
 use headwater_wal::flushing_is_off;
@@ -43,42 +40,24 @@ pub(crate) struct Ro {
 }
 
 impl Service for Ro {
-    fn call(self: &Arc<Self>, Call { request, arrival, deadline }: Call) -> Answer {
-        let request = match Query::of(request) {
-            Ok((query, consistency)) => return self.read(query, consistency, arrival, deadline),
-            Err(request) => request,
-        };
-        match request {
-            Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. } => {
-                Answer::Now(Response::Error(self.not_writable()))
+    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
+        let (log, Origin { arrival, deadline, account, .. }) = (&self.state.log, origin);
+        let replies = match operation {
+            Operation::Read(read, consistency) => {
+                return read
+                    .execute(log, account, |lookup| self.read(lookup, consistency, arrival, deadline));
             }
-            Request::Watch { shard, from } => {
-                let entries = watch(self.state.log.clone(), shard, from);
-                Answer::Many(entries.take_until(self.state.clone().is_left_alone()).boxed())
-            }
-            Request::Status => Answer::Now(self.status()),
-            Request::Order(json) => self.order(&json, deadline),
-            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => {
-                unreachable!("reads are handled above")
-            }
-            Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
-        }
-    }
-
-    fn call_v2(self: &Arc<Self>, request: v2::Request, arrival: Instant, deadline: Instant) -> AnswerV2 {
-        let log = &self.state.log;
-        match SnapshotQuery::of(request) {
-            Ok((query, consistency)) => {
-                query.answer(log, |barrier| self.read(barrier, consistency, arrival, deadline))
-            }
-            Err(v2::Request::Commit { .. }) => AnswerV2::Now(self.not_writable().into()),
-            Err(v2::Request::WatchPrefix { prefix }) => {
+            Operation::Write(..) => return self.not_writable().into(),
+            Operation::Status => return Handled::Now(self.status()),
+            Operation::Command(json) => return self.order(&json, deadline),
+            Operation::Watch { shard, from } => stream_entries(log.clone(), shard, from, account),
+            Operation::WatchPrefix { prefix } => {
                 let state = self.state.clone();
-                let changes = watch_prefix(log.clone(), prefix, move || state.positions.consistent());
-                AnswerV2::Many(changes.take_until(self.state.clone().is_left_alone()).boxed())
+                stream_changes(log.clone(), prefix, move || state.positions.consistent(), account)
             }
-            Err(_) => unsupported(),
-        }
+            _ => return Handled::unsupported(),
+        };
+        Handled::Stream(replies.take_until(self.state.clone().is_left_alone()).boxed())
     }
 
     fn attach(self: &Arc<Self>, mut stream: Wire) {
@@ -104,11 +83,11 @@ impl Ro {
 
     fn read(
         self: &Arc<Self>,
-        query: Query,
+        query: Lookup,
         consistency: Consistency,
         arrival: Instant,
         deadline: Instant,
-    ) -> Answer {
+    ) -> Handled {
         let state = &self.state;
         let arrived = state.timer.nanos(arrival);
         let has_it = match consistency {
@@ -119,11 +98,13 @@ impl Ro {
         };
         if has_it {
             // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).
-            if state.positions.consistent().is_none() && (state.log.format() > 1 || query.is_barrier()) {
+            if state.positions.consistent().is_none()
+                && (state.log.format() > 1 || matches!(query, Lookup::Barrier(None)))
+            {
                 let whole = Lsn::new(state.positions.whole.load(Ordering::Acquire));
                 return self.at_least(query, whole, deadline);
             }
-            return Answer::Now(state.answer(&query, Served::Local));
+            return Handled::Now(state.answer(&query, Served::Local));
         }
         match consistency {
             Consistency::AtLeast(lsn) => self.at_least(query, lsn, deadline),
@@ -136,17 +117,17 @@ impl Ro {
         }
     }
 
-    fn strong(&self, query: Query, arrival: Nanos, deadline: Instant) -> Answer {
+    fn strong(&self, query: Lookup, arrival: Nanos, deadline: Instant) -> Handled {
         if let Some(response) = self.state.strong_at_once(&query, arrival) {
-            return Answer::Now(response);
+            return Handled::Now(response);
         }
         let state = self.state.clone();
         let read =
             async move { state.strong(&query, arrival, deadline).await.unwrap_or_else(|| timed_out(&state)) };
-        Answer::Later(read.boxed())
+        Handled::Later(read.boxed())
     }
 
-    fn at_least(&self, query: Query, lsn: Lsn, deadline: Instant) -> Answer {
+    fn at_least(&self, query: Lookup, lsn: Lsn, deadline: Instant) -> Handled {
         let state = self.state.clone();
         let read = async move {
             match tokio::time::timeout_at(deadline.into(), state.reaches(lsn)).await {
@@ -154,14 +135,14 @@ impl Ro {
                 Err(_) => timed_out(&state),
             }
         };
-        Answer::Later(read.boxed())
+        Handled::Later(read.boxed())
     }
 
-    fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Answer {
+    fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
         let order = match serde_json::from_slice(json) {
             Ok(order) => order,
             Err(error) => {
-                return Answer::Now(Response::Error(Error::InvalidArgument(format!(
+                return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
                 ))));
             }
@@ -169,12 +150,12 @@ impl Ro {
         let obeyed = tokio::time::timeout_at(deadline.into(), self.state.clone().execute(order, deadline));
         let answer = async move {
             match obeyed.await {
-                Ok(Ok(obeyed)) => Response::Obeyed(serde_json::to_vec(&obeyed).unwrap_or_default().into()),
-                Ok(Err(error)) => Response::Error(error),
-                Err(_) => Response::Error(Error::Unknown("the control command timed out".into())),
+                Ok(Ok(obeyed)) => Reply::Acknowledged(serde_json::to_vec(&obeyed).unwrap_or_default().into()),
+                Ok(Err(error)) => Reply::Error(error),
+                Err(_) => Reply::Error(Error::Unknown("the control command timed out".into())),
             }
         };
-        Answer::Later(answer.boxed())
+        Handled::Later(answer.boxed())
     }
 
     fn health(&self) -> HealthStatus {
@@ -186,7 +167,7 @@ impl Ro {
         health
     }
 
-    fn status(&self) -> Response {
+    fn status(&self) -> Reply {
         let state = &self.state;
         let (about, upstream, epoch) = {
             let about = state.about.lock();
@@ -268,10 +249,8 @@ impl Ro {
         let failover = report.failover.insert(state.failover_status());
         failover.recovered_ms_ago = Some(self.recovered.elapsed().as_millis() as u64);
         match serde_json::to_vec(&report) {
-            Ok(json) => Response::Status(json.into()),
-            Err(error) => {
-                Response::Error(Error::InvalidArgument(format!("cannot encode the status: {error}")))
-            }
+            Ok(json) => Reply::Status(json.into()),
+            Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
         }
     }
 }
@@ -281,9 +260,9 @@ fn fresh_enough(state: &State, age: Duration) -> bool {
 }
 
 /// Counts and reports a read whose deadline has passed.
-fn timed_out(state: &State) -> Response {
+fn timed_out(state: &State) -> Reply {
     state.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-    Response::Error(Error::ReplicaBehind { applied: state.positions.applied.get(), why: not_in_time(state) })
+    Reply::Error(Error::ReplicaBehind { applied: state.positions.applied.get(), why: not_in_time(state) })
 }
 
 /// Why a read was not served in time.

@@ -448,6 +448,8 @@ impl BackgroundTasks {
 
 /// Waits for pending writes and appends the close record if all of them commit. Returns whether they did.
 fn drain_and_close_wal(host: &Host, wal: &Wal, commit: &Commit) -> bool {
+    // A SQL session may still be preparing a write.
+    commit.writer.refuse();
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
     let drained = host.control().block_on(commit.settled());

@@ -1,6 +1,7 @@
 //! The RW's request handling: writes, reads, watches, status and control commands.
 
 mod commands;
+mod writes;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,14 +10,12 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_archive::Keeper;
 use headwater_node::{
-    Answer, AnswerV2, Call, Counters, HealthProbe, Query, Service, SnapshotQuery, Stop, Timer, unsupported,
-    watch, watch_prefix,
+    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop, Timer, stream_changes,
+    stream_entries,
 };
 use headwater_protocol::order::Pledge;
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
-use headwater_protocol::{CommitMode, Consistency, Error, Served, v2};
+use headwater_protocol::{Consistency, Error, Served};
 use headwater_security::{Identity, Wire};
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
@@ -25,8 +24,7 @@ use tokio::task::block_in_place;
 use crate::lease::leader::{Fence, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
 use crate::write::commit::Commit;
-use crate::write::condition::{CommitCondition, ros};
-use crate::write::writer::{Decided, Writer};
+use crate::write::condition::ros;
 
 /// The RW as its clients see it.
 pub(crate) struct Rw {
@@ -51,58 +49,31 @@ pub(crate) struct Rw {
 }
 
 impl Service for Rw {
-    fn call(self: &Arc<Self>, Call { request, deadline, .. }: Call) -> Answer {
-        match request {
-            Request::CompareAndSet { shard, expected, data, commit } => {
-                self.write(commit, deadline, |writer, condition| {
-                    writer.compare_and_set(shard, expected, data, condition)
-                })
+    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
+        let (log, Origin { deadline, account, .. }) = (&self.commit.log, origin);
+        match operation {
+            Operation::Read(read, consistency) => {
+                read.execute(log, account, |lookup| self.guarded_read(lookup, consistency, deadline))
             }
-            Request::Begin { shard, seqno, data, commit } => {
-                self.write(commit, deadline, |writer, condition| writer.begin(shard, seqno, data, condition))
+            Operation::Write(write, mode) => self.write(write, mode, deadline),
+            Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.commit.is_confirmed() => {
+                self.unconfirmed()
             }
-            Request::Truncate { shard, cut, commit } => {
-                self.write(commit, deadline, |writer, condition| writer.truncate(shard, cut, condition))
+            Operation::Watch { shard, from } => {
+                Handled::Stream(stream_entries(log.clone(), shard, from, account))
             }
-            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => {
-                let Ok((query, consistency)) = Query::of(request) else {
-                    unreachable!("every read is a query")
-                };
-                self.guarded_read(query, consistency, deadline)
-            }
-            Request::Watch { shard, from } => match self.unconfirmed() {
-                Some(refused) => Answer::Now(refused),
-                None => Answer::Many(watch(self.commit.log.clone(), shard, from)),
-            },
-            Request::Unwatch { .. } => unreachable!("the session handles Unwatch"),
-            Request::Status => Answer::Now(self.status()),
-            Request::Order(json) => self.order(&json, deadline),
-        }
-    }
-
-    fn call_v2(self: &Arc<Self>, request: v2::Request, _arrival: Instant, deadline: Instant) -> AnswerV2 {
-        let log = &self.commit.log;
-        match SnapshotQuery::of(request) {
-            Ok((query, consistency)) => {
-                query.answer(log, |barrier| self.guarded_read(barrier, consistency, deadline))
-            }
-            Err(v2::Request::Commit { commit, mode }) => {
-                let mut result = None;
-                let answer = self.write(mode, deadline, |writer, condition| {
-                    let (decided, response) = writer.commit(commit, condition);
-                    result = response;
-                    decided
-                });
-                AnswerV2::after(answer, move |_| result.expect("a commit without an error has a result"))
-            }
-            Err(v2::Request::WatchPrefix { prefix }) => {
-                if let Some(refused) = self.unconfirmed() {
-                    return AnswerV2::Now(refused.into());
-                }
+            Operation::WatchPrefix { prefix } => {
                 let commit = self.commit.clone();
-                AnswerV2::Many(watch_prefix(log.clone(), prefix, move || Some(commit.visible().get())))
+                Handled::Stream(stream_changes(
+                    log.clone(),
+                    prefix,
+                    move || Some(commit.visible().get()),
+                    account,
+                ))
             }
-            Err(_) => unsupported(),
+            Operation::Status => Handled::Now(self.status()),
+            Operation::Command(json) => self.order(&json, deadline),
+            _ => Handled::unsupported(),
         }
     }
 
@@ -130,82 +101,70 @@ impl Service for Rw {
 
 impl Rw {
     /// With etcd, withholds the response if another node could be the RW.
-    fn guarded(&self, answer: Answer) -> Answer {
+    fn guarded(&self, answer: Handled) -> Handled {
         let Some(fence) = &self.fence else { return answer };
         guarded(fence, answer)
     }
 
-    /// Executes a write. Its response waits for the commit.
-    fn write(
-        &self,
-        mode: Option<CommitMode>,
+    fn guarded_read(
+        self: &Arc<Self>,
+        lookup: Lookup,
+        consistency: Consistency,
         deadline: Instant,
-        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
-    ) -> Answer {
-        // A withheld write would still commit, and weak reads would return it.
-        if self.fence.as_ref().is_some_and(|fence| !fence.holds()) {
-            return Answer::Now(Response::Error(Error::NotWritable { rw: String::new() }));
-        }
-        self.guarded(self.commit.answer(mode, deadline, decide))
-    }
-
-    fn guarded_read(self: &Arc<Self>, query: Query, consistency: Consistency, deadline: Instant) -> Answer {
-        let answer = self.read(query, consistency, deadline);
+    ) -> Handled {
+        let answer = self.read(lookup, consistency, deadline);
         if needs_leader_lease(consistency) { self.guarded(answer) } else { answer }
     }
 
-    fn read(self: &Arc<Self>, query: Query, consistency: Consistency, deadline: Instant) -> Answer {
-        if let Some(refused) = self.unconfirmed() {
-            return Answer::Now(refused);
+    fn read(self: &Arc<Self>, lookup: Lookup, consistency: Consistency, deadline: Instant) -> Handled {
+        if !self.commit.is_confirmed() {
+            return self.unconfirmed();
         }
         let lsn = match consistency {
-            Consistency::Strong => return Answer::Now(self.newest(&query, Duration::ZERO)),
-            Consistency::Bounded(age) => return Answer::Now(self.newest(&query, age)),
-            Consistency::Eventual => return Answer::Now(self.answer(&query)),
+            Consistency::Strong => return Handled::Now(self.newest(&lookup, Duration::ZERO)),
+            Consistency::Bounded(age) => return Handled::Now(self.newest(&lookup, age)),
+            Consistency::Eventual => return Handled::Now(self.answer(&lookup)),
             Consistency::AtLeast(lsn) => lsn,
         };
         if self.commit.visible().get() >= lsn {
-            return Answer::Now(self.answer(&query));
+            return Handled::Now(self.answer(&lookup));
         }
         let rw = self.clone();
         let wait = async move {
             match tokio::time::timeout_at(deadline.into(), rw.commit.visible().reached(lsn)).await {
-                Ok(()) => rw.answer(&query),
+                Ok(()) => rw.answer(&lookup),
                 Err(_) => {
                     rw.counters.timed_out.fetch_add(1, Ordering::Relaxed);
                     let applied = rw.commit.visible().get();
                     let why = format!("timed out waiting for LSN {lsn}, which this RW has not committed");
-                    Response::Error(Error::ReplicaBehind { applied, why })
+                    Reply::Error(Error::ReplicaBehind { applied, why })
                 }
             }
         };
-        Answer::Later(wait.boxed())
+        Handled::Later(wait.boxed())
     }
 
-    fn answer(&self, query: &Query) -> Response {
+    fn answer(&self, lookup: &Lookup) -> Reply {
         self.counters.served(Served::Rw);
         let visible = self.commit.visible().get();
-        query.answer(&self.commit.log, visible, Served::Rw).0
+        lookup.execute(&self.commit.log, visible, Served::Rw).0
     }
 
-    /// Why nothing is shown yet, if so: not even to those who take what is old.
-    fn unconfirmed(&self) -> Option<Response> {
-        if self.commit.is_confirmed() {
-            return None;
-        }
+    /// The error of every read until the ROs have confirmed the recovered log.
+    fn unconfirmed(&self) -> Handled {
         let needed = ros(self.commit.rules.default.replicas());
         let why = format!("this RW has just started, and needs {needed} to confirm its log");
         self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-        Some(Response::Error(Error::ReplicaBehind { applied: self.commit.visible().get(), why }))
+        Error::ReplicaBehind { applied: self.commit.visible().get(), why }.into()
     }
 
     /// The answer, if it was the newest so long ago; looked at once the state is read (E3).
-    fn newest(&self, query: &Query, age: Duration) -> Response {
+    fn newest(&self, lookup: &Lookup, age: Duration) -> Reply {
         let applied = self.commit.visible().get();
-        let (response, _) = query.answer(&self.commit.log, applied, Served::Rw);
+        let (response, _) = lookup.execute(&self.commit.log, applied, Served::Rw);
         if self.stop.is_stopped() {
             // From then on another node may reign, and write.
-            return Response::Error(Error::Stopping);
+            return Reply::Error(Error::Stopping);
         }
         match self.commit.quorum_lease.lacks(age) {
             None => {
@@ -214,12 +173,12 @@ impl Rw {
             }
             Some(why) => {
                 self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                Response::Error(Error::ReplicaBehind { applied, why })
+                Reply::Error(Error::ReplicaBehind { applied, why })
             }
         }
     }
 
-    fn status(&self) -> Response {
+    fn status(&self) -> Reply {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
         report.memory = self.commit.writer.memory_status();
@@ -227,10 +186,8 @@ impl Rw {
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();
         self.wal.dir().health().report(health);
         match serde_json::to_vec(&report) {
-            Ok(json) => Response::Status(json.into()),
-            Err(error) => {
-                Response::Error(Error::InvalidArgument(format!("cannot encode the status: {error}")))
-            }
+            Ok(json) => Reply::Status(json.into()),
+            Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
         }
     }
 

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use headwater_node::{Operation, Read, Reply};
 use headwater_protocol::Consistency;
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, ProblemKind, Role};
 use headwater_protocol::text::Message;
 use tokio::time::timeout;
@@ -34,15 +33,11 @@ async fn lacks(node: &Node) -> Option<String> {
         return Some("the node is recovering, changing role or shutting down".into());
     };
     // A listing covers the whole log, so it needs a link, a valid lease and a small lag.
-    let read = Request::Shards {
-        prefix: String::new(),
-        after: String::new(),
-        limit: 1,
-        consistency: Consistency::Strong,
-    };
+    let read = Read::Names { prefix: String::new(), after: String::new(), limit: 1 };
+    let read = node.current.call_now(Operation::Read(read, Consistency::Strong), READ_MAX);
     // On an RO, a session thread fetches the read's timestamp and enforces its deadline.
-    match timeout(READ_MAX + SESSIONS_MAX, node.current.ask_now(read, READ_MAX)).await {
-        Ok(Response::Error(error)) => Some(error.to_string()),
+    match timeout(READ_MAX + SESSIONS_MAX, read).await {
+        Ok(Reply::Error(error)) => Some(error.to_string()),
         Ok(_) => refuses_writes(&status),
         Err(_) => Some("a strong read timed out: the session threads do not respond".into()),
     }

@@ -2,13 +2,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Error, Served};
 use parking_lot::Mutex;
 
 use crate::Histogram;
-use crate::service::Kind;
+use crate::operation::Kind;
 
 /// Errors that are in the status from the start: whoever watches a counter grow must find it before it does.
 const WATCHED: [&str; 7] = [
@@ -50,18 +49,13 @@ impl Counters {
         self.served[served as usize].fetch_add(1, Relaxed)
     }
 
-    /// Counts an answer: how long it took, or the error that it is.
-    pub(crate) fn answered(&self, kind: Kind, arrival: Instant, response: &Response) {
-        self.ended(kind, arrival, if let Response::Error(error) = response { Some(error) } else { None });
-    }
-
     /// Counts a request's latency, or its error.
     pub(crate) fn ended(&self, kind: Kind, arrival: Instant, error: Option<&Error>) {
         match (error, kind) {
             (Some(error), _) => self.failed(error),
             (_, Kind::Read) => self.reads.record_since(arrival),
             (_, Kind::Write) => self.writes.record_since(arrival),
-            (_, Kind::Other) => {}
+            (_, Kind::Watch | Kind::Control) => {}
         }
     }
 

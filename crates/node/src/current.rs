@@ -1,22 +1,35 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::status::{NodeReport, NodeStatus};
-use headwater_protocol::{Error, v2};
 use parking_lot::RwLock;
 
-use crate::service::{Kind, traced, traced_v2};
-use crate::{Answer, AnswerV2, Call, Counters, Service};
+use crate::memory::Account;
+use crate::operation::Kind;
+use crate::service::traced;
+use crate::{Counters, Handled, Operation, Origin, Reply, Service};
 
-/// A [`Service`] of whatever type.
-struct Role {
-    call: Box<dyn Fn(Call) -> Answer + Send + Sync>,
-    call_v2: Box<dyn Fn(v2::Request, Instant, Instant) -> AnswerV2 + Send + Sync>,
-    settle: Box<dyn Fn() + Send + Sync>,
-    counters: Arc<Counters>,
+/// A [`Service`] of any type.
+trait Role: Send + Sync {
+    fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled;
+    fn settle(&self);
+    fn counters(&self) -> &Arc<Counters>;
+}
+
+impl<S: Service> Role for Arc<S> {
+    fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled {
+        S::handle(self, operation, origin)
+    }
+
+    fn settle(&self) {
+        S::settle(self, true);
+    }
+
+    fn counters(&self) -> &Arc<Counters> {
+        S::counters(self)
+    }
 }
 
 /// Returns why requests to etcd fail, if they do.
@@ -25,7 +38,7 @@ pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// A handle to the node's current role, for listeners that stay open across role changes.
 #[derive(Clone, Default)]
 pub struct Current {
-    role: Arc<RwLock<Option<Arc<Role>>>>,
+    role: Arc<RwLock<Option<Arc<dyn Role>>>>,
     etcd: Arc<RwLock<Option<EtcdProbe>>>,
 }
 
@@ -39,45 +52,32 @@ impl Current {
         self.etcd.read().clone()
     }
 
-    /// Executes and counts a request like a native client's. Between two roles, it fails with [`Error::Stopping`].
-    pub async fn ask(&self, call: Call) -> Response {
-        let (kind, arrival) = (Kind::of(&call.request), call.arrival);
-        let (answer, role) = match &*self.role.read() {
-            Some(role) => (traced(call, &role.call), role.clone()),
-            None => return Response::Error(Error::Stopping),
-        };
-        // Without the lock, which whoever ends the role wants: this may take as long as the disk does.
-        (role.settle)();
-        let counters = role.counters.clone();
-        // It has the log open, and may have ended before the answer is there.
-        drop(role);
-        let response = answer.response().await;
-        counters.answered(kind, arrival, &response);
-        response
-    }
-
-    /// Like [`Current::ask`], for a request of any protocol version.
-    pub async fn ask_v2(&self, request: v2::Request, arrival: Instant, deadline: Instant) -> v2::Response {
-        if let v2::Request::V1(request) = request {
-            return self.ask(Call { request, arrival, deadline }).await.into();
-        }
-        let kind = Kind::of_v2(&request);
-        let (answer, role) = match &*self.role.read() {
-            Some(role) => (traced_v2(kind, || (role.call_v2)(request, arrival, deadline)), role.clone()),
+    /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`].
+    pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
+        let kind = operation.kind();
+        let (mut handled, role) = match &*self.role.read() {
+            Some(role) => (traced(kind, || role.handle(operation, origin)), role.clone()),
             None => return Error::Stopping.into(),
         };
-        (role.settle)();
-        let counters = role.counters.clone();
+        while let Handled::Preparing(prepared) = handled {
+            handled = prepared.await;
+        }
+        if kind == Kind::Write {
+            // Without the lock, because this may take as long as the disk does.
+            role.settle();
+        }
+        let counters = role.counters().clone();
+        // The role keeps the log open, and may end before the reply is ready.
         drop(role);
-        let response = answer.response().await;
-        counters.ended(kind, arrival, response.error());
-        response
+        let reply = handled.reply().await;
+        counters.ended(kind, origin.arrival, reply.error());
+        reply
     }
 
-    /// Like [`Current::ask`], for a request that arrives now and times out after `patience`.
-    pub async fn ask_now(&self, request: Request, patience: Duration) -> Response {
-        let arrival = Instant::now();
-        self.ask(Call { request, arrival, deadline: arrival + patience }).await
+    /// Like [`Current::call`], for the node's own request that arrives now.
+    pub async fn call_now(&self, operation: Operation, timeout: Duration) -> Reply {
+        let now = Instant::now();
+        self.call(operation, Origin::new(now, now + timeout, &Account::unbounded())).await
     }
 
     /// The node's status; none while it has no role.
@@ -87,8 +87,8 @@ impl Current {
 
     /// The node's complete status, including read leases; none while it has no role.
     pub async fn report(&self, patience: Duration) -> Option<NodeReport> {
-        match self.ask_now(Request::Status, patience).await {
-            Response::Status(json) => serde_json::from_slice(&json).ok(),
+        match self.call_now(Operation::Status, patience).await {
+            Reply::Status(json) => serde_json::from_slice(&json).ok(),
             _ => None,
         }
     }
@@ -101,9 +101,9 @@ impl Current {
     /// Executes a control command and returns its acknowledgement.
     pub async fn execute(&self, order: &Order, patience: Duration) -> Result<Obeyed, Error> {
         let order = serde_json::to_vec(order).map_err(|error| Error::InvalidArgument(error.to_string()))?;
-        match self.ask_now(Request::Order(order.into()), patience).await {
-            Response::Error(error) => Err(error),
-            Response::Obeyed(json) => {
+        match self.call_now(Operation::Command(order.into()), patience).await {
+            Reply::Error(error) => Err(error),
+            Reply::Acknowledged(json) => {
                 serde_json::from_slice(&json).map_err(|error| Error::Unknown(error.to_string()))
             }
             other => Err(Error::Unknown(format!("unexpected response to a control command: {other:?}"))),
@@ -113,7 +113,7 @@ impl Current {
     /// Counts a connection that is turned away as there are too many.
     pub(crate) fn turned_away(&self) {
         if let Some(role) = &*self.role.read() {
-            role.counters.turned_away();
+            role.counters().turned_away();
         }
     }
 
@@ -123,13 +123,7 @@ impl Current {
     }
 
     pub(crate) fn begin<S: Service>(&self, service: Arc<S>) {
-        let counters = service.counters().clone();
-        let called = service.clone();
-        let call = Box::new(move |call| called.call(call));
-        let called = service.clone();
-        let call_v2 = Box::new(move |request, arrival, deadline| called.call_v2(request, arrival, deadline));
-        *self.role.write() =
-            Some(Arc::new(Role { call, call_v2, settle: Box::new(move || service.settle(true)), counters }));
+        *self.role.write() = Some(Arc::new(service));
     }
 
     pub(crate) fn end(&self) {

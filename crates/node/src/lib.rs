@@ -1,10 +1,11 @@
 //! What the primary (RW) and read replica (RO) roles share: settings, listeners, client sessions, watches,
 //! counters and graceful shutdown.
 //!
-//! Each role implements [`Service`], which handles requests. This crate has everything between the socket and
-//! that trait.
+//! Each role implements [`Service`], which handles the [`Operation`]s of all endpoints. This crate has everything
+//! between the socket and that trait.
 //!
-//! - A session is a task, not a thread, and its pending output is bounded.
+//! - A session is a task, not a thread. Its memory is charged to an [`Account`](memory::Account), and its long work
+//!   runs in [slices](pace()).
 //! - A graceful shutdown still responds to the requests in flight.
 //! - All listeners share one budget of connections ([`Places`]). Further permits are reserved for ROs, probes
 //!   and admins.
@@ -24,13 +25,14 @@
 mod host;
 mod door;
 mod current;
+mod operation;
+mod codec;
 mod service;
 pub mod config;
 mod logging;
 mod server;
 mod session;
 mod read;
-mod snapshot_read;
 mod watch;
 mod prefix_watch;
 mod counters;
@@ -55,12 +57,15 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{Place, Places, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
+pub use operation::{Operation, Read, Reply, Write};
 pub use pace::{next_slice, offload, pace, slice_is_over};
-pub use prefix_watch::watch_prefix;
-pub use read::Query;
+pub use prefix_watch::stream_changes;
+pub use read::Lookup;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
-pub use service::{Answer, AnswerV2, Call, Next, Service, unsupported};
-pub use snapshot_read::SnapshotQuery;
+pub use service::{Handled, Origin, Service};
 pub use stop::Stop;
 pub use stop::terminated;
-pub use watch::watch;
+pub use watch::stream_entries;
+
+#[allow(deprecated)]
+pub use compat::{Answer, AnswerV2, Call, Next, Query, SnapshotQuery, unsupported, watch, watch_prefix};

@@ -3,27 +3,43 @@
 //! A loop calls [`pace`], and so runs in slices. Work that cannot be divided runs in [`offload`].
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{BoxFuture, FutureExt};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
+
+use crate::host::session_threads;
 
 /// How long a task may run before [`pace`] suspends it.
 const SLICE: Duration = Duration::from_micros(250);
 
+/// The state of the task that a thread is polling.
+#[derive(Clone, Copy)]
+struct Slice {
+    /// Whether the task is [`Sliced`].
+    is_managed: bool,
+    /// When it first checked its slice.
+    start: Option<Instant>,
+    /// Whether it has yielded the rest of its slice.
+    has_yielded: bool,
+}
+
+const UNMANAGED: Slice = Slice { is_managed: false, start: None, has_yielded: false };
+
 thread_local! {
-    /// When the running task first checked its slice.
-    static SLICE_START: Cell<Option<Instant>> = const { Cell::new(None) };
+    static RUNNING: Cell<Slice> = const { Cell::new(UNMANAGED) };
     /// Admits one suspended task each time the thread checks its sockets. However many there are, a new request
     /// therefore waits for at most two slices.
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
 /// Each offloaded call needs a thread with a large stack, which the memory plan must cover.
-static OFFLOADS: Semaphore = Semaphore::const_new(1);
+static OFFLOADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(session_threads().min(2)));
 
 /// Suspends the task if it has used up its slice. Call it at least every 100 µs of work, without a lock.
 ///
@@ -31,48 +47,62 @@ static OFFLOADS: Semaphore = Semaphore::const_new(1);
 #[inline]
 pub async fn pace() {
     if slice_is_over() {
-        // Boxed, so that the callers' futures stay small.
-        Box::pin(next_slice()).await;
+        next_slice().await;
     }
 }
 
 /// Whether [`pace`] would suspend the task.
 #[inline]
 pub fn slice_is_over() -> bool {
-    let now = Instant::now();
-    let start = SLICE_START.get().unwrap_or(now);
-    SLICE_START.set(Some(start));
+    let (now, mut slice) = (Instant::now(), RUNNING.get());
+    let start = *slice.start.get_or_insert(now);
+    RUNNING.set(slice);
     now - start >= SLICE
 }
 
 /// Suspends the task until the thread has served its other clients, and the long work that waited earlier.
 pub async fn next_slice() {
-    let turns = TURNS.with(Arc::clone);
-    let _turn = turns.acquire().await;
-    tokio::task::yield_now().await;
-    SLICE_START.set(Some(Instant::now()));
+    let mut is_suspended = false;
+    poll_fn(|cx| {
+        let slice = RUNNING.get();
+        // A combinator may poll this again before the task has been suspended.
+        if is_suspended && !slice.has_yielded {
+            return Poll::Ready(());
+        }
+        RUNNING.set(if slice.is_managed { Slice { has_yielded: true, ..slice } } else { UNMANAGED });
+        is_suspended = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
-/// Runs `work` while another thread takes over the other sessions. Calls run one at a time, in order.
+/// Runs `work` while another thread takes over the other sessions. Calls run in order, one or two at a time.
+///
+/// The future must be polled or dropped: one that is left waiting blocks the calls behind it.
 pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
-    let _permit = OFFLOADS.acquire().await;
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => {
-            let result = tokio::task::block_in_place(work);
-            // This thread may have lost the sessions. If it went on, threads would accumulate.
-            tokio::task::yield_now().await;
-            result
-        }
+    let permit = OFFLOADS.acquire().await;
+    let result = match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
         _ => work(),
-    }
+    };
+    drop(permit);
+    // This thread may have lost the sessions. If it went on, threads would accumulate.
+    next_slice().await;
+    result
 }
 
 /// A connection's task. It starts a new slice whenever it is woken, so short requests are never suspended.
-pub(crate) struct Sliced<F>(Pin<Box<F>>);
+///
+/// The task as a whole waits for its turn. A future within it could be left unpolled while it holds one.
+pub(crate) struct Sliced<F> {
+    task: Pin<Box<F>>,
+    turn: Option<BoxFuture<'static, ()>>,
+}
 
 impl<F> Sliced<F> {
     pub(crate) fn new(task: F) -> Sliced<F> {
-        Sliced(Box::pin(task))
+        Sliced { task: Box::pin(task), turn: None }
     }
 }
 
@@ -80,7 +110,61 @@ impl<F: Future> Future for Sliced<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        SLICE_START.set(None);
-        self.0.as_mut().poll(cx)
+        if let Some(turn) = &mut self.turn {
+            ready!(turn.poll_unpin(cx));
+            self.turn = None;
+        }
+        RUNNING.set(Slice { is_managed: true, ..UNMANAGED });
+        let polled = self.task.as_mut().poll(cx);
+        if RUNNING.replace(UNMANAGED).has_yielded && polled.is_pending() {
+            // The task has woken itself, so the next poll starts the wait.
+            self.turn = Some(turn().boxed());
+        }
+        polled
+    }
+}
+
+async fn turn() {
+    let turns = TURNS.with(Arc::clone);
+    let _permit = turns.acquire().await;
+    // Tokio resumes a task that has yielded only after it has checked the sockets.
+    tokio::task::yield_now().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_waits_for_few_slices_however_many_tasks_are_busy() {
+        let slices = Arc::new(AtomicUsize::new(0));
+        for _ in 0..100 {
+            let slices = slices.clone();
+            tokio::spawn(Sliced::new(async move {
+                loop {
+                    slices.fetch_add(1, Relaxed);
+                    next_slice().await;
+                }
+            }));
+        }
+        let (mut client, node) = std::os::unix::net::UnixStream::pair().unwrap();
+        node.set_nonblocking(true).unwrap();
+        let mut node = tokio::net::UnixStream::from_std(node).unwrap();
+        while slices.load(Relaxed) < 300 {
+            tokio::task::yield_now().await;
+        }
+        let request = tokio::spawn(async move {
+            let before = slices.load(Relaxed);
+            client.write_all(b"!").unwrap();
+            node.try_read(&mut [0]).unwrap_err();
+            node.read_u8().await.unwrap();
+            slices.load(Relaxed) - before
+        });
+        assert!(request.await.unwrap() <= 2);
     }
 }

@@ -3,23 +3,30 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_protocol::limits::SHARDS_NAMES_MAX;
-use headwater_protocol::{Error, Lsn, ShardName, v2};
+use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{PrefixWatch, ShardLog};
 
-use crate::snapshot_read::loading;
+use crate::memory::Account;
+use crate::read::loading;
+use crate::{Reply, pace};
 
 /// Prefix watches per node. Every write is compared with each of them.
 const WATCHES_MAX: usize = 1024;
 /// The largest head that is sent with its data, which saves the client a scan.
 const HEAD_BYTES_MAX: usize = 4 << 10;
-/// The data in one response.
-const DATA_BYTES_MAX: usize = 1 << 20;
+/// The data in one reply.
+const DATA_BYTES_MAX: u64 = 1 << 20;
+/// The shards in one reply of the listing, and in one of changes. Only a reply that takes all changes is complete.
+const LISTED_MAX: u64 = 1000;
+const CHANGES_MAX: u64 = 10_000;
+/// The memory that a shard with the longest name takes in a session's output.
+const SHARD_BYTES_MAX: u64 = 2304;
 
 /// Invariant: each shard with the prefix was sent in its current state, or is noted in `changes`, or is still
 /// ahead of `listing`.
 struct Feed {
     log: Arc<ShardLog>,
+    account: Account,
     prefix: String,
     changes: PrefixWatch,
     /// While the whole prefix is being listed: the last name sent, or an empty string.
@@ -27,21 +34,25 @@ struct Feed {
 }
 
 impl Feed {
-    /// The next response. `position` must have been applied before the call.
-    fn next(&mut self, position: Lsn) -> v2::Response {
+    /// The next reply. `position` must have been applied before the call.
+    fn next(&mut self, position: Lsn) -> Reply {
+        // When memory is short, the replies get smaller.
+        let memory = self.account.room() / 2;
+        let count = (memory / SHARD_BYTES_MAX).max(1);
         let snapshot = self.log.snapshot();
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
-                let (names, more) = snapshot.names(&self.prefix, Some(after), SHARDS_NAMES_MAX, true);
+                let (names, more) =
+                    snapshot.names(&self.prefix, Some(after), count.min(LISTED_MAX) as u32, true);
                 self.listing = names.last().filter(|_| more).map(ShardName::to_string);
                 names
             }
-            None => self.changes.take(SHARDS_NAMES_MAX as usize).unwrap_or_else(|| {
+            None => self.changes.take(count.min(CHANGES_MAX) as usize).unwrap_or_else(|| {
                 self.listing = Some(String::new());
                 Vec::new()
             }),
         };
-        let mut room = DATA_BYTES_MAX;
+        let mut room = (memory / 4).min(DATA_BYTES_MAX) as usize;
         let mut wants_data = |bytes: usize| {
             let fits = bytes <= HEAD_BYTES_MAX.min(room);
             room -= if fits { bytes } else { 0 };
@@ -50,29 +61,36 @@ impl Feed {
         let shards = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
         // Decided within the snapshot, so that no commit is split across a response without `more`.
         let more = self.listing.is_some() || !self.changes.is_quiet();
-        v2::Response::Changed { shards, more, lsn: snapshot.lsn().max(position) }
+        Reply::Changed { shards, more, lsn: snapshot.lsn().max(position) }
     }
 }
 
-/// The responses to a [`v2::Request::WatchPrefix`].
+/// The replies to an [`Operation::WatchPrefix`](crate::Operation::WatchPrefix).
 ///
 /// `position` returns the LSN up to which `log` has every record, or `None` while its shards are at different
 /// LSNs. The stream then ends with an error.
-pub fn watch_prefix(
+pub fn stream_changes(
     log: Arc<ShardLog>,
     prefix: String,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
-) -> BoxStream<'static, v2::Response> {
+    account: &Account,
+) -> BoxStream<'static, Reply> {
     if log.prefix_watches() >= WATCHES_MAX {
         let refused = Error::Overloaded(format!("this node already serves {WATCHES_MAX} prefix watches"));
         return stream::iter([refused.into()]).boxed();
     }
-    let feed = Feed { changes: log.watch_prefix(&prefix), log, prefix, listing: Some(String::new()) };
+    let mut charge = account.charge();
+    let changes = log.watch_prefix_within(&prefix, move |bytes| {
+        charge.set(bytes.min(charge.bytes()));
+        charge.raise_to(bytes).is_ok()
+    });
+    let feed = Feed { changes, log, account: account.clone(), prefix, listing: Some(String::new()) };
     stream::unfold(Some((feed, position)), |state| async move {
         let (mut feed, position) = state?;
         if feed.listing.is_none() {
             feed.changes.changed().await;
         }
+        pace().await;
         let loads = feed.log.loads();
         match position().map(|position| feed.next(position)) {
             Some(response) if feed.log.loads() == loads => Some((response, Some((feed, position)))),
@@ -85,7 +103,6 @@ pub fn watch_prefix(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use futures_util::FutureExt;
     use headwater_protocol::Seqno;
     use headwater_shard_log::{Step, StepKind};
 
@@ -97,44 +114,65 @@ mod tests {
         log.apply_commit(steps.collect(), Lsn::new(lsn)).unwrap();
     }
 
-    /// The number of shards and the flag `more` of each response that is ready.
-    fn ready(watch: &mut BoxStream<'static, v2::Response>) -> Vec<(usize, bool)> {
-        let summary = |response| match response {
-            v2::Response::Changed { shards, more, .. } => (shards.len(), more),
-            other => panic!("{other:?}"),
-        };
-        std::iter::from_fn(|| watch.next().now_or_never().flatten()).map(summary).collect()
+    fn start(log: &Arc<ShardLog>, account: &Account) -> BoxStream<'static, Reply> {
+        stream_changes(log.clone(), "p/".into(), || Some(Lsn::ZERO), account)
     }
 
-    #[test]
-    fn a_response_without_more_never_splits_a_commit() {
+    /// The number of shards in each reply, up to the first without `more`.
+    async fn sizes(watch: &mut BoxStream<'static, Reply>) -> Vec<usize> {
+        let mut sizes = Vec::new();
+        loop {
+            let Some(Reply::Changed { shards, more, .. }) = watch.next().await else { panic!("it ended") };
+            sizes.push(shards.len());
+            if !more {
+                return sizes;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reply_without_more_never_splits_a_commit() {
         let log = Arc::new(ShardLog::new());
-        create(&log, 0..10_001, 8);
-        let mut watch = watch_prefix(log.clone(), "p/".into(), || Some(Lsn::ZERO));
-        assert_eq!(ready(&mut watch), [(10_000, true), (1, false)]);
+        create(&log, 0..1001, 8);
+        let mut watch = start(&log, &Account::unbounded());
+        assert_eq!(sizes(&mut watch).await, [1000, 1]);
         create(&log, 20_000..30_002, 16);
-        assert_eq!(ready(&mut watch), [(10_000, true), (2, false)]);
+        assert_eq!(sizes(&mut watch).await, [10_000, 2]);
     }
 
-    #[test]
-    fn watches_are_bounded_and_list_again_after_an_overflow() {
-        let log = Arc::new(ShardLog::new());
-        let start = || watch_prefix(log.clone(), "p/".into(), || Some(Lsn::ZERO));
-        let mut watch = start();
-        assert_eq!(ready(&mut watch), [(0, false)]);
+    #[tokio::test]
+    async fn watches_are_bounded_and_idle_ones_do_not_make_another_list_again() {
+        let (log, account) = (Arc::new(ShardLog::new()), Account::unbounded());
+        create(&log, 0..10, 8);
+        let mut watch = start(&log, &account);
+        assert_eq!(sizes(&mut watch).await, [10]);
         let others: Vec<_> = (1..WATCHES_MAX).map(|_| log.watch_prefix("q/")).collect();
-        let refused = start().next().now_or_never().flatten().unwrap();
-        assert!(matches!(refused.error(), Some(Error::Overloaded(_))), "{refused:?}");
-        create(&log, 0..1000, 8);
-        assert_eq!(ready(&mut watch), [(0, true), (1000, false)]);
+        let refused = start(&log, &account).next().await.unwrap();
+        assert!(matches!(refused, Reply::Error(Error::Overloaded(_))), "{refused:?}");
+        create(&log, 10..2000, 16);
+        assert_eq!(sizes(&mut watch).await, [1990]);
         drop(others);
-        assert_eq!(ready(&mut start()), [(1000, false)]);
+        assert_eq!(sizes(&mut start(&log, &account)).await, [1000, 1000]);
     }
 
-    #[test]
-    fn r7_it_ends_while_a_checkpoint_is_inconsistent() {
-        let mut watch = watch_prefix(Arc::default(), String::new(), || None);
-        let ended = watch.next().now_or_never().flatten().unwrap();
-        assert!(matches!(ended.error(), Some(Error::ReplicaBehind { .. })), "{ended:?}");
+    #[tokio::test]
+    async fn a_watch_without_memory_for_its_changes_lists_again_in_small_replies() {
+        let plan = crate::memory::Plan { buffers: 256 << 10, ..Default::default() };
+        let (log, memory) = (Arc::new(ShardLog::new()), crate::memory::Memory::new(plan));
+        let mut watch = start(&log, &memory.account().unwrap());
+        assert_eq!(sizes(&mut watch).await, [0]);
+        let idle = memory.client_bytes();
+        create(&log, 0..5000, 8);
+        assert_eq!(memory.client_bytes(), idle);
+        let sizes = sizes(&mut watch).await;
+        assert_eq!((sizes[0], sizes.iter().sum()), (0, 5000));
+        assert!(sizes.iter().all(|size| *size < 100), "{sizes:?}");
+    }
+
+    #[tokio::test]
+    async fn r7_it_ends_while_a_checkpoint_is_inconsistent() {
+        let mut watch = stream_changes(Arc::default(), String::new(), || None, &Account::unbounded());
+        let ended = watch.next().await.unwrap();
+        assert!(matches!(ended, Reply::Error(Error::ReplicaBehind { .. })), "{ended:?}");
     }
 }

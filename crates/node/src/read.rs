@@ -1,89 +1,166 @@
-use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::{Reflects, Response};
-use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName};
+//! Executes reads on a role's state.
+//!
+//! A role serves only [`Lookup`]s, which are short and read one instant. Any other read first passes a barrier at
+//! its consistency level, and then reads the state, which is at least as new.
+
+mod entries;
+mod snapshot;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::{Error, Lsn, Seqno, Served, ShardName};
 use headwater_shard_log::{Bounds, ShardLog};
 
-/// A read request, with its limits clamped to the protocol's.
+use crate::memory::Account;
+use crate::{Handled, Read, Reply};
+use entries::{Range, Start};
+
+/// A read of one instant, with its limits clamped to the protocol's.
 #[derive(Clone, Debug)]
-pub enum Query {
-    /// The head of a shard.
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Lookup {
     Head(ShardName),
-    /// A scan: the shard, the first seqno, and the maximum numbers of entries and bytes.
-    Scan(ShardName, Seqno, u32, u32),
-    /// A listing: the prefix, the name to continue after, and the maximum number of names.
-    Shards(String, String, u32),
+    Scan {
+        shard: ShardName,
+        from: Seqno,
+        limit: u32,
+        bytes_max: u32,
+    },
+    Names {
+        prefix: String,
+        after: String,
+        limit: u32,
+    },
+    /// Reads nothing, and is served only from a state that is current for this shard, or else for all.
+    Barrier(Option<ShardName>),
 }
 
-impl Query {
-    /// Splits a read into its query and consistency level. Returns any other request as the error.
-    pub fn of(request: Request) -> Result<(Query, Consistency), Request> {
-        Ok(match request {
-            Request::Head { shard, consistency } => (Query::Head(shard), consistency),
-            Request::Scan { shard, from, limit, bytes_max, consistency } => {
-                let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
-                (Query::Scan(shard, from, limit, bytes_max), consistency)
-            }
-            Request::Shards { prefix, after, limit, consistency } => {
-                (Query::Shards(prefix, after, limit.min(SHARDS_NAMES_MAX)), consistency)
-            }
-            other => return Err(other),
-        })
-    }
-
-    /// A read of nothing that is served only from a state that is current for every shard: an empty listing.
-    pub fn barrier() -> Query {
-        Query::Shards(String::new(), String::new(), 0)
-    }
-
-    /// Whether this is a [`Query::barrier`].
-    pub fn is_barrier(&self) -> bool {
-        matches!(self, Query::Shards(_, _, 0))
-    }
-
-    /// The shard that is read; `None` for a listing.
+impl Lookup {
+    /// The only shard on which the result depends, if there is one.
     pub fn shard(&self) -> Option<&ShardName> {
         match self {
-            Query::Head(shard) | Query::Scan(shard, ..) => Some(shard),
-            Query::Shards(..) => None,
+            Lookup::Head(shard) | Lookup::Scan { shard, .. } => Some(shard),
+            Lookup::Barrier(shard) => shard.as_ref(),
+            Lookup::Names { .. } => None,
         }
     }
 
-    /// Executes the query on the current `log`. Also returns the shard's bounds in the state that was read.
+    /// Executes the lookup on the current `log`. Also returns the shard's bounds in the state that was read.
     ///
     /// The caller must load `position` first, so that `log` contains every record up to it.
-    pub fn answer(&self, log: &ShardLog, position: Lsn, served: Served) -> (Response, Option<Bounds>) {
+    pub fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Reply, Option<Bounds>) {
         // A shard may be ahead of the position, which moves after it; what was seen is then reflected too.
         let reflects = |bounds: Option<&Bounds>| Reflects {
             lsn: bounds.map_or_else(|| log.deleted(), |bounds| bounds.lsn).max(position),
             served,
         };
         match self {
-            Query::Head(shard) => {
+            Lookup::Head(shard) => {
                 let (entry, bounds) = log.head(shard.as_str()).unzip();
-                (Response::Head { entry, reflects: reflects(bounds.as_ref()) }, bounds)
+                (Reply::Head { entry, reflects: reflects(bounds.as_ref()) }, bounds)
             }
-            Query::Scan(shard, from, limit, bytes_max) => {
-                match log.scan(shard.as_str(), *from, *limit, *bytes_max) {
-                    Some(scan) => {
-                        let reflects = reflects(Some(&scan.bounds));
-                        (
-                            Response::Scan { entries: scan.entries, more: scan.more, reflects },
-                            Some(scan.bounds),
-                        )
-                    }
-                    None => {
-                        let reflects = reflects(None);
-                        (Response::Scan { entries: Vec::new(), more: false, reflects }, None)
-                    }
-                }
+            Lookup::Scan { shard, from, limit, bytes_max } => {
+                let (entries, more, bounds) = match log.scan(shard.as_str(), *from, *limit, *bytes_max) {
+                    Some(scan) => (scan.entries, scan.more, Some(scan.bounds)),
+                    None => (Vec::new(), false, None),
+                };
+                (Reply::Scan { entries, more, reflects: reflects(bounds.as_ref()) }, bounds)
             }
-            Query::Shards(prefix, after, limit) => {
-                let after = (!after.is_empty()).then_some(after.as_str());
-                let (names, more) = log.shards(prefix, after, *limit);
+            Lookup::Names { prefix, after, limit } => {
+                let (names, more) = log.shards(prefix, Some(after), *limit);
                 let reflects = Reflects { lsn: position.max(log.created()), served };
-                (Response::Shards { names, more, reflects }, None)
+                (Reply::Names { names, more, reflects }, None)
             }
+            Lookup::Barrier(_) => (Reply::Passed(Reflects { lsn: position, served }), None),
         }
     }
+}
+
+impl Read {
+    /// Executes the read on `log`. `serve` serves one lookup at the read's consistency level.
+    #[inline]
+    pub fn execute(
+        self,
+        log: &Arc<ShardLog>,
+        account: &Account,
+        serve: impl FnOnce(Lookup) -> Handled,
+    ) -> Handled {
+        let lookup = match self {
+            Read::Head { shard } => Lookup::Head(shard),
+            Read::Scan { shard, from, limit, bytes_max } if entries::is_short(log, &shard, from, limit) => {
+                let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
+                Lookup::Scan { shard, from, limit, bytes_max }
+            }
+            Read::Names { prefix, after, limit } => {
+                Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) }
+            }
+            Read::Heads { shards, .. } if shards.len() > HEADS_MAX => {
+                let why = format!("a read of heads exceeds the limit of {HEADS_MAX} shards");
+                return Error::InvalidArgument(why).into();
+            }
+            read => return read.behind_barrier(log, account, serve),
+        };
+        serve(lookup)
+    }
+
+    #[inline(never)]
+    fn behind_barrier(
+        self,
+        log: &Arc<ShardLog>,
+        account: &Account,
+        serve: impl FnOnce(Lookup) -> Handled,
+    ) -> Handled {
+        // Only a read of one shard stays valid while a checkpoint is loaded (R7).
+        let (shard, loads) = match &self {
+            Read::Scan { shard, .. } => (Some(shard.clone()), None),
+            _ => (None, Some(log.loads())),
+        };
+        let (passed, log, account) = (serve(Lookup::Barrier(shard)), log.clone(), account.clone());
+        let has_passed = matches!(passed, Handled::Now(_));
+        let mut reply = async move {
+            let barrier = match passed.reply().await {
+                Reply::Passed(barrier) => barrier,
+                failed => return failed,
+            };
+            let reply = self.read(&log, barrier, &account).await;
+            if loads.is_none_or(|loads| loads == log.loads()) { reply } else { loading(barrier.lsn).into() }
+        }
+        .boxed();
+        has_passed
+            .then(|| (&mut reply).now_or_never())
+            .flatten()
+            .map_or_else(|| Handled::Later(reply), Handled::Now)
+    }
+
+    /// `log` must contain every record up to `barrier`.
+    async fn read(self, log: &ShardLog, barrier: Reflects, account: &Account) -> Reply {
+        let range = match self {
+            Read::Heads { shards, with_data } => return snapshot::heads(log, &shards, with_data, barrier),
+            Read::List { prefix, after, limit, with_deleted } => {
+                return snapshot::list(
+                    log,
+                    &prefix,
+                    &after,
+                    limit.min(SHARDS_NAMES_MAX),
+                    with_deleted,
+                    barrier,
+                );
+            }
+            Read::Scan { shard, from, limit, bytes_max } => {
+                Range::new(shard, Start::From(from), limit, bytes_max)
+            }
+            Read::Tail { shard, limit, bytes_max } => Range::new(shard, Start::Head, limit, bytes_max),
+            Read::Head { .. } | Read::Names { .. } => unreachable!("these are lookups"),
+        };
+        range.read(log, barrier, account).await.unwrap_or_else(Reply::Error)
+    }
+}
+
+/// The error of a read that needs one LSN, while a checkpoint leaves the shards at different ones (R7).
+pub(crate) fn loading(applied: Lsn) -> Error {
+    Error::ReplicaBehind { applied, why: "it is catching up from a checkpoint".into() }
 }

@@ -7,14 +7,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use headwater_protocol::Error;
 use headwater_protocol::frame::{
     CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
 };
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
-use headwater_protocol::{Error, v2};
 use headwater_security::{Guard, Principal, Role, Stream, Wire, into_wire, take};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,7 +23,7 @@ use tracing::{debug, warn};
 
 use crate::config::{Common, ConfigError};
 use crate::session::{self, Limits};
-use crate::{Answer, AnswerV2, Call, Counters, Place, Places, Service, Stop, accept};
+use crate::{Counters, Handled, Operation, Origin, Place, Places, Service, Stop, accept};
 
 /// The timeout of the connection handshake, including TLS and authentication.
 const OPENING_MAX: Duration = Duration::from_secs(5);
@@ -192,12 +190,13 @@ impl<S: Service> Reception<S> {
             self.service.attach(into_wire(stream)?);
             return Ok(());
         }
-        if !self.places.include(&place) {
+        let account = self.places.include(&place).then(|| self.limits.memory.account().ok());
+        let Some(account) = account.flatten() else {
             // In a box: its room would be every session's.
             return Box::pin(self.attend(stream, peer, principal)).await;
-        }
+        };
         let (service, limits, stop) = (self.service.clone(), self.limits.clone(), self.stop.clone());
-        session::run(stream, principal, service, limits, stop).await
+        session::run(stream, principal, account, service, limits, stop).await
     }
 
     /// Serves one for whom there is no client's place.
@@ -210,7 +209,14 @@ impl<S: Service> Reception<S> {
         let (is_admin, leave) = (principal.role == Role::Admin, Stop::default());
         let (service, calls) = (self.service.clone(), AtomicUsize::new(0));
         let attendance = Arc::new(Attendance { service, is_admin, calls, leave: leave.clone() });
-        let session = session::run(stream, principal, attendance.clone(), self.limits.clone(), leave.clone());
+        let session = session::run(
+            stream,
+            principal,
+            self.limits.memory.reserved_account(),
+            attendance.clone(),
+            self.limits.clone(),
+            leave.clone(),
+        );
         let idles = async {
             let mut calls = None;
             while calls.replace(attendance.calls.load(Ordering::Relaxed)) != calls {
@@ -293,17 +299,12 @@ impl<S> Attendance<S> {
 }
 
 impl<S: Service> Service for Attendance<S> {
-    fn call(self: &Arc<Self>, call: Call) -> Answer {
+    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
         self.calls.fetch_add(1, Ordering::Relaxed);
-        if self.is_admin && matches!(call.request, Request::Status | Request::Order(_)) {
-            return self.service.call(call);
+        if self.is_admin && matches!(operation, Operation::Status | Operation::Command(_)) {
+            return self.service.handle(operation, origin);
         }
-        Answer::Now(Response::Error(self.refuse()))
-    }
-
-    fn call_v2(self: &Arc<Self>, _request: v2::Request, _arrival: Instant, _deadline: Instant) -> AnswerV2 {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        AnswerV2::Now(self.refuse().into())
+        self.refuse().into()
     }
 
     fn attach(self: &Arc<Self>, stream: Wire) {

@@ -1,180 +1,111 @@
+//! The one entry point of a role, for all endpoints.
+
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::{Error, v2};
 use headwater_security::Wire;
 use tracing::{Instrument, Span, debug_span};
 
-use crate::Counters;
+use crate::memory::Account;
+use crate::operation::Kind;
+use crate::{Counters, Operation, Reply, compat};
 
-/// A request with its arrival time and deadline.
-#[derive(Debug)]
-pub struct Call {
-    /// The request.
-    pub request: Request,
+/// When a request arrived, and from which connection.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Origin<'a> {
     /// Read from the clock after the request's last byte had arrived (R1).
     pub arrival: Instant,
     /// When the client stops waiting.
     pub deadline: Instant,
+    /// The connection's memory.
+    pub account: &'a Account,
 }
 
-/// What kind of request it is.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// Nothing is lost if it is never answered.
-    Read,
-    Write,
-    Other,
-}
-
-impl Kind {
-    pub(crate) fn of(request: &Request) -> Kind {
-        match request {
-            Request::Head { .. } | Request::Scan { .. } | Request::Shards { .. } => Kind::Read,
-            Request::CompareAndSet { .. } | Request::Begin { .. } | Request::Truncate { .. } => Kind::Write,
-            _ => Kind::Other,
-        }
-    }
-
-    pub(crate) fn of_v2(request: &v2::Request) -> Kind {
-        match request {
-            v2::Request::V1(request) => Kind::of(request),
-            v2::Request::Heads { .. } | v2::Request::Tail { .. } | v2::Request::List { .. } => Kind::Read,
-            v2::Request::Commit { .. } => Kind::Write,
-            _ => Kind::Other,
-        }
+impl<'a> Origin<'a> {
+    /// An origin with these fields.
+    pub fn new(arrival: Instant, deadline: Instant, account: &'a Account) -> Origin<'a> {
+        Origin { arrival, deadline, account }
     }
 }
 
-/// When and how a request gets its response.
-pub enum Answer {
-    /// An immediate response.
-    Now(Response),
-    /// Continues after the other ready tasks have run, so that requests that arrive meanwhile can share work.
-    /// The built-in roles do not return it; it remains for other implementations of [`Service`].
-    AfterTurn(Next),
-    /// A response that arrives by the request's deadline.
-    Later(BoxFuture<'static, Response>),
-    /// A stream of responses, for a watch.
-    Many(BoxStream<'static, Response>),
+/// When and how a request gets its reply.
+#[non_exhaustive]
+pub enum Handled {
+    /// An immediate reply.
+    Now(Reply),
+    /// A reply that arrives by the request's deadline.
+    Later(BoxFuture<'static, Reply>),
+    /// A stream of replies, for a watch.
+    Stream(BoxStream<'static, Reply>),
+    /// Long work that must end before the connection's next request starts, so that writes keep their order.
+    Preparing(BoxFuture<'static, Handled>),
 }
 
-impl Answer {
-    /// Waits for the response; for a stream, the first one.
-    pub async fn response(mut self) -> Response {
+impl Handled {
+    /// The reply to a request that a [`Service`] does not implement.
+    pub fn unsupported() -> Handled {
+        unsupported().into()
+    }
+
+    /// Waits for the reply; for a stream, the first one.
+    pub async fn reply(mut self) -> Reply {
         loop {
             self = match self {
-                Answer::Now(response) => return response,
-                Answer::AfterTurn(next) => {
-                    tokio::task::yield_now().await;
-                    next()
-                }
-                Answer::Later(response) => return response.await,
-                Answer::Many(mut responses) => {
-                    return responses.next().await.unwrap_or(Response::WatchEnded);
-                }
+                Handled::Now(reply) => return reply,
+                Handled::Later(reply) => return reply.await,
+                Handled::Stream(mut replies) => return replies.next().await.unwrap_or(Reply::WatchEnded),
+                Handled::Preparing(prepared) => prepared.await,
             }
         }
     }
 
-    fn within(self, span: Span) -> Answer {
+    fn within(self, span: Span) -> Handled {
         match self {
-            Answer::AfterTurn(next) => Answer::AfterTurn(Box::new(move || {
-                let answer = span.in_scope(next);
-                answer.within(span)
-            })),
-            Answer::Later(response) => Answer::Later(response.instrument(span).boxed()),
-            answered => answered,
+            Handled::Later(reply) => Handled::Later(reply.instrument(span).boxed()),
+            Handled::Preparing(prepared) => Handled::Preparing(
+                prepared.instrument(span.clone()).map(|handled| handled.within(span)).boxed(),
+            ),
+            handled => handled,
         }
     }
 }
 
-/// When and how a request that is new in protocol version 2 gets its response.
-#[non_exhaustive]
-pub enum AnswerV2 {
-    /// An immediate response.
-    Now(v2::Response),
-    /// A response that arrives by the request's deadline.
-    Later(BoxFuture<'static, v2::Response>),
-    /// A stream of responses, for a watch.
-    Many(BoxStream<'static, v2::Response>),
-}
-
-impl AnswerV2 {
-    /// Continues with `next` once `first` has succeeded. An error of `first` becomes the response.
-    pub fn after(first: Answer, next: impl FnOnce(Response) -> v2::Response + Send + 'static) -> AnswerV2 {
-        let next = |response| match response {
-            Response::Error(error) => error.into(),
-            response => next(response),
-        };
-        match first {
-            Answer::Now(response) => AnswerV2::Now(next(response)),
-            later => AnswerV2::Later(later.response().map(next).boxed()),
-        }
-    }
-
-    /// Waits for the response; for a stream, the first one.
-    pub async fn response(self) -> v2::Response {
-        match self {
-            AnswerV2::Now(response) => response,
-            AnswerV2::Later(response) => response.await,
-            AnswerV2::Many(mut responses) => responses.next().await.unwrap_or(Response::WatchEnded.into()),
-        }
+impl From<Error> for Handled {
+    fn from(error: Error) -> Handled {
+        Handled::Now(Reply::Error(error))
     }
 }
 
-/// The answer to a request that a [`Service`] does not implement.
-pub fn unsupported() -> AnswerV2 {
-    AnswerV2::Now(Error::InvalidArgument("this node does not support the request".into()).into())
+pub(crate) fn unsupported() -> Error {
+    Error::InvalidArgument("this node does not support the request".into())
 }
 
-/// Like [`traced`], for a request that is new in protocol version 2.
-pub(crate) fn traced_v2(kind: Kind, answer: impl FnOnce() -> AnswerV2) -> AnswerV2 {
+/// Handles a read or a write within a span that lasts until its reply.
+#[inline]
+pub(crate) fn traced(kind: Kind, handle: impl FnOnce() -> Handled) -> Handled {
     let span = match kind {
         Kind::Read => debug_span!("read"),
         Kind::Write => debug_span!("write"),
-        Kind::Other => Span::none(),
+        Kind::Watch | Kind::Control => Span::none(),
     };
-    match span.in_scope(answer) {
-        AnswerV2::Later(response) if !span.is_disabled() => {
-            AnswerV2::Later(response.instrument(span).boxed())
-        }
-        answer => answer,
-    }
+    let handled = span.in_scope(handle);
+    if span.is_disabled() { handled } else { handled.within(span) }
 }
-
-/// Answers within a span of its own, as long as it takes; where nobody traces, that costs a look.
-pub(crate) fn traced(call: Call, answer: impl FnOnce(Call) -> Answer) -> Answer {
-    let span = match Kind::of(&call.request) {
-        Kind::Read => debug_span!("read"),
-        Kind::Write => debug_span!("write"),
-        Kind::Other => return answer(call),
-    };
-    if span.is_disabled() {
-        return answer(call);
-    }
-    let answer = span.in_scope(|| answer(call));
-    answer.within(span)
-}
-
-/// The continuation of an [`Answer::AfterTurn`].
-pub type Next = Box<dyn FnOnce() -> Answer + Send>;
 
 /// The request handler of a role: the RW or an RO.
 pub trait Service: Send + Sync + 'static {
-    /// Handles a request. Called on the session's task, in the connection's request order. Must not block.
-    fn call(self: &Arc<Self>, call: Call) -> Answer;
-
-    /// Like [`Service::call`], for a request that is new in protocol version 2.
-    fn call_v2(self: &Arc<Self>, _request: v2::Request, _arrival: Instant, _deadline: Instant) -> AnswerV2 {
-        unsupported()
+    /// Handles an authorized request. Called on the connection's task, in its request order. Must not block.
+    ///
+    /// The default calls the deprecated methods.
+    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
+        compat::handle_with_calls(self, operation, origin)
     }
 
-    /// Ends a batch of calls, so that work such as a flush is done once for all of them.
+    /// Ends a batch of requests, so that work such as a flush is done once for all of them.
     ///
     /// Must not block unless `may_block` is set, which means that at most one request waits for the caller.
     /// It may then block the caller's task, but not the other tasks of its thread. A flush on the caller's
@@ -186,4 +117,23 @@ pub trait Service: Send + Sync + 'static {
 
     /// The role's request counters.
     fn counters(&self) -> &Arc<Counters>;
+
+    /// Handles a request of protocol version 1.
+    #[deprecated(note = "the node calls `handle`")]
+    #[allow(deprecated)]
+    fn call(self: &Arc<Self>, _call: compat::Call) -> compat::Answer {
+        compat::unsupported_call()
+    }
+
+    /// Handles a request that is new in protocol version 2.
+    #[deprecated(note = "the node calls `handle`")]
+    #[allow(deprecated)]
+    fn call_v2(
+        self: &Arc<Self>,
+        _request: v2::Request,
+        _arrival: Instant,
+        _deadline: Instant,
+    ) -> compat::AnswerV2 {
+        compat::unsupported()
+    }
 }

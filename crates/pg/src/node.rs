@@ -13,12 +13,10 @@ use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
 use headwater_node::memory::Account;
-use headwater_node::{Call, Current, Stop};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
+use headwater_node::{Current, Operation, Origin, Reply, Stop};
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::text::Name;
-use headwater_protocol::{Error, Lsn, v2};
+use headwater_protocol::{Error, Lsn};
 use headwater_security::{Identity, Principal, Role};
 use parking_lot::Mutex;
 
@@ -133,41 +131,15 @@ impl Node {
         Err(Error::Denied(format!("user {} {why}", Name(user))).into())
     }
 
-    /// Executes a request of protocol version 1.
-    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response, SqlError> {
-        let is_write = matches!(request, Request::CompareAndSet { .. } | Request::Truncate { .. });
-        let arrival = Instant::now();
-        let call = Call { request, arrival, deadline: self.deadline(arrival) };
-        match self.wait(self.shared.current.ask(call), is_write).await? {
-            Response::Error(error) => Err(self.failure(error).await),
-            response => {
-                self.lsn = self.lsn.max(match &response {
-                    Response::Head { reflects, .. } | Response::Scan { reflects, .. } => reflects.lsn,
-                    Response::Committed { lsn, .. }
-                    | Response::Mismatch { lsn, .. }
-                    | Response::Truncated { lsn, .. } => *lsn,
-                    _ => Lsn::ZERO,
-                });
-                Ok(response)
-            }
-        }
-    }
-
-    async fn ask_v2(&mut self, request: v2::Request) -> Result<v2::Response, SqlError> {
-        let is_write = matches!(request, v2::Request::Commit { .. });
-        let arrival = Instant::now();
-        let response = self.shared.current.ask_v2(request, arrival, self.deadline(arrival));
-        match self.wait(response, is_write).await? {
-            v2::Response::V1(Response::Error(error)) => Err(self.failure(error).await),
-            response => {
-                self.lsn = self.lsn.max(match &response {
-                    v2::Response::Heads { reflects, .. } | v2::Response::List { reflects, .. } => {
-                        reflects.lsn
-                    }
-                    v2::Response::Commit(outcome) => outcome.lsn(),
-                    _ => Lsn::ZERO,
-                });
-                Ok(response)
+    /// Executes a request. The reply is never an error.
+    pub(crate) async fn ask(&mut self, operation: Operation) -> Result<Reply, SqlError> {
+        let (is_write, arrival) = (matches!(operation, Operation::Write(..)), Instant::now());
+        let origin = Origin::new(arrival, self.deadline(arrival), &self.account);
+        match self.wait(self.shared.current.call(operation, origin), is_write).await? {
+            Reply::Error(error) => Err(self.failure(error).await),
+            reply => {
+                self.lsn = self.lsn.max(reply.lsn().unwrap_or_default());
+                Ok(reply)
             }
         }
     }
@@ -195,8 +167,8 @@ impl Node {
     }
 
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
-        match self.ask(Request::Status).await? {
-            Response::Status(json) => serde_json::from_slice(&json).map_err(|error| {
+        match self.ask(Operation::Status).await? {
+            Reply::Status(json) => serde_json::from_slice(&json).map_err(|error| {
                 SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
             }),
             other => unreachable!("unexpected response to a status request: {other:?}"),
@@ -268,7 +240,10 @@ mod tests {
             String::new(),
         );
         node.cancel.request();
-        let write = Request::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO, commit: None };
+        let write = Operation::Write(
+            headwater_node::Write::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO },
+            None,
+        );
         // The node has no role.
         node.ask(write).await.unwrap_err();
         node.cancel.check().unwrap();

@@ -5,17 +5,14 @@
 
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_node::config::Common;
-use headwater_node::{Answer, AnswerV2, Call, Counters, Host, Query, Service, SnapshotQuery};
+use headwater_node::{Counters, Handled, Host, Lookup, Operation as Request, Origin, Reply, Service, Write};
 use headwater_protocol::commit::{Operation, Outcome};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
 use headwater_protocol::status::Role;
-use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName, v2};
+use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName};
 use headwater_security::Wire;
 use headwater_shard_log::{Change, ShardLog};
 use serde_json::json;
@@ -34,28 +31,19 @@ struct Node {
 }
 
 impl Node {
-    fn read(&self, query: Query, consistency: Consistency) -> Answer {
-        Answer::Now(match (self.role, consistency) {
+    fn read(&self, lookup: &Lookup, consistency: Consistency) -> Handled {
+        Handled::Now(match (self.role, consistency) {
             (Role::Ro, Consistency::Strong) => {
-                Response::Error(Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() })
+                Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() }.into()
             }
-            (Role::Ro, _) => query.answer(&self.log, Lsn::ZERO, Served::Local).0,
-            (Role::Rw, _) => query.answer(&self.log, Lsn::ZERO, Served::Rw).0,
+            (Role::Ro, _) => lookup.execute(&self.log, Lsn::ZERO, Served::Local).0,
+            (Role::Rw, _) => lookup.execute(&self.log, Lsn::ZERO, Served::Rw).0,
         })
     }
-}
 
-impl Service for Node {
     /// Each test has one client, so a commit's conditions always hold.
-    fn call_v2(self: &Arc<Self>, request: v2::Request, _: Instant, _: Instant) -> AnswerV2 {
-        let commit = match SnapshotQuery::of(request) {
-            Ok((query, consistency)) => {
-                return query.answer(&self.log, |query| self.read(query, consistency));
-            }
-            Err(v2::Request::Commit { commit, .. }) => commit,
-            Err(other) => unreachable!("no test asks for {other:?}"),
-        };
-        for operation in commit.operations {
+    fn commit(&self, operations: Vec<Operation>) -> Reply {
+        for operation in operations {
             let (Operation::Append { shard, data } | Operation::Begin { shard, data, .. }) = operation else {
                 unreachable!("no test asks for {operation:?}");
             };
@@ -63,21 +51,23 @@ impl Service for Node {
                 self.log.bounds(shard.as_str()).map_or(Seqno::ZERO, |bounds| bounds.head.next().unwrap());
             self.log.apply(Change::Append { shard, seqno, data }, Lsn::ZERO).unwrap();
         }
-        AnswerV2::Now(v2::Response::Commit(Outcome::Committed { lsn: Lsn::ZERO, effects: Vec::new() }))
+        Reply::Commit(Outcome::Committed { lsn: Lsn::ZERO, effects: Vec::new() })
     }
+}
 
-    fn call(self: &Arc<Self>, Call { request, .. }: Call) -> Answer {
-        let request = match Query::of(request) {
-            Ok((query, consistency)) => return self.read(query, consistency),
-            Err(request) => request,
-        };
-        Answer::Now(match request {
+impl Service for Node {
+    fn handle(self: &Arc<Self>, request: Request, origin: Origin<'_>) -> Handled {
+        Handled::Now(match request {
+            Request::Read(read, consistency) => {
+                return read.execute(&self.log, origin.account, |lookup| self.read(&lookup, consistency));
+            }
+            Request::Write(Write::Commit(commit), _) => self.commit(commit.operations),
             Request::Status => {
                 let status = json!({
                     "role": self.role, "name": "", "address": "", "cluster": "", "version": "", "uptime_s": 0, "epoch": 0, "positions": {},
                     "shards": 0, "entries": 0, "data_bytes": 0, "connections": 0, "served": {}, "timed_out": 0, "strong_reads": 0, "fetches": 0,
                 });
-                Response::Status(status.to_string().into())
+                Reply::Status(status.to_string().into())
             }
             other => unreachable!("no test asks for {other:?}"),
         })

@@ -30,6 +30,8 @@ mod guard;
 #[cfg(feature = "server")]
 mod permission;
 #[cfg(feature = "server")]
+mod compat;
+#[cfg(feature = "server")]
 mod tls;
 #[cfg(feature = "server")]
 mod users;

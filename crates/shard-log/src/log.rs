@@ -257,7 +257,17 @@ impl ShardLog {
     /// Subscribes to the changes of all shards with a prefix. A reader that subscribes before it takes a
     /// [`Snapshot`] misses nothing. Every change costs one comparison per subscription.
     pub fn watch_prefix(&self, prefix: &str) -> PrefixWatch {
-        PrefixWatch::new(self.watches.clone(), prefix)
+        self.watch_prefix_within(prefix, |_| true)
+    }
+
+    /// Like [`ShardLog::watch_prefix`], within the memory that `reserve` grants. It receives the subscription's new
+    /// total, possibly under this log's locks. If it denies an increase, the subscription overflows.
+    pub fn watch_prefix_within(
+        &self,
+        prefix: &str,
+        reserve: impl FnMut(u64) -> bool + Send + 'static,
+    ) -> PrefixWatch {
+        PrefixWatch::new(self.watches.clone(), prefix, Box::new(reserve))
     }
 
     /// The number of prefix subscriptions.
@@ -390,7 +400,7 @@ fn map_index(hash: u64) -> usize {
 
 /// Drops `removed`, which holds `entries` entries. Call it without a lock.
 #[inline(always)]
-fn free(entries: usize, removed: impl Send + 'static) {
+pub(crate) fn free(entries: usize, removed: impl Send + 'static) {
     if entries > FREED_HERE {
         free_in_background(removed);
     }

@@ -7,18 +7,42 @@ use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::log::free;
 use crate::watch::Watches;
 
-/// The names that one subscription remembers, and that all share equally. Beyond its part, a subscriber must
-/// list the prefix again.
+/// The names that one subscription remembers. Beyond that, the subscriber must list the prefix again.
 const CHANGED_MAX: usize = 100_000;
-const ALL_CHANGED_MAX: usize = 1_000_000;
+/// The memory of a remembered name beside its text: its allocation, and its place in the set.
+const NAME_BYTES: u64 = 64;
+/// A subscription reserves memory in steps of this size.
+const STEP_BYTES: u64 = 4 << 10;
+
+/// Sets a subscription's memory to this many bytes, and returns whether it is granted. Lowering must succeed.
+pub(crate) type Reserve = Box<dyn FnMut(u64) -> bool + Send>;
 
 /// The shards that changed since their names were last taken.
-#[derive(Default)]
+///
+/// Invariant: `bytes` is the memory of `names`, and at most `reserved`.
 struct Changed {
     names: BTreeSet<ShardName>,
     overflowed: bool,
+    bytes: u64,
+    reserved: u64,
+    reserve: Reserve,
+}
+
+impl Changed {
+    /// Makes the reservation fit `bytes`.
+    fn resize(&mut self) -> bool {
+        let wanted = self.bytes.next_multiple_of(STEP_BYTES);
+        let is_granted = wanted == self.reserved || (self.reserve)(wanted);
+        self.reserved = if is_granted { wanted } else { self.reserved };
+        is_granted
+    }
+}
+
+fn memory(name: &ShardName) -> u64 {
+    NAME_BYTES + name.as_str().len() as u64
 }
 
 pub(crate) struct Subscription {
@@ -28,18 +52,20 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn note(&self, shard: &ShardName, subscriptions: usize) {
+    pub(crate) fn note(&self, shard: &ShardName) {
         if !shard.as_str().starts_with(&self.prefix) {
             return;
         }
         let mut changed = self.changed.lock();
-        if changed.overflowed || changed.names.contains(shard) {
+        if changed.overflowed || !changed.names.insert(shard.clone()) {
             return;
         }
-        if changed.names.len() < CHANGED_MAX.min(ALL_CHANGED_MAX / subscriptions) {
-            changed.names.insert(shard.clone());
-        } else {
-            *changed = Changed { names: BTreeSet::new(), overflowed: true };
+        changed.bytes += memory(shard);
+        if changed.names.len() > CHANGED_MAX || !changed.resize() {
+            let names = std::mem::take(&mut changed.names);
+            (changed.bytes, changed.overflowed) = (0, true);
+            changed.resize();
+            free(names.len(), names);
         }
         self.notify.notify_one();
     }
@@ -58,10 +84,16 @@ impl Drop for PrefixWatch {
 }
 
 impl PrefixWatch {
-    pub(crate) fn new(watches: Arc<Watches>, prefix: &str) -> PrefixWatch {
+    pub(crate) fn new(watches: Arc<Watches>, prefix: &str, reserve: Reserve) -> PrefixWatch {
         let subscription = Arc::new(Subscription {
             prefix: prefix.into(),
-            changed: Mutex::default(),
+            changed: Mutex::new(Changed {
+                names: BTreeSet::new(),
+                overflowed: false,
+                bytes: 0,
+                reserved: 0,
+                reserve,
+            }),
             notify: Notify::new(),
         });
         watches.add_prefix(subscription.clone());
@@ -81,7 +113,10 @@ impl PrefixWatch {
         if std::mem::take(&mut changed.overflowed) {
             return None;
         }
-        Some(std::iter::from_fn(|| changed.names.pop_first()).take(limit).collect())
+        let names = Vec::from_iter(std::iter::from_fn(|| changed.names.pop_first()).take(limit));
+        changed.bytes -= names.iter().map(memory).sum::<u64>();
+        changed.resize();
+        Some(names)
     }
 
     /// Returns once a change is waiting. Cancel-safe.

@@ -70,8 +70,7 @@ impl Watches {
 
     #[inline(never)]
     fn note_prefixes(&self, shard: &ShardName) {
-        let prefixes = self.prefixes.lock();
-        prefixes.iter().for_each(|subscription| subscription.note(shard, prefixes.len()));
+        self.prefixes.lock().iter().for_each(|subscription| subscription.note(shard));
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use headwater_node::Query;
+use headwater_node::Lookup;
 use headwater_protocol::{Epoch, Lsn, Seqno};
 use headwater_shard_log::{Change, ShardLog, Step};
 use headwater_timestamp::{Layout, Table};
@@ -49,8 +49,8 @@ impl ReceivedTable {
     }
 
     /// The timestamp that `query` needs from `word` of the layout.
-    pub(crate) fn timestamp(&self, query: &Query, word: usize) -> Lsn {
-        let lists_names = matches!(query, Query::Shards(..)) && !query.is_barrier();
+    pub(crate) fn timestamp(&self, query: &Lookup, word: usize) -> Lsn {
+        let lists_names = matches!(query, Lookup::Names { .. });
         let slot = if lists_names { &self.created } else { &self.words[word] };
         Lsn::new(slot.load(Ordering::Acquire))
     }

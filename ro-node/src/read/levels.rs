@@ -16,7 +16,7 @@
 
 use std::ops::RangeInclusive;
 
-use headwater_node::Query;
+use headwater_node::Lookup;
 use headwater_protocol::{Lsn, Served};
 use headwater_shard_log::{Bounds, ShardLog};
 use headwater_timestamp::{Layout, Position};
@@ -46,7 +46,7 @@ pub(crate) enum Blocked {
 
 /// What one read has learned on one link.
 pub(crate) struct Levels<'a> {
-    pub(crate) query: &'a Query,
+    pub(crate) query: &'a Lookup,
     layout: &'a Layout,
     log: &'a ShardLog,
     /// An LSN that suffices whatever the read touches.
@@ -56,7 +56,7 @@ pub(crate) struct Levels<'a> {
 }
 
 impl<'a> Levels<'a> {
-    pub(crate) fn new(query: &'a Query, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
+    pub(crate) fn new(query: &'a Lookup, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
         Levels { query, layout, log, any: None, pages: None }
     }
 
@@ -126,9 +126,9 @@ impl<'a> Levels<'a> {
     fn touched(&self, bounds: Option<Bounds>) -> Option<RangeInclusive<u64>> {
         let Bounds { lo, head, .. } = bounds?;
         let pages = match self.query {
-            Query::Head(_) => self.layout.head_pages(head),
-            Query::Scan(_, from, limit, _) => self.layout.scan_pages((lo, head), *from, *limit),
-            Query::Shards(..) => return None,
+            Lookup::Head(_) => self.layout.head_pages(head),
+            Lookup::Scan { from, limit, .. } => self.layout.scan_pages((lo, head), *from, *limit),
+            _ => return None,
         };
         (pages.end() - pages.start() < PAGES_MAX).then_some(pages)
     }

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use headwater_node::Query;
-use headwater_protocol::response::Response;
+use headwater_node::{Lookup, Reply};
 use headwater_protocol::{Lsn, Served};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
@@ -38,14 +37,14 @@ pub(crate) enum Source {
 
 impl State {
     /// Serves `query` as of `arrival` or later, if that needs no waiting.
-    pub(crate) fn strong_at_once(&self, query: &Query, arrival: Nanos) -> Option<Response> {
+    pub(crate) fn strong_at_once(&self, query: &Lookup, arrival: Nanos) -> Option<Reply> {
         let upstream = self.upstream.borrow().clone().filter(|_| ablations::shares())?;
         let mut levels = Levels::new(query, &upstream.layout, &self.log);
         self.attempt(&upstream, &mut levels, arrival, Source::SharedFetch).ok()
     }
 
     /// Serves `query` as of `arrival` or later; none if `deadline` passes first.
-    pub(crate) async fn strong(&self, query: &Query, arrival: Nanos, deadline: Instant) -> Option<Response> {
+    pub(crate) async fn strong(&self, query: &Lookup, arrival: Nanos, deadline: Instant) -> Option<Reply> {
         let found = ablations::BUILT.then(|| self.positions.applied.get());
         loop {
             let upstream = self.upstream.borrow().clone();
@@ -85,10 +84,10 @@ impl State {
     async fn strong_on(
         &self,
         upstream: &Upstream,
-        query: &Query,
+        query: &Lookup,
         arrival: Nanos,
         deadline: Instant,
-    ) -> Result<Response, Interrupted> {
+    ) -> Result<Reply, Interrupted> {
         let mut levels = Levels::new(query, &upstream.layout, &self.log);
         let mut source = Source::SharedFetch;
         let mut fetch: Option<FetchId> = None;
@@ -129,7 +128,7 @@ impl State {
         levels: &mut Levels<'_>,
         arrival: Nanos,
         mut source: Source,
-    ) -> Result<Response, Blocked> {
+    ) -> Result<Reply, Blocked> {
         let query = levels.query;
         if let Some(table) = upstream.leased_table()
             && let Ok(response) = self.serve(levels, Source::Lease, |word| Some(table.timestamp(query, word)))
@@ -155,14 +154,14 @@ impl State {
         levels: &mut Levels<'_>,
         source: Source,
         timestamp: impl Fn(usize) -> Option<Lsn>,
-    ) -> Result<Response, Blocked> {
+    ) -> Result<Reply, Blocked> {
         loop {
             let Current { mut served, pages } = levels.check(&self.positions.applied, &timestamp)?;
             if (served, source) == (Served::ReusedGlobal, Source::OwnFetch) {
                 served = Served::FetchedGlobal;
             }
             let count = self.counters.strong_reads.load(Ordering::Relaxed);
-            let read = || levels.query.answer(&self.log, self.positions.applied.get(), served);
+            let read = || levels.query.execute(&self.log, self.positions.applied.get(), served);
             let (response, bounds) = self.timed(count, read);
             if pages.is_some_and(|pages| !levels.stays_within(&pages, bounds)) {
                 continue;
@@ -194,9 +193,9 @@ impl State {
     }
 
     /// Serves from the state as it is now.
-    pub(crate) fn answer(&self, query: &Query, served: Served) -> Response {
+    pub(crate) fn answer(&self, query: &Lookup, served: Served) -> Reply {
         let count = self.counters.served(served);
-        self.timed(count, || query.answer(&self.log, self.positions.applied.get(), served).0)
+        self.timed(count, || query.execute(&self.log, self.positions.applied.get(), served).0)
     }
 
     fn timed<R>(&self, count: u64, read: impl FnOnce() -> R) -> R {

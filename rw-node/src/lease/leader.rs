@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in};
-use headwater_node::{Answer, lease_clock_us};
+use headwater_node::{Handled, Reply, lease_clock_us};
+use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::replication::{Member, Welcome};
-use headwater_protocol::response::Response;
 use headwater_protocol::status::HealthStatus;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use parking_lot::RwLock;
@@ -183,15 +183,15 @@ fn instant(clock_us: u64) -> Option<Duration> {
 
 /// Passes a response on if no other node can be the RW once it is ready. A thread that stalls after this check still
 /// sends what was true at some moment between the request and the response.
-pub(crate) fn guarded(fence: &Arc<Fence>, answer: Answer) -> Answer {
+pub(crate) fn guarded(fence: &Arc<Fence>, answer: Handled) -> Handled {
     let check = |fence: &Fence, response| {
         if fence.holds() { response } else { withheld(response, fence.commit.visible().get()) }
     };
     match answer {
-        Answer::Now(response) => Answer::Now(check(fence, response)),
-        Answer::Later(later) => {
+        Handled::Now(response) => Handled::Now(check(fence, response)),
+        Handled::Later(later) => {
             let fence = fence.clone();
-            Answer::Later(later.map(move |response| check(&fence, response)).boxed())
+            Handled::Later(later.map(move |response| check(&fence, response)).boxed())
         }
         other => other,
     }
@@ -202,17 +202,25 @@ pub(crate) fn needs_leader_lease(consistency: Consistency) -> bool {
     matches!(consistency, Consistency::Strong | Consistency::Bounded(_))
 }
 
-/// The error that replaces `response`.
-fn withheld(response: Response, visible: Lsn) -> Response {
-    Response::Error(match response {
-        // The next RW may or may not have it.
-        Response::Committed { lsn, .. } | Response::Truncated { lsn, .. } => Error::Unknown(format!(
+/// The error that replaces `reply`.
+fn withheld(reply: Reply, visible: Lsn) -> Reply {
+    // The next RW may or may not have it.
+    let unknown = |lsn| {
+        Error::Unknown(format!(
             "the write is in the log at LSN {lsn}, but this node lost its etcd leader lease"
-        )),
-        Response::Head { .. } | Response::Scan { .. } | Response::Shards { .. } => {
+        ))
+    };
+    Reply::Error(match reply {
+        Reply::Committed { lsn, .. } | Reply::Truncated { lsn, .. } => unknown(lsn),
+        Reply::Commit(Outcome::Committed { lsn, effects })
+            if effects.iter().any(|effect| *effect != Effect::Removed(0)) =>
+        {
+            unknown(lsn)
+        }
+        read if read.reflects().is_some() => {
             Error::ReplicaBehind { applied: visible, why: "it lost its etcd leader lease".into() }
         }
-        Response::Error(error @ (Error::Unknown(_) | Error::ReplicaBehind { .. })) => error,
+        Reply::Error(error @ (Error::Unknown(_) | Error::ReplicaBehind { .. })) => error,
         _ => Error::NotWritable { rw: String::new() },
     })
 }

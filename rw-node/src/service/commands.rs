@@ -6,9 +6,8 @@ use std::time::Instant;
 
 use futures_util::FutureExt;
 use headwater_failover::serving::may_step_down;
-use headwater_node::Answer;
+use headwater_node::{Handled, Reply};
 use headwater_protocol::order::{Obeyed, Order, Pledge};
-use headwater_protocol::response::Response;
 use headwater_protocol::{Epoch, Error, LastRecord};
 use headwater_wal::{DataDir, FileError, HEADER_BYTES};
 use tracing::{info, warn};
@@ -20,11 +19,11 @@ use super::Rw;
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
 
 impl Rw {
-    pub(super) fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Answer {
+    pub(super) fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
         let order = match serde_json::from_slice(json) {
             Ok(order) => order,
             Err(error) => {
-                return Answer::Now(Response::Error(Error::InvalidArgument(format!(
+                return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
                 ))));
             }
@@ -32,12 +31,12 @@ impl Rw {
         // On its own task: a step-down must complete even if its client disconnects.
         let executed = tokio::spawn(self.clone().execute(order, deadline)).map(|result| match result {
             Ok(Ok(received)) => {
-                Response::Obeyed(serde_json::to_vec(&Obeyed { received }).unwrap_or_default().into())
+                Reply::Acknowledged(serde_json::to_vec(&Obeyed { received }).unwrap_or_default().into())
             }
-            Ok(Err(error)) => Response::Error(error),
-            Err(error) => Response::Error(Error::Unknown(error.to_string())),
+            Ok(Err(error)) => Reply::Error(error),
+            Err(error) => Reply::Error(Error::Unknown(error.to_string())),
         });
-        Answer::Later(executed.boxed())
+        Handled::Later(executed.boxed())
     }
 
     async fn execute(self: Arc<Self>, order: Order, deadline: Instant) -> Result<LastRecord, Error> {

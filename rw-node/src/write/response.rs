@@ -9,15 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_node::Answer;
-use headwater_protocol::response::Response;
+use headwater_node::{Handled, Reply};
 use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::timeout_at;
 use tracing::debug_span;
 
 use crate::write::commit::Commit;
 use crate::write::condition::{AwaitsApplied, CommitCondition, ros};
-use crate::write::writer::{Decided, Writer};
+use crate::write::writer::{Basis, Decided, Writer};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_rw_node::answer";
@@ -31,10 +30,10 @@ impl Commit {
         asked: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
-    ) -> Answer {
+    ) -> Handled {
         let condition = match self.condition(asked, deadline) {
             Ok(condition) => condition,
-            Err(refused) => return Answer::Now(Response::Error(refused)),
+            Err(refused) => return Handled::Now(Reply::Error(refused)),
         };
         // Before the record is there to be shipped: the ROs are told in time.
         let applied = match condition.mode {
@@ -42,19 +41,15 @@ impl Commit {
             _ => None,
         };
         let began = Instant::now();
-        let Decided { response, after } =
+        let Decided { reply, basis, after } =
             debug_span!(target: LOG_TARGET, "append").in_scope(|| decide(&self.writer, condition));
-        // Where nothing is removed nothing is written, and no RO will say anew that it has applied it.
-        let is_write = !matches!(
-            response,
-            Response::Error(_) | Response::Mismatch { .. } | Response::Truncated { removed: 0, .. }
-        );
+        let is_write = basis == Basis::Record;
         if is_write {
             self.stages.append.record_since(began);
         }
         let applied = applied.filter(|_| is_write);
         if self.visible().get() >= after && applied.is_none() && !too_late(is_write, &condition) {
-            return Answer::Now(self.vouched(response));
+            return Handled::Now(self.if_current(reply, basis));
         }
         if let Some((from, _)) = condition.fallback.filter(|_| is_write) {
             self.fall_back(after, from);
@@ -62,7 +57,7 @@ impl Commit {
         let commit = self.clone();
         let wait = async move {
             if !commit.shows(after, deadline).await || too_late(is_write, &condition) {
-                return Response::Error(not_visible(is_write, after, &condition, commit.waits_for_holders()));
+                return Reply::Error(not_visible(is_write, after, &condition, commit.waits_for_holders()));
             }
             if let Some((_awaits, replicas)) = applied {
                 let is_applied = tokio::select! {
@@ -70,32 +65,28 @@ impl Commit {
                     () = commit.is_given_up() => false,
                 };
                 if !is_applied {
-                    return Response::Error(Error::Unknown(format!(
+                    return Reply::Error(Error::Unknown(format!(
                         "the write is in the log at LSN {after} and visible, but {} had not applied it in time",
                         ros(replicas)
                     )));
                 }
             }
-            commit.vouched(response)
+            commit.if_current(reply, basis)
         };
-        Answer::Later(wait.boxed())
+        Handled::Later(wait.boxed())
     }
 
-    /// The response, or why it may not be given: it is true only of the newest state, and this may not be it any more.
+    /// Withholds a reply that depends on the shards' states, unless the quorum lease shows that they are the newest.
     ///
-    /// A write that was made is answered in any case. As many ROs have it as its mode asks for; where that is no less than the default, a
-    /// promotion asks so many ROs that one of them has it, and keeps what that one has (E4). Who asks for less bears the risk.
-    fn vouched(&self, response: Response) -> Response {
-        let rests_on_the_newest = matches!(
-            response,
-            Response::Mismatch { .. }
-                | Response::Truncated { removed: 0, .. }
-                | Response::Error(Error::UnknownShard | Error::CutAboveHead { .. } | Error::NotEmpty { .. })
-        ) || matches!(&response, Response::Error(error) if error.is_shard_deleted());
-        if rests_on_the_newest && let Some(why) = self.quorum_lease.lacks(Duration::ZERO) {
-            return Response::Error(Error::ReplicaBehind { applied: self.visible().get(), why });
+    /// A write that was made is always acknowledged. The ROs of its commit mode have it, and if that mode is at least
+    /// the default, every promotion quorum includes one of them (E4).
+    fn if_current(&self, reply: Reply, basis: Basis) -> Reply {
+        if basis == Basis::State
+            && let Some(why) = self.quorum_lease.lacks(Duration::ZERO)
+        {
+            return Reply::Error(Error::ReplicaBehind { applied: self.visible().get(), why });
         }
-        response
+        reply
     }
 
     /// From then on the record that ends at `lsn` no longer needs the mode that its client chose. Whether or not the client is

@@ -4,14 +4,15 @@
 
 mod atomic;
 mod plan;
+mod prefixes;
 mod quota;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_node::Reply;
 use headwater_node::memory::Memory;
-use headwater_protocol::response::Response;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog, Step, Violation};
 use headwater_timestamp::Table;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 
 use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
+pub(crate) use prefixes::PrefixChecks;
 
 /// A shard's interval as decided, when that is ahead of what is visible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,31 +92,44 @@ pub(crate) struct InFlight {
     added: u64,
 }
 
-/// A response, and the LSN that must be visible before it may be given (W4); zero if it rests on nothing that is not.
+/// What a reply depends on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Basis {
+    /// The record that the request appended.
+    Record,
+    /// The shards' states. The reply is true only if no other RW has written since (E3).
+    State,
+    /// Nothing in the log.
+    Request,
+}
+
+/// A reply, and the LSN that must be visible before it may be sent (W4).
 pub(crate) struct Decided {
-    pub(crate) response: Response,
+    pub(crate) reply: Reply,
+    pub(crate) basis: Basis,
     pub(crate) after: Lsn,
 }
 
 impl Decided {
-    fn now(response: Response) -> Decided {
-        Decided { response, after: Lsn::ZERO }
+    fn written(reply: Reply, after: Lsn) -> Decided {
+        Decided { reply, basis: Basis::Record, after }
+    }
+
+    fn observed(reply: impl Into<Reply>, after: Lsn) -> Decided {
+        Decided { reply: reply.into(), basis: Basis::State, after }
     }
 
     fn refused(error: Error) -> Decided {
-        Decided::now(Response::Error(error))
+        Decided { reply: error.into(), basis: Basis::Request, after: Lsn::ZERO }
     }
 
     /// Only a recreation may write to a deleted shard, so no stale write succeeds (W10).
     #[cold]
     fn deleted(shard: &ShardName, tombstone: Tentative) -> Decided {
-        Decided {
-            response: Response::Error(Error::shard_deleted(shard, tombstone.head)),
-            after: tombstone.lsn,
-        }
+        Decided::observed(Error::shard_deleted(shard, tombstone.head), tombstone.lsn)
     }
 
-    /// Another node takes writes, or will: not even what a shard's head is can be said here (E3).
+    /// Another node accepts writes, or soon will, so even a shard's head is unknown here (E3).
     fn not_writable() -> Decided {
         Decided::refused(Error::NotWritable { rw: String::new() })
     }
@@ -198,8 +213,8 @@ impl Writer {
         self.append(shard, seqno, data, condition, |interval| match interval {
             None if expected.is_none() => Ok(()),
             Some(interval) if expected == Some(interval.head) => Ok(()),
-            None => Err(Response::Mismatch { head: None, lsn: Lsn::ZERO }),
-            Some(interval) => Err(Response::Mismatch { head: Some(interval.head), lsn: interval.lsn }),
+            None => Err(Reply::Mismatch { head: None, lsn: Lsn::ZERO }),
+            Some(interval) => Err(Reply::Mismatch { head: Some(interval.head), lsn: interval.lsn }),
         })
     }
 
@@ -213,7 +228,7 @@ impl Writer {
     ) -> Decided {
         self.append(shard, seqno, data, condition, |interval| match interval {
             None => Ok(()),
-            Some(interval) => Err(Response::Error(Error::NotEmpty { head: interval.head })),
+            Some(interval) => Err(Reply::Error(Error::NotEmpty { head: interval.head })),
         })
     }
 
@@ -223,7 +238,7 @@ impl Writer {
         seqno: Seqno,
         data: Bytes,
         condition: CommitCondition,
-        check: impl FnOnce(Option<Tentative>) -> Result<(), Response>,
+        check: impl FnOnce(Option<Tentative>) -> Result<(), Reply>,
     ) -> Decided {
         if data.len() > self.entry_bytes_max {
             return Decided::refused(invalid(format!(
@@ -243,15 +258,15 @@ impl Writer {
         if let Some(tombstone) = interval.filter(|interval| interval.deleted) {
             return Decided::deleted(&shard, tombstone);
         }
-        if let Err(response) = check(interval) {
-            return Decided { response, after: interval.map_or(Lsn::ZERO, |interval| interval.lsn) };
+        if let Err(reply) = check(interval) {
+            return Decided::observed(reply, interval.map_or(Lsn::ZERO, |interval| interval.lsn));
         }
         let lo = interval.map_or(seqno, |interval| interval.lo);
         match state.append(Write::One(change, lo), &record, condition, self) {
             Ok(lsn) => {
                 debug_assert!(interval.is_none_or(|before| before.head.next() == Some(seqno)));
                 state.tentative.insert(shard, Tentative { lo, head: seqno, lsn, deleted: false });
-                Decided { response: Response::Committed { seqno, lsn }, after: lsn }
+                Decided::written(Reply::Committed { seqno, lsn }, lsn)
             }
             Err(error) => Decided::refused(error),
         }
@@ -266,20 +281,20 @@ impl Writer {
             return Decided::not_writable();
         }
         let Tentative { lo, head, lsn: after, .. } = match state.interval(&self.log, &shard) {
-            None => return Decided::refused(Error::UnknownShard),
+            None => return Decided::observed(Error::UnknownShard, Lsn::ZERO),
             Some(tombstone) if tombstone.deleted => return Decided::deleted(&shard, tombstone),
             Some(interval) => interval,
         };
         if cut > head {
-            return Decided { response: Response::Error(Error::CutAboveHead { head }), after };
+            return Decided::observed(Error::CutAboveHead { head }, after);
         }
         if cut <= lo {
-            return Decided { response: Response::Truncated { removed: 0, lsn: after }, after };
+            return Decided::observed(Reply::Truncated { removed: 0, lsn: after }, after);
         }
         match state.append(Write::One(change, lo), &record, condition, self) {
             Ok(lsn) => {
                 state.tentative.insert(shard, Tentative { lo: cut, head, lsn, deleted: false });
-                Decided { response: Response::Truncated { removed: cut.get() - lo.get(), lsn }, after: lsn }
+                Decided::written(Reply::Truncated { removed: cut.get() - lo.get(), lsn }, lsn)
             }
             Err(error) => Decided::refused(error),
         }

@@ -37,6 +37,7 @@ struct Shared {
     memory: Memory,
     balance: Mutex<Balance>,
     eviction: Arc<Notify>,
+    exclusive: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -82,6 +83,7 @@ impl Memory {
             memory: self.clone(),
             balance: Mutex::default(),
             eviction: Arc::default(),
+            exclusive: Default::default(),
         }))
     }
 
@@ -126,6 +128,16 @@ impl Memory {
 }
 
 impl Account {
+    /// An account outside any budget, for the node's own requests.
+    pub(crate) fn unbounded() -> Account {
+        Memory::default().reserved_account()
+    }
+
+    /// Lets one of the connection's requests at a time build a large reply.
+    pub(crate) async fn exclusive(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.exclusive.lock().await
+    }
+
     /// A charge of zero bytes.
     pub fn charge(&self) -> BufferCharge {
         BufferCharge { account: self.clone(), bytes: 0 }
@@ -146,7 +158,7 @@ impl Account {
     ///
     /// Await it wherever the connection waits for its client. Then send the error if possible, and close.
     pub async fn evicted(&self) -> Error {
-        let Shared { memory, balance, eviction } = &*self.0;
+        let Shared { memory, balance, eviction, .. } = &*self.0;
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
         tokio::time::sleep_until((since + GRACE).into()).await;
         let bytes = balance.lock().billed();

@@ -1,5 +1,7 @@
 use bytes::BytesMut;
 use headwater_protocol::frame::opening;
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, ShardName};
 
 use super::*;
@@ -41,9 +43,11 @@ async fn who_sees_to_a_node_is_answered_while_clients_have_all_places() {
 
 #[tokio::test]
 async fn only_an_admin_is_answered_then() {
-    for (is_admin, request, is_answered) in
-        [(true, Request::Status, true), (false, Request::Status, false), (true, head(), false)]
-    {
+    for (is_admin, request, is_answered) in [
+        (true, Operation::Status, true),
+        (false, Operation::Status, false),
+        (true, Operation::WatchPrefix { prefix: String::new() }, false),
+    ] {
         let leave = Stop::default();
         let attendance = Arc::new(Attendance {
             service: Arc::new(Node::default()),
@@ -52,8 +56,11 @@ async fn only_an_admin_is_answered_then() {
             leave,
         });
         let now = std::time::Instant::now();
-        let answer = attendance.call(Call { request, arrival: now, deadline: now }).response().await;
-        assert_eq!(matches!(answer, Response::Status(_)), is_answered, "{answer:?}");
+        let answer = attendance
+            .handle(request, Origin::new(now, now, &crate::memory::Account::unbounded()))
+            .reply()
+            .await;
+        assert_eq!(matches!(answer, crate::Reply::Status(_)), is_answered, "{answer:?}");
         assert_eq!(attendance.leave.is_stopped(), !is_answered);
     }
 }

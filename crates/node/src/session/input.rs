@@ -1,26 +1,126 @@
-//! Charges a session's large input buffer to the node's memory for requests.
+//! A session's input buffer: splits it into frames, and charges it once it is large.
 
-use bytes::{Buf, BytesMut};
-use headwater_protocol::frame;
+use std::io;
+use std::time::Instant;
 
-use super::{KEPT_BYTES, Session};
-use crate::Service;
+use bytes::{Buf, BufMut, BytesMut};
+use headwater_protocol::frame::{self, Frame};
+use headwater_protocol::limits::FRAME_BYTES_MAX;
+use headwater_protocol::{Error, Malformed};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
-impl<S: Service> Session<S> {
-    /// Charges `input`, or rejects the large request at its start and frees the buffer.
-    #[cold]
-    pub(super) fn charge_input(&mut self, input: &mut BytesMut) {
-        let large = frame::oversized(input, KEPT_BYTES).filter(|_| self.pass_over == 0);
-        // Decoding copies the request twice: into its entries, and into its log record.
-        let copies = large.map_or(0, |(_, bytes)| 2 * bytes.min(input.capacity()));
-        let Err(error) = self.charge.raise_to((input.capacity() + copies) as u64) else { return };
-        if let Some((id, bytes)) = large {
-            self.refuse(id, error);
-            let received = bytes.min(input.len());
-            input.advance(received);
-            self.pass_over = bytes - received;
+use crate::memory::{Account, BufferCharge};
+
+/// The room made before each read, and the most that one read copies.
+const READ_BYTES: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 256 << 10;
+/// The room that is kept between two requests, without a charge.
+const KEPT_BYTES: usize = 32 << 10;
+
+pub(super) struct Input {
+    bytes: BytesMut,
+    /// When all of `bytes` had arrived.
+    arrival: Instant,
+    /// The bytes that are still to come of a rejected frame.
+    skipped: usize,
+    /// Whether the buffer's allocation exceeds [`KEPT_BYTES`].
+    has_grown: bool,
+    charge: BufferCharge,
+}
+
+/// The start of the input.
+pub(super) enum Next {
+    Frame(Frame),
+    /// A frame with this id that is too large. It is skipped.
+    Rejected(u64, Error),
+    Incomplete,
+}
+
+impl Input {
+    pub(super) fn new(account: &Account) -> Input {
+        Input {
+            bytes: BytesMut::new(),
+            arrival: Instant::now(),
+            skipped: 0,
+            has_grown: false,
+            charge: account.charge(),
         }
-        *input = BytesMut::from(&input[..]);
+    }
+
+    pub(super) fn arrival(&self) -> Instant {
+        self.arrival
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.has_grown
+    }
+
+    pub(super) async fn read_some(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
+        // The rest of a small frame does not double the buffer.
+        self.bytes.reserve(if self.bytes.is_empty() { READ_BYTES } else { READ_BYTES / 2 });
+        self.has_grown |= self.bytes.capacity() > KEPT_BYTES;
+        let read = reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES_MAX)).await?;
+        self.arrival = Instant::now();
+        Ok(read)
+    }
+
+    /// Takes the next frame. The previous one must have been dropped, because its charge may end now.
+    #[inline]
+    pub(super) fn next(&mut self, frame_bytes_max: usize) -> Result<Next, Malformed> {
+        let skipped = self.skipped.min(self.bytes.len());
+        self.bytes.advance(skipped);
+        self.skipped -= skipped;
+        if self.has_grown
+            && frame::oversized(&self.bytes, KEPT_BYTES / 2).is_none()
+            && self.bytes.len() <= READ_BYTES
+        {
+            self.shrink();
+        }
+        if let Some((id, bytes)) = frame::oversized(&self.bytes, frame_bytes_max) {
+            let why = format!(
+                "the request has {bytes} bytes, but this node's limit is {frame_bytes_max}; see entry_bytes_max"
+            );
+            self.skipped = bytes;
+            return Ok(Next::Rejected(id, Error::InvalidArgument(why)));
+        }
+        if let Some((id, bytes)) = frame::oversized(&self.bytes, KEPT_BYTES / 2)
+            && let Err(error) = self.make_room(bytes)
+        {
+            self.skipped = bytes;
+            return Ok(Next::Rejected(id, error));
+        }
+        Ok(frame::split(&mut self.bytes, FRAME_BYTES_MAX)?.map_or(Next::Incomplete, Next::Frame))
+    }
+
+    /// Charges the buffer for a large frame of `frame_bytes`, as it grows by doubling. Once it is complete, decoding
+    /// copies the frame twice: into its entries, and into its log record.
+    #[cold]
+    fn make_room(&mut self, frame_bytes: usize) -> Result<(), Error> {
+        let arrived = self.bytes.len();
+        // `frame::split` reserves up to 1 MiB ahead.
+        let wanted = frame_bytes.min(arrived + (1 << 20));
+        let capacity = match self.bytes.capacity() {
+            capacity if capacity >= wanted => capacity,
+            capacity => (2 * capacity).max(wanted).min(frame_bytes + READ_BYTES),
+        };
+        let copies = if arrived >= frame_bytes { 2 * frame_bytes } else { 0 };
+        self.charge.raise_to((capacity + copies) as u64)?;
+        self.has_grown = true;
+        if capacity > self.bytes.capacity() {
+            let mut grown = Vec::from(std::mem::take(&mut self.bytes));
+            grown.reserve_exact(capacity - arrived);
+            self.bytes = bytes::Bytes::from(grown).into();
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn shrink(&mut self) {
+        (self.bytes, self.has_grown) = (BytesMut::from(&self.bytes[..]), false);
         self.charge.release();
     }
 }

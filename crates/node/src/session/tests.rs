@@ -1,22 +1,30 @@
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::BytesMut;
 use futures_util::stream;
-use headwater_protocol::{Seqno, ShardName};
+use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::response::Response;
+use headwater_protocol::{Consistency, Error, Seqno, ShardName, frame};
 use headwater_security::Wire;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncReadExt, ReadBuf};
 
 use super::*;
-use crate::Counters;
+use crate::{Counters, Handled, Operation, Origin, Reply};
 
-/// Refuses watches, and has nothing else to say.
+/// Rejects watches from seqno 0, never replies to other watches or to scans, and replies to the rest with a status.
 #[derive(Default)]
 pub(crate) struct Node(Arc<Counters>);
 
 impl Service for Node {
-    fn call(self: &Arc<Self>, call: Call) -> Answer {
-        match call.request {
-            Request::Watch { .. } => {
-                Answer::Many(stream::iter([Response::Error(Error::TooFarBack { lo: Seqno::ZERO })]).boxed())
+    fn handle(self: &Arc<Self>, operation: Operation, _: Origin<'_>) -> Handled {
+        match operation {
+            Operation::Watch { from: Seqno::ZERO, .. } => {
+                Handled::Stream(stream::iter([Error::TooFarBack { lo: Seqno::ZERO }.into()]).boxed())
             }
-            _ => Answer::Now(Response::Status("{}".into())),
+            Operation::Watch { .. } => Handled::Stream(stream::pending().boxed()),
+            Operation::Read(crate::Read::Scan { .. }, _) => Handled::Later(std::future::pending().boxed()),
+            _ => Handled::Now(Reply::Status("{}".into())),
         }
     }
 
@@ -32,8 +40,10 @@ async fn serve_node(
     writer: impl AsyncWrite + Unpin,
     stop: Stop,
 ) -> io::Result<()> {
-    let limits = Arc::new(Limits::new(1 << 10, Duration::from_secs(10)));
-    serve(reader, writer, false, Principal::anybody(), Arc::new(Node::default()), limits, stop).await
+    let limits = Arc::new(Limits::new(1 << 10, Duration::from_millis(10)));
+    let mut session =
+        Session::new(Principal::anybody(), Account::unbounded(), Arc::new(Node::default()), limits);
+    session.serve(reader, writer, false, stop).await
 }
 
 fn encoded(id: u64, request: Request) -> BytesMut {
@@ -107,6 +117,42 @@ async fn a_watch_that_is_refused_is_answered_once_and_an_order_may_be_longer_tha
         };
         assert_eq!(ask(&mut client, &mut answers, request).await, expected);
     }
+    drop(client);
+    served.await.unwrap().unwrap();
+}
+
+/// Opens a session, and sends `count` copies of `request` with ids from 100.
+async fn flooded(
+    request: Request,
+    count: usize,
+) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<io::Result<()>>) {
+    let (mut client, node) = tokio::io::duplex(1 << 20);
+    let (reader, writer) = tokio::io::split(node);
+    let served = tokio::spawn(serve_node(reader, writer, Stop::default()));
+    for id in (100..).take(count) {
+        client.write_all(&encoded(id, request.clone())).await.unwrap();
+    }
+    (client, served)
+}
+
+#[tokio::test]
+async fn watches_do_not_count_as_requests_in_flight() {
+    let watch = Request::Watch { shard: ShardName::new("s").unwrap(), from: Seqno::MAX };
+    let (mut client, served) = flooded(watch, IN_FLIGHT_MAX + 1).await;
+    let mut responses = BytesMut::new();
+    assert_eq!(ask(&mut client, &mut responses, Request::Unwatch { watch: 100 }).await, Response::WatchEnded);
+    assert!(matches!(ask(&mut client, &mut responses, Request::Status).await, Response::Status(_)));
+    drop(client);
+    served.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_session_whose_requests_never_end_rejects_more_and_ends_with_its_client() {
+    let (shard, consistency) = (ShardName::new("s").unwrap(), Consistency::Strong);
+    let scan = Request::Scan { shard, from: Seqno::ZERO, limit: 1, bytes_max: 1, consistency };
+    let (mut client, served) = flooded(scan, IN_FLIGHT_MAX).await;
+    let rejected = ask(&mut client, &mut BytesMut::new(), Request::Status).await;
+    assert!(matches!(rejected, Response::Error(Error::Overloaded(_))), "{rejected:?}");
     drop(client);
     served.await.unwrap().unwrap();
 }

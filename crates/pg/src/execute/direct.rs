@@ -9,8 +9,7 @@
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome as Committed};
 
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
+use headwater_node::{Reply, Write};
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_security::Role;
 
@@ -128,11 +127,13 @@ impl Direct<'_> {
         // `RETURNING` can fail, so it is evaluated before the write.
         let inserted = result(std::slice::from_ref(&row))?;
         let (data, commit) = (self.table.shape.data(&row), self.node.commit_mode().await?);
-        let request =
-            Request::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data, commit };
+        let request = headwater_node::Operation::Write(
+            Write::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data },
+            commit,
+        );
         let (head, lsn) = match unless_unfit(self.node.ask(request).await)? {
-            Some(Response::Committed { .. }) => return Ok(Some(inserted)),
-            Some(Response::Mismatch { head: Some(head), lsn }) => (number_of(head), lsn),
+            Some(Reply::Committed { .. }) => return Ok(Some(inserted)),
+            Some(Reply::Mismatch { head: Some(head), lsn }) => (number_of(head), lsn),
             _ => return Ok(None),
         };
         let is_duplicate = match test {

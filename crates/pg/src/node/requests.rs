@@ -1,10 +1,9 @@
 //! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
 
+use headwater_node::{Operation, Read, Reply, Write};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX, SHARDS_NAMES_MAX};
-use headwater_protocol::request::Request;
-use headwater_protocol::response::Response;
-use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName, v2};
+use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName};
 
 use super::Node;
 use crate::error::{SqlError, sqlstate};
@@ -64,8 +63,8 @@ impl Node {
         shard: &ShardName,
         consistency: Consistency,
     ) -> Result<Option<Entry>, SqlError> {
-        match self.ask(Request::Head { shard: shard.clone(), consistency }).await? {
-            Response::Head { entry, reflects } => {
+        match self.ask(Operation::Read(Read::Head { shard: shard.clone() }, consistency)).await? {
+            Reply::Head { entry, reflects } => {
                 self.is_rw = reflects.served == Served::Rw;
                 Ok(entry)
             }
@@ -82,8 +81,11 @@ impl Node {
         consistency: Consistency,
     ) -> Result<(Vec<Entry>, bool), SqlError> {
         let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
-        match self.ask(Request::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, consistency }).await? {
-            Response::Scan { entries, more, .. } => Ok((entries, more)),
+        match self
+            .ask(Operation::Read(Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX }, consistency))
+            .await?
+        {
+            Reply::Scan { entries, more, .. } => Ok((entries, more)),
             other => unreachable!("unexpected response to a scan: {other:?}"),
         }
     }
@@ -98,8 +100,9 @@ impl Node {
         loop {
             let batch;
             (batch, shards) = shards.split_at(shards.len().min(HEADS_MAX));
-            let request = v2::Request::Heads { shards: batch.to_vec(), with_data: false, consistency };
-            let v2::Response::Heads { shards: found, reflects } = self.ask_v2(request).await? else {
+            let request =
+                Operation::Read(Read::Heads { shards: batch.to_vec(), with_data: false }, consistency);
+            let Reply::Heads { shards: found, reflects } = self.ask(request).await? else {
                 unreachable!("unexpected response to a read of heads");
             };
             states.extend(found.iter().map(|info| info.as_ref().map_or(State::Unwritten, State::of)));
@@ -118,10 +121,12 @@ impl Node {
         limit: u32,
         consistency: Consistency,
     ) -> Result<(Vec<ShardInfo>, bool, Lsn), SqlError> {
-        let request =
-            v2::Request::List { prefix: prefix.into(), after, limit, with_deleted: true, consistency };
-        match self.ask_v2(request).await? {
-            v2::Response::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
+        let request = Operation::Read(
+            Read::List { prefix: prefix.into(), after, limit, with_deleted: true },
+            consistency,
+        );
+        match self.ask(request).await? {
+            Reply::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
             other => unreachable!("unexpected response to a listing: {other:?}"),
         }
     }
@@ -157,8 +162,8 @@ impl Node {
 
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
         let mode = if commit.operations.is_empty() { None } else { self.commit_mode().await? };
-        match self.ask_v2(v2::Request::Commit { commit, mode }).await? {
-            v2::Response::Commit(outcome) => Ok(outcome),
+        match self.ask(Operation::Write(Write::Commit(commit), mode)).await? {
+            Reply::Commit(outcome) => Ok(outcome),
             other => unreachable!("unexpected response to a commit: {other:?}"),
         }
     }

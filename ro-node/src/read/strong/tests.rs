@@ -128,7 +128,7 @@ impl Pair {
         }
     }
 
-    async fn strong(&self, query: &Query, arrival: Nanos) -> Response {
+    async fn strong(&self, query: &Lookup, arrival: Nanos) -> Reply {
         self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap()
     }
 
@@ -175,16 +175,21 @@ fn attach(state: &State, transport: Transport, layout: Layout, lease_us: u64) ->
 
 const LAYOUT: Layout = Layout { shard_slots: 1024, page_slots: 4096, page_entries: 4 };
 
-fn head(shard: &str) -> Query {
-    Query::Head(ShardName::new(shard).unwrap())
+fn head(shard: &str) -> Lookup {
+    Lookup::Head(ShardName::new(shard).unwrap())
 }
 
-fn scan(shard: &str, from: u64, limit: u32) -> Query {
-    Query::Scan(ShardName::new(shard).unwrap(), Seqno::new(from).unwrap(), limit, u32::MAX)
+fn scan(shard: &str, from: u64, limit: u32) -> Lookup {
+    Lookup::Scan {
+        shard: ShardName::new(shard).unwrap(),
+        from: Seqno::new(from).unwrap(),
+        limit,
+        bytes_max: u32::MAX,
+    }
 }
 
 /// Polls until it is ready or has given way a few times and is waiting for something else.
-async fn settle(read: &mut std::pin::Pin<&mut impl Future<Output = Response>>) -> Poll<Response> {
+async fn settle(read: &mut std::pin::Pin<&mut impl Future<Output = Reply>>) -> Poll<Reply> {
     for _ in 0..8 {
         if let Poll::Ready(response) = read.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return Poll::Ready(response);
@@ -194,17 +199,17 @@ async fn settle(read: &mut std::pin::Pin<&mut impl Future<Output = Response>>) -
     Poll::Pending
 }
 
-fn served(response: &Response) -> Served {
+fn served(response: &Reply) -> Served {
     match response {
-        Response::Head { reflects, .. }
-        | Response::Scan { reflects, .. }
-        | Response::Shards { reflects, .. } => reflects.served,
+        Reply::Head { reflects, .. } | Reply::Scan { reflects, .. } | Reply::Names { reflects, .. } => {
+            reflects.served
+        }
         other => panic!("not a read's answer: {other:?}"),
     }
 }
 
-fn seqnos(response: &Response) -> Vec<u64> {
-    let Response::Scan { entries, .. } = response else { panic!("not a scan's answer: {response:?}") };
+fn seqnos(response: &Reply) -> Vec<u64> {
+    let Reply::Scan { entries, .. } = response else { panic!("not a scan's answer: {response:?}") };
     entries.iter().map(|entry| entry.seqno.get()).collect()
 }
 

@@ -141,7 +141,7 @@ fn e2_what_is_pending_goes_on_only_where_the_next_rw_has_it() {
 #[test]
 fn l8_the_table_covers_received_and_inherited_records_and_the_checkpoint() {
     let layout = Layout { shard_slots: 8, page_slots: 8, page_entries: 4 };
-    let query = headwater_node::Query::Head(ShardName::new("a").unwrap());
+    let query = headwater_node::Lookup::Head(ShardName::new("a").unwrap());
     let slot = |table: &ReceivedTable| table.timestamp(&query, layout.shard("a"));
     let mut rw = Rw::new();
     let (start, end) = (rw.wal.recovered(), rw.append(0));

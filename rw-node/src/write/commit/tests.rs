@@ -3,9 +3,8 @@ mod read_leases;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use bytes::Bytes;
-use headwater_node::Answer;
+use headwater_node::{Handled, Reply};
 use headwater_protocol::regions::progress;
-use headwater_protocol::response::Response;
 use headwater_protocol::{Seqno, ShardName};
 use headwater_timestamp::Layout;
 use headwater_wal::{Flusher, Words, spawn_flusher};
@@ -68,7 +67,7 @@ impl Test {
     }
 
     /// Appends to the shard under this mode; gives the answer to come, and waits until the disk has the record.
-    async fn write(&self, expected: Option<u64>, mode: Option<CommitMode>, deadline: Duration) -> Answer {
+    async fn write(&self, expected: Option<u64>, mode: Option<CommitMode>, deadline: Duration) -> Handled {
         let before = self.wal.appended();
         let expected = expected.map(|n| Seqno::new(n).unwrap());
         let answer = self.commit.answer(mode, Instant::now() + deadline, |writer, condition| {
@@ -119,24 +118,24 @@ impl Ro {
     }
 }
 
-async fn response(answer: Answer) -> Response {
+async fn response(answer: Handled) -> Reply {
     match answer {
-        Answer::Now(response) => response,
-        Answer::Later(response) => response.await,
-        Answer::AfterTurn(_) | Answer::Many(_) => panic!("no write is answered so"),
+        Handled::Now(response) => response,
+        Handled::Later(response) => response.await,
+        _ => panic!("no write is answered so"),
     }
 }
 
-async fn committed(answer: Answer) -> Lsn {
+async fn committed(answer: Handled) -> Lsn {
     match response(answer).await {
-        Response::Committed { lsn, .. } => lsn,
+        Reply::Committed { lsn, .. } => lsn,
         other => panic!("{other:?}"),
     }
 }
 
-async fn unknown(answer: Answer) -> String {
+async fn unknown(answer: Handled) -> String {
     match response(answer).await {
-        Response::Error(Error::Unknown(why)) => why,
+        Reply::Error(Error::Unknown(why)) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -205,7 +204,7 @@ fn w3_stamp_visible_publish_answer() {
     while n < COMMITS || looks.load(Ordering::SeqCst) < LOOKS && !observer.is_finished() {
         let expected = n.checked_sub(1).map(|n| Seqno::new(n).unwrap());
         let decided = commit.writer.compare_and_set(shard(), expected, Bytes::from_static(b"x"), local);
-        assert!(matches!(decided.response, Response::Committed { .. }), "{:?}", decided.response);
+        assert!(matches!(decided.reply, Reply::Committed { .. }), "{:?}", decided.reply);
         wal.wake_flusher();
         if n % 8 == 0 {
             while commit.visible().get() < decided.after {
@@ -323,7 +322,7 @@ async fn the_default_does_not_weaken() {
     unknown(test.write(Some(0), Some(CommitMode::Flushed(1)), short).await).await;
     unknown(test.write(Some(1), Some(CommitMode::Local), short).await).await;
     let mismatch = response(test.write(Some(9), None, short).await).await;
-    assert!(matches!(mismatch, Response::Error(Error::Overloaded(_))), "W4: {mismatch:?}");
+    assert!(matches!(mismatch, Reply::Error(Error::Overloaded(_))), "W4: {mismatch:?}");
     test.commit.moved();
     assert_eq!(test.head(), None);
     test.ro().reports(progress::RECEIVED, test.wal.appended());
@@ -389,7 +388,7 @@ async fn a_truncate_that_removes_nothing_waits_for_no_ro() {
         test.commit.answer(Some(CommitMode::Applied(1)), Instant::now() + LONG, |writer, condition| {
             writer.truncate(shard(), Seqno::ZERO, condition)
         });
-    assert!(matches!(answer, Answer::Now(Response::Truncated { removed: 0, .. })));
+    assert!(matches!(answer, Handled::Now(Reply::Truncated { removed: 0, .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -399,7 +398,7 @@ async fn with_too_few_ros_a_write_is_refused_before_it_is_in_the_log_where_that_
     ros[0].leaves();
     let before = test.wal.appended();
     let refused = response(test.write(None, None, LONG).await).await;
-    assert_eq!(refused, Response::Error(Error::TooFewReplicas { attached: 1, needed: 2 }));
+    assert_eq!(refused, Reply::Error(Error::TooFewReplicas { attached: 1, needed: 2 }));
     assert_eq!(test.wal.appended(), before);
     // A mode that asks for fewer is taken.
     let answer = test.write(None, Some(CommitMode::Received(1)), LONG).await;
@@ -427,15 +426,15 @@ async fn what_is_true_only_of_the_newest_state_is_refused_without_the_right() {
             |writer, condition| writer.truncate(ShardName::new("b").unwrap(), Seqno::ZERO, condition),
         ];
         let expected = [
-            Response::Mismatch { head: Some(zero), lsn: test.wal.appended() },
-            Response::Error(Error::NotEmpty { head: zero }),
-            Response::Truncated { removed: 0, lsn: test.wal.appended() },
-            Response::Error(Error::CutAboveHead { head: zero }),
-            Response::Error(Error::UnknownShard),
+            Reply::Mismatch { head: Some(zero), lsn: test.wal.appended() },
+            Reply::Error(Error::NotEmpty { head: zero }),
+            Reply::Truncated { removed: 0, lsn: test.wal.appended() },
+            Reply::Error(Error::CutAboveHead { head: zero }),
+            Reply::Error(Error::UnknownShard),
         ];
         for (decide, expected) in decide.into_iter().zip(expected) {
             let answer = response(test.commit.answer(None, Instant::now() + LONG, decide)).await;
-            let behind = matches!(answer, Response::Error(Error::ReplicaBehind { .. }));
+            let behind = matches!(answer, Reply::Error(Error::ReplicaBehind { .. }));
             assert!(if is_refused { behind } else { answer == expected }, "{default} {answer:?}");
         }
         // What has nothing to do with the state is said as ever.
@@ -443,15 +442,15 @@ async fn what_is_true_only_of_the_newest_state_is_refused_without_the_right() {
             writer.compare_and_set(shard(), None, vec![0; 1001].into(), condition)
         };
         let answer = response(test.commit.answer(None, Instant::now() + LONG, too_long)).await;
-        assert!(matches!(answer, Response::Error(Error::InvalidArgument(_))), "{answer:?}");
+        assert!(matches!(answer, Reply::Error(Error::InvalidArgument(_))), "{answer:?}");
         // One that waits for what is not visible yet.
         let wrote = test.write(Some(0), None, LONG).await;
         let waits = test.write(Some(0), None, LONG).await;
         ro.reports(progress::RECEIVED, test.wal.appended());
         committed(wrote).await;
         let answer = response(waits).await;
-        let behind = matches!(answer, Response::Error(Error::ReplicaBehind { .. }));
-        let mismatch = Response::Mismatch { head: Some(one), lsn: test.wal.appended() };
+        let behind = matches!(answer, Reply::Error(Error::ReplicaBehind { .. }));
+        let mismatch = Reply::Mismatch { head: Some(one), lsn: test.wal.appended() };
         assert!(if is_refused { behind } else { answer == mismatch }, "{default} {answer:?}");
     }
 }

@@ -57,7 +57,7 @@ fn w1_a_write_builds_on_one_that_is_not_flushed() {
     let mut last = Lsn::ZERO;
     for n in 0..5_u64 {
         let decided = test.cas("a", n.checked_sub(1));
-        assert_eq!(decided.response, Response::Committed { seqno: seqno(n), lsn: decided.after });
+        assert_eq!(decided.reply, Reply::Committed { seqno: seqno(n), lsn: decided.after });
         assert!(decided.after > last, "a shard's order is the log's");
         last = decided.after;
     }
@@ -72,41 +72,38 @@ fn w4_what_rests_on_an_unflushed_record_waits_for_it() {
     let test = unflushed(100, 64 << 10);
     let first = test.cas("a", None).after;
     let mismatch = test.cas("a", None);
-    assert_eq!(mismatch.response, Response::Mismatch { head: Some(Seqno::ZERO), lsn: first });
+    assert_eq!(mismatch.reply, Reply::Mismatch { head: Some(Seqno::ZERO), lsn: first });
     assert_eq!(mismatch.after, first);
     let above = test.writer.truncate(name("a"), seqno(1), LOCAL);
-    assert_eq!(above.response, Response::Error(Error::CutAboveHead { head: Seqno::ZERO }));
+    assert_eq!(above.reply, Reply::Error(Error::CutAboveHead { head: Seqno::ZERO }));
     assert_eq!(above.after, first);
     let nothing = test.writer.truncate(name("a"), Seqno::ZERO, LOCAL);
-    assert_eq!((nothing.response, nothing.after), (Response::Truncated { removed: 0, lsn: first }, first));
+    assert_eq!((nothing.reply, nothing.after), (Reply::Truncated { removed: 0, lsn: first }, first));
     let begun = test.writer.begin(name("a"), seqno(7), Bytes::new(), LOCAL);
-    assert_eq!(
-        (begun.response, begun.after),
-        (Response::Error(Error::NotEmpty { head: Seqno::ZERO }), first)
-    );
+    assert_eq!((begun.reply, begun.after), (Reply::Error(Error::NotEmpty { head: Seqno::ZERO }), first));
     // Once it is visible there is nothing to wait for, but the position still covers what beat the writer.
     test.make_visible();
-    assert_eq!(test.cas("a", None).response, Response::Mismatch { head: Some(Seqno::ZERO), lsn: first });
+    assert_eq!(test.cas("a", None).reply, Reply::Mismatch { head: Some(Seqno::ZERO), lsn: first });
 }
 
 #[test]
 fn the_contract_of_writes() {
     let test = unflushed(100, 64 << 10);
     let never = test.cas("a", Some(0));
-    assert_eq!(never.response, Response::Mismatch { head: None, lsn: Lsn::ZERO });
+    assert_eq!(never.reply, Reply::Mismatch { head: None, lsn: Lsn::ZERO });
     let unknown = test.writer.truncate(name("a"), Seqno::ZERO, LOCAL);
-    assert_eq!(unknown.response, Response::Error(Error::UnknownShard));
+    assert_eq!(unknown.reply, Reply::Error(Error::UnknownShard));
     let begun = test.writer.begin(name("a"), Seqno::MAX, Bytes::new(), LOCAL);
-    assert!(matches!(begun.response, Response::Committed { seqno, .. } if seqno == Seqno::MAX));
+    assert!(matches!(begun.reply, Reply::Committed { seqno, .. } if seqno == Seqno::MAX));
     let past = test.writer.compare_and_set(name("a"), Some(Seqno::MAX), Bytes::new(), LOCAL);
-    assert!(matches!(past.response, Response::Error(Error::InvalidArgument(_))));
+    assert!(matches!(past.reply, Reply::Error(Error::InvalidArgument(_))));
     let long = test.writer.compare_and_set(name("b"), None, Bytes::from(vec![0; 4097]), LOCAL);
-    assert!(matches!(long.response, Response::Error(Error::InvalidArgument(_))));
+    assert!(matches!(long.reply, Reply::Error(Error::InvalidArgument(_))));
     for n in 0..10 {
-        assert!(matches!(test.cas("c", u64::checked_sub(n, 1)).response, Response::Committed { .. }));
+        assert!(matches!(test.cas("c", u64::checked_sub(n, 1)).reply, Reply::Committed { .. }));
     }
     let cut = test.writer.truncate(name("c"), seqno(9), LOCAL);
-    assert_eq!(cut.response, Response::Truncated { removed: 9, lsn: cut.after });
+    assert_eq!(cut.reply, Reply::Truncated { removed: 9, lsn: cut.after });
     test.make_visible();
     let bounds = test.log.bounds("c").unwrap();
     assert_eq!((bounds.lo, bounds.head), (seqno(9), seqno(9)));
@@ -116,14 +113,14 @@ fn the_contract_of_writes() {
 fn w6_past_the_bound_a_write_is_refused_and_later_taken() {
     let test = unflushed(3, 64 << 10);
     for n in 0..3 {
-        assert!(matches!(test.cas("a", u64::checked_sub(n, 1)).response, Response::Committed { .. }));
+        assert!(matches!(test.cas("a", u64::checked_sub(n, 1)).reply, Reply::Committed { .. }));
     }
     let refused = test.cas("a", Some(2));
-    assert!(matches!(refused.response, Response::Error(Error::Overloaded(_))));
+    assert!(matches!(refused.reply, Reply::Error(Error::Overloaded(_))));
     assert_eq!(refused.after, Lsn::ZERO, "a refusal does not wait");
     test.make_visible();
     assert!(
-        matches!(test.cas("a", Some(2)).response, Response::Committed { .. }),
+        matches!(test.cas("a", Some(2)).reply, Reply::Committed { .. }),
         "the refused write left no trace"
     );
 }
@@ -132,10 +129,10 @@ fn w6_past_the_bound_a_write_is_refused_and_later_taken() {
 fn w6_the_ring_is_never_filled_past_what_is_flushed() {
     let test = unflushed(usize::MAX, 4096);
     let mut taken = 0;
-    while let Response::Committed { .. } = test.cas("a", u64::checked_sub(taken, 1)).response {
+    while let Reply::Committed { .. } = test.cas("a", u64::checked_sub(taken, 1)).reply {
         taken += 1;
     }
-    assert!(matches!(test.cas("a", Some(taken - 1)).response, Response::Error(Error::Overloaded(_))));
+    assert!(matches!(test.cas("a", Some(taken - 1)).reply, Reply::Error(Error::Overloaded(_))));
     assert!(test.wal.appended().since(test.wal.flushed()) <= 4096);
 }
 
@@ -144,7 +141,7 @@ fn w6_what_waits_for_ros_is_bounded_by_the_ring_though_it_is_flushed() {
     let test = unflushed(usize::MAX, 4096);
     let flusher = spawn_flusher(test.wal.clone(), || {}, |_| {}, |error| panic!("{error}")).unwrap();
     let mut taken = 0;
-    while let Response::Committed { lsn, .. } = test.cas("a", u64::checked_sub(taken, 1)).response {
+    while let Reply::Committed { lsn, .. } = test.cas("a", u64::checked_sub(taken, 1)).reply {
         taken += 1;
         test.wal.wake_flusher();
         while test.wal.flushed() < lsn {
@@ -152,9 +149,9 @@ fn w6_what_waits_for_ros_is_bounded_by_the_ring_though_it_is_flushed() {
         }
         assert!(taken < 100, "a ring has room for fewer");
     }
-    assert!(matches!(test.cas("a", Some(taken - 1)).response, Response::Error(Error::Overloaded(_))));
+    assert!(matches!(test.cas("a", Some(taken - 1)).reply, Reply::Error(Error::Overloaded(_))));
     test.make_visible();
-    assert!(matches!(test.cas("a", Some(taken - 1)).response, Response::Committed { .. }));
+    assert!(matches!(test.cas("a", Some(taken - 1)).reply, Reply::Committed { .. }));
     flusher.stop();
 }
 

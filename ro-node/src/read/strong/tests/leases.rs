@@ -21,7 +21,7 @@ impl Pair {
         change
     }
 
-    fn at_once(&self, query: Query) -> Option<Served> {
+    fn at_once(&self, query: Lookup) -> Option<Served> {
         self.state.strong_at_once(&query, self.now()).as_ref().map(served)
     }
 }
@@ -34,7 +34,7 @@ fn append(shard: &str, seqno: u64) -> Change {
 #[test]
 fn l9_only_reads_of_pending_data_wait() {
     let pair = Pair::holder();
-    let listing = || Query::Shards(String::new(), String::new(), 10);
+    let listing = || Lookup::Names { prefix: String::new(), after: String::new(), limit: 10 };
     assert_eq!(pair.at_once(head("a")), Some(Served::ReusedGlobal));
 
     pair.receive(append("a", 10), 200);
@@ -96,7 +96,7 @@ fn l9_a_pending_commit_holds_up_each_of_its_shards() {
     let pair = Pair::holder();
     let (name, seqno) = (|name| ShardName::new(name).unwrap(), |n| Seqno::new(n).unwrap());
     pair.receive(append("a", 10), 200);
-    assert_eq!(pair.at_once(Query::barrier()), None, "a barrier covers appends too");
+    assert_eq!(pair.at_once(Lookup::Barrier(None)), None, "a barrier covers appends too");
     assert_eq!(pair.at_once(scan("a", 0, 3)), Some(Served::Page));
 
     let steps = [
@@ -104,7 +104,9 @@ fn l9_a_pending_commit_holds_up_each_of_its_shards() {
         Step::removing(StepKind::Delete, name("a"), Seqno::ZERO, seqno(10)),
     ];
     pair.upstream().leased_table().unwrap().stamp_commit(&steps, Lsn::new(300));
-    for query in [head("b"), scan("a", 0, 3), Query::Shards(String::new(), String::new(), 10)] {
+    for query in
+        [head("b"), scan("a", 0, 3), Lookup::Names { prefix: String::new(), after: String::new(), limit: 10 }]
+    {
         assert_eq!(pair.at_once(query), None);
     }
 }

@@ -2,16 +2,22 @@
 
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
-use headwater_protocol::v2;
 
 use super::*;
 
 impl Unflushed {
     /// The commit's result, and the LSN that it waits for.
     fn commit(&self, commit: Commit) -> (Result<Outcome, Error>, Lsn) {
-        let (decided, response) = self.writer.commit(commit, LOCAL);
-        let result = match response.unwrap_or(decided.response.into()) {
-            v2::Response::Commit(outcome) => Ok(outcome),
+        let mut prefixes = match self.writer.prepare(&commit) {
+            Ok(prefixes) => prefixes,
+            Err(error) => return (Err(error), Lsn::ZERO),
+        };
+        while !prefixes.is_complete() {
+            prefixes.step().unwrap();
+        }
+        let decided = self.writer.commit(commit, prefixes, LOCAL);
+        let result = match decided.reply {
+            Reply::Commit(outcome) => Ok(outcome),
             other => Err(other.error().unwrap().clone()),
         };
         (result, decided.after)
@@ -35,7 +41,7 @@ fn w9_operations_build_on_each_other_and_on_unflushed_records() {
     let [one, seven, two] = [1, 7, 2].map(|n| Effect::Appended(seqno(n)));
     let effects = vec![one, seven, two, Effect::Removed(2), Effect::Removed(0)];
     assert_eq!((outcome, lsn), (Ok(Outcome::Committed { lsn, effects }), test.wal.appended()));
-    assert_eq!(test.cas("b", None).response, Response::Mismatch { head: Some(seqno(7)), lsn });
+    assert_eq!(test.cas("b", None).reply, Reply::Mismatch { head: Some(seqno(7)), lsn });
     test.make_visible();
     assert_eq!((test.log.entries(), test.log.bounds("a").unwrap().lo), (2, seqno(2)));
     assert!(test.writer.state.lock().tentative.is_empty());
@@ -93,7 +99,7 @@ fn w10_no_stale_write_succeeds_after_a_deletion() {
         let begun = test.writer.begin(a.clone(), seqno(5), Bytes::new(), LOCAL);
         let cut = test.writer.truncate(a.clone(), seqno(0), LOCAL);
         for stale in [test.cas("a", None), test.cas("a", Some(0)), begun, cut] {
-            assert_eq!((stale.response, stale.after), (Response::Error(refused.clone()), lsn));
+            assert_eq!((stale.reply, stale.after), (Reply::Error(refused.clone()), lsn));
         }
         assert_eq!(test.commit(Commit::new().append(&name("b"), "").append(&a, "")), (Err(refused), lsn));
         for expected in [None, Some(seqno(0))] {
@@ -104,7 +110,7 @@ fn w10_no_stale_write_succeeds_after_a_deletion() {
 
         let (_, lsn) = test.commit(Commit::new().recreate(&a, seqno(1), ""));
         for stale in [None, Some(0)] {
-            assert_eq!(test.cas("a", stale).response, Response::Mismatch { head: Some(seqno(1)), lsn });
+            assert_eq!(test.cas("a", stale).reply, Reply::Mismatch { head: Some(seqno(1)), lsn });
         }
     }
 }
@@ -141,4 +147,26 @@ fn a_prefix_condition_from_the_future_is_an_error() {
     let mut commit = Commit::new();
     commit.conditions.push(Condition::PrefixUnchanged { prefix: String::new(), since: Lsn::new(1 << 40) });
     assert!(test.commit(commit).0.unwrap_err().to_string().contains("past the log's end"));
+}
+
+#[test]
+fn a_prefix_check_in_steps_sees_a_change_behind_it() {
+    for (changed, holds) in [("q", true), ("p/0", false)] {
+        let test = unflushed(2000, 1 << 20);
+        let since = (0..1200).map(|n| test.cas(&format!("p/{n}"), None).after).max().unwrap();
+        test.cas("q", None);
+        test.make_visible();
+        let mut commit = Commit::new();
+        commit.conditions.push(Condition::PrefixUnchanged { prefix: "p/".into(), since });
+        let mut prefixes = test.writer.prepare(&commit).unwrap();
+        prefixes.step().unwrap();
+        assert!(!prefixes.is_complete());
+        test.cas(changed, Some(0));
+        test.make_visible();
+        while !prefixes.is_complete() {
+            prefixes.step().unwrap();
+        }
+        let reply = test.writer.commit(commit, prefixes, LOCAL).reply;
+        assert_eq!(matches!(reply, Reply::Commit(Outcome::Committed { .. })), holds, "{reply:?}");
+    }
 }

@@ -1,0 +1,150 @@
+//! Converts between the native protocol's messages and [`Operation`]s. Only this module knows protocol versions.
+
+use headwater_protocol::commit::Outcome;
+use headwater_protocol::frame::{Frame, Outgoing};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::{Entry, Error, Malformed, ShardInfo, v2};
+
+use crate::{Operation, Read, Reply, Write};
+
+/// A client's message.
+pub(crate) enum Message {
+    Operation(Operation),
+    /// Ends the watch with this request id.
+    Unwatch(u64),
+    /// A request that the protocol has, but this node does not.
+    Unsupported,
+}
+
+/// Returns the frame's message and its timeout in milliseconds.
+#[inline]
+pub(crate) fn decode(Frame { kind, id, body }: Frame) -> Result<(Message, u32), Malformed> {
+    let frame = v2::RequestFrame::decode(kind, id, body)?;
+    Ok((message(frame.request), frame.deadline_ms))
+}
+
+#[inline]
+pub(crate) fn message(request: v2::Request) -> Message {
+    Message::Operation(match request {
+        v2::Request::V1(request) => match request {
+            Request::Head { shard, consistency } => Operation::Read(Read::Head { shard }, consistency),
+            Request::Scan { shard, from, limit, bytes_max, consistency } => {
+                Operation::Read(Read::Scan { shard, from, limit, bytes_max }, consistency)
+            }
+            Request::Shards { prefix, after, limit, consistency } => {
+                Operation::Read(Read::Names { prefix, after, limit }, consistency)
+            }
+            Request::CompareAndSet { shard, expected, data, commit } => {
+                Operation::Write(Write::CompareAndSet { shard, expected, data }, commit)
+            }
+            Request::Begin { shard, seqno, data, commit } => {
+                Operation::Write(Write::Begin { shard, seqno, data }, commit)
+            }
+            Request::Truncate { shard, cut, commit } => {
+                Operation::Write(Write::Truncate { shard, cut }, commit)
+            }
+            Request::Watch { shard, from } => Operation::Watch { shard, from },
+            Request::Unwatch { watch } => return Message::Unwatch(watch),
+            Request::Status => Operation::Status,
+            Request::Order(json) => Operation::Command(json),
+        },
+        v2::Request::Commit { commit, mode } => Operation::Write(Write::Commit(commit), mode),
+        v2::Request::Heads { shards, with_data, consistency } => {
+            Operation::Read(Read::Heads { shards, with_data }, consistency)
+        }
+        v2::Request::Tail { shard, limit, bytes_max, consistency } => {
+            Operation::Read(Read::Tail { shard, limit, bytes_max }, consistency)
+        }
+        v2::Request::List { prefix, after, limit, with_deleted, consistency } => {
+            Operation::Read(Read::List { prefix, after, limit, with_deleted }, consistency)
+        }
+        v2::Request::WatchPrefix { prefix } => Operation::WatchPrefix { prefix },
+        _ => return Message::Unsupported,
+    })
+}
+
+/// Appends the reply's frame to `out`.
+#[inline]
+pub(crate) fn encode(reply: Reply, id: u64, out: &mut Outgoing) {
+    response(reply).encode(id, out);
+}
+
+#[inline]
+pub(crate) fn response(reply: Reply) -> v2::Response {
+    v2::Response::V1(match reply {
+        Reply::Head { entry, reflects } => Response::Head { entry, reflects },
+        Reply::Scan { entries, more, reflects } => Response::Scan { entries, more, reflects },
+        Reply::Names { names, more, reflects } => Response::Shards { names, more, reflects },
+        Reply::Committed { seqno, lsn } => Response::Committed { seqno, lsn },
+        Reply::Mismatch { head, lsn } => Response::Mismatch { head, lsn },
+        Reply::Truncated { removed, lsn } => Response::Truncated { removed, lsn },
+        Reply::Watched { entries, lsn } => Response::Watched { entries, lsn },
+        Reply::WatchEnded => Response::WatchEnded,
+        Reply::Status(json) => Response::Status(json),
+        Reply::Acknowledged(json) => Response::Obeyed(json),
+        Reply::Error(error) => Response::Error(error),
+        Reply::Passed(_) => Response::Error(Error::InvalidArgument("a barrier has no response".into())),
+        Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
+        Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
+        Reply::Commit(outcome) => return v2::Response::Commit(outcome),
+        Reply::Changed { shards, more, lsn } => return v2::Response::Changed { shards, more, lsn },
+    })
+}
+
+/// Data from this size on is queued without a copy.
+const SHARED_BYTES_MIN: usize = 1024;
+
+/// The size of a reply's frame, approximately.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Size {
+    /// The bytes that encoding writes.
+    pub(crate) copied: usize,
+    /// The data that the frame refers to. That keeps it in memory, even if it is truncated.
+    pub(crate) shared: usize,
+}
+
+impl Size {
+    #[inline]
+    pub(crate) fn of(reply: &Reply) -> Size {
+        let frame = Size { copied: 64, shared: 0 };
+        match reply {
+            Reply::Head { entry, .. } => entry.iter().fold(frame, Size::with_entry),
+            Reply::Scan { entries, .. } | Reply::Watched { entries, .. } => {
+                entries.iter().fold(frame, Size::with_entry)
+            }
+            Reply::Heads { shards, .. } => {
+                shards.iter().flatten().fold(frame.with(shards.len()), Size::with_shard)
+            }
+            Reply::List { shards, .. } | Reply::Changed { shards, .. } => {
+                shards.iter().fold(frame, Size::with_shard)
+            }
+            Reply::Names { names, .. } => frame.with(names.iter().map(|name| 2 + name.as_str().len()).sum()),
+            Reply::Commit(Outcome::Committed { effects, .. }) => frame.with(9 * effects.len()),
+            Reply::Status(json) | Reply::Acknowledged(json) => frame.with_data(json.len()),
+            Reply::Error(_) => frame.with(192),
+            _ => frame,
+        }
+    }
+
+    fn with(self, bytes: usize) -> Size {
+        Size { copied: self.copied + bytes, ..self }
+    }
+
+    fn with_data(self, bytes: usize) -> Size {
+        if bytes < SHARED_BYTES_MIN {
+            self.with(bytes)
+        } else {
+            Size { shared: self.shared + bytes, ..self.with(64) }
+        }
+    }
+
+    fn with_entry(self, entry: &Entry) -> Size {
+        self.with(12).with_data(entry.data.len())
+    }
+
+    fn with_shard(self, shard: &ShardInfo) -> Size {
+        self.with(39 + shard.name.as_str().len())
+            .with_data(shard.head_data.as_ref().map_or(0, |data| data.len()))
+    }
+}

@@ -1,0 +1,236 @@
+//! The requests that a role handles and their replies, whatever the endpoint or protocol version.
+
+use bytes::Bytes;
+use headwater_protocol::commit::{Commit, Outcome};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::{CommitMode, Consistency, Entry, Error, Lsn, Seqno, ShardInfo, ShardName};
+use headwater_security::{Principal, Role};
+
+/// A request. The messages of [`headwater_protocol`] with the same names document the fields.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Operation {
+    Read(Read, Consistency),
+    /// A write and its commit mode; `None` selects the RW's default.
+    Write(Write, Option<CommitMode>),
+    Watch {
+        shard: ShardName,
+        from: Seqno,
+    },
+    WatchPrefix {
+        prefix: String,
+    },
+    Status,
+    /// A control command, as JSON.
+    Command(Bytes),
+}
+
+/// A read. Limits above the protocol's are lowered to those.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Read {
+    Head {
+        shard: ShardName,
+    },
+    Scan {
+        shard: ShardName,
+        from: Seqno,
+        limit: u32,
+        bytes_max: u32,
+    },
+    Tail {
+        shard: ShardName,
+        limit: u32,
+        bytes_max: u32,
+    },
+    Heads {
+        shards: Vec<ShardName>,
+        with_data: bool,
+    },
+    /// A listing of names only.
+    Names {
+        prefix: String,
+        after: String,
+        limit: u32,
+    },
+    List {
+        prefix: String,
+        after: String,
+        limit: u32,
+        with_deleted: bool,
+    },
+}
+
+/// A write.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Write {
+    CompareAndSet { shard: ShardName, expected: Option<Seqno>, data: Bytes },
+    Begin { shard: ShardName, seqno: Seqno, data: Bytes },
+    Truncate { shard: ShardName, cut: Seqno },
+    Commit(Commit),
+}
+
+/// The result of an [`Operation`]. A watch has many.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Reply {
+    Head {
+        entry: Option<Entry>,
+        reflects: Reflects,
+    },
+    /// The result of a scan or a tail.
+    Scan {
+        entries: Vec<Entry>,
+        more: bool,
+        reflects: Reflects,
+    },
+    Heads {
+        shards: Vec<Option<ShardInfo>>,
+        reflects: Reflects,
+    },
+    Names {
+        names: Vec<ShardName>,
+        more: bool,
+        reflects: Reflects,
+    },
+    List {
+        shards: Vec<ShardInfo>,
+        more: bool,
+        reflects: Reflects,
+    },
+    /// The state has passed a [barrier](crate::Lookup::Barrier). No client receives this.
+    Passed(Reflects),
+    Committed {
+        seqno: Seqno,
+        lsn: Lsn,
+    },
+    Mismatch {
+        head: Option<Seqno>,
+        lsn: Lsn,
+    },
+    Truncated {
+        removed: u64,
+        lsn: Lsn,
+    },
+    Commit(Outcome),
+    Watched {
+        entries: Vec<Entry>,
+        lsn: Lsn,
+    },
+    Changed {
+        shards: Vec<ShardInfo>,
+        more: bool,
+        lsn: Lsn,
+    },
+    WatchEnded,
+    /// The node's status, as JSON.
+    Status(Bytes),
+    /// The acknowledgement of a control command, as JSON.
+    Acknowledged(Bytes),
+    Error(Error),
+}
+
+/// How a request is counted, and what happens to it at shutdown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    /// Nothing is lost if it is abandoned.
+    Read,
+    Write,
+    Watch,
+    Control,
+}
+
+impl Operation {
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Operation::Read(..) => Kind::Read,
+            Operation::Write(..) => Kind::Write,
+            Operation::Watch { .. } | Operation::WatchPrefix { .. } => Kind::Watch,
+            Operation::Status | Operation::Command(_) => Kind::Control,
+        }
+    }
+
+    /// Narrows a listing or a prefix watch to the user's prefix, then checks that the user's role suffices and that
+    /// every name and prefix is accessible.
+    #[inline]
+    pub fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
+        match self {
+            Operation::Read(
+                Read::Head { shard } | Read::Scan { shard, .. } | Read::Tail { shard, .. },
+                _,
+            )
+            | Operation::Watch { shard, .. } => user.require(Role::Reader, shard.as_str()),
+            Operation::Read(Read::Heads { shards, .. }, _) => {
+                shards.iter().try_for_each(|shard| user.require(Role::Reader, shard.as_str()))
+            }
+            Operation::Read(Read::Names { prefix, .. } | Read::List { prefix, .. }, _)
+            | Operation::WatchPrefix { prefix } => {
+                if user.shards.starts_with(prefix.as_str()) {
+                    prefix.clone_from(&user.shards);
+                }
+                user.require(Role::Reader, prefix)
+            }
+            Operation::Write(
+                Write::CompareAndSet { shard, .. }
+                | Write::Begin { shard, .. }
+                | Write::Truncate { shard, .. },
+                _,
+            ) => user.require(Role::Writer, shard.as_str()),
+            Operation::Write(Write::Commit(commit), _) => {
+                // A commit without operations only reads.
+                let needed = if commit.operations.is_empty() { Role::Reader } else { Role::Writer };
+                let conditions = commit.conditions.iter().map(|condition| condition.name());
+                let operations = commit.operations.iter().map(|operation| operation.shard().as_str());
+                conditions.chain(operations).try_for_each(|name| user.require(needed, name))
+            }
+            // A status reveals no shard's contents.
+            Operation::Status => user.require(Role::Reader, &user.shards),
+            Operation::Command(_) => user.require(Role::Admin, &user.shards),
+        }
+    }
+}
+
+impl Reply {
+    /// The error, if this is one.
+    pub fn error(&self) -> Option<&Error> {
+        if let Reply::Error(error) = self { Some(error) } else { None }
+    }
+
+    /// The state that a read's result reflects.
+    pub fn reflects(&self) -> Option<Reflects> {
+        match self {
+            Reply::Head { reflects, .. }
+            | Reply::Scan { reflects, .. }
+            | Reply::Heads { reflects, .. }
+            | Reply::Names { reflects, .. }
+            | Reply::List { reflects, .. }
+            | Reply::Passed(reflects) => Some(*reflects),
+            _ => None,
+        }
+    }
+
+    /// The LSN that the result of a read or a write reflects.
+    pub fn lsn(&self) -> Option<Lsn> {
+        match self {
+            Reply::Committed { lsn, .. } | Reply::Mismatch { lsn, .. } | Reply::Truncated { lsn, .. } => {
+                Some(*lsn)
+            }
+            Reply::Commit(outcome) => Some(outcome.lsn()),
+            read => read.reflects().map(|reflects| reflects.lsn),
+        }
+    }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Reply {
+        Reply::Error(error)
+    }
+}
+
+#[cfg(test)]
+mod tests;

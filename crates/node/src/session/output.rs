@@ -1,0 +1,90 @@
+//! A session's responses that wait for the client: bounded, and charged once they are large.
+
+use std::io;
+
+use bytes::Buf;
+use headwater_protocol::Error;
+use headwater_protocol::frame::Outgoing;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+use crate::Reply;
+use crate::codec::{self, Size};
+use crate::memory::{Account, BufferCharge};
+
+/// While more than this waits, nothing is read from the client or executed for it.
+const BYTES_MAX: usize = 1 << 20;
+/// The most that one write copies.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+/// The memory that needs no charge, and that is kept while nothing waits.
+const UNCHARGED_BYTES: usize = 16 << 10;
+/// A response of up to this size is never rejected.
+const SMALL_BYTES: usize = 8 << 10;
+
+pub(super) struct Output {
+    frames: Outgoing,
+    /// Invariant: it covers `frames`, or they take at most [`UNCHARGED_BYTES`].
+    charge: BufferCharge,
+    /// Memory was short, so nothing is added until the client has read everything.
+    is_throttled: bool,
+}
+
+impl Output {
+    pub(super) fn new(account: &Account) -> Output {
+        Output { frames: Outgoing::default(), charge: account.charge(), is_throttled: false }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        !self.frames.has_remaining()
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.charge.bytes() > 0
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_throttled && self.frames.remaining() < BYTES_MAX
+    }
+
+    /// Charges a response before it is pushed. Fails only for a large one, and only if it `may_fail`.
+    #[inline]
+    pub(super) fn reserve(&mut self, size: Size, may_fail: bool) -> Result<(), Error> {
+        // The buffer grows by doubling.
+        let bytes = 2 * (self.frames.remaining().min(BYTES_MAX) + size.copied) + size.shared;
+        if bytes <= UNCHARGED_BYTES {
+            return Ok(());
+        }
+        if let Err(error) = self.charge.raise_to(bytes as u64) {
+            if may_fail && size.copied + size.shared > SMALL_BYTES {
+                return Err(error);
+            }
+            self.charge.set(bytes as u64);
+            self.is_throttled = true;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, id: u64, reply: Reply) {
+        codec::encode(reply, id, &mut self.frames);
+    }
+
+    /// Writes some of the frames, or flushes if there are none. Returns whether it wrote.
+    pub(super) async fn write_some(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<bool> {
+        let frames = &mut self.frames;
+        let written = if !frames.has_remaining() {
+            return writer.flush().await.map(|()| false);
+        } else if frames.chunk().len() == frames.remaining() && frames.remaining() <= WRITE_BYTES_MAX {
+            // One run of bytes needs no vectored write.
+            let written = writer.write(frames.chunk()).await?;
+            frames.advance(written);
+            written
+        } else {
+            writer.write_buf(&mut frames.take(WRITE_BYTES_MAX)).await?
+        };
+        if self.is_large() && self.is_empty() {
+            (self.frames, self.is_throttled) = (Outgoing::default(), false);
+            self.charge.release();
+        }
+        if written == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(true) }
+    }
+}

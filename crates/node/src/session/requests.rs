@@ -1,0 +1,265 @@
+//! A session's requests, from their frames to their replies.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
+use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
+use headwater_protocol::frame::Frame;
+use headwater_protocol::{Error, Malformed};
+use tracing::debug;
+
+use super::input::Next;
+use super::{IN_FLIGHT_MAX, Session};
+use crate::codec::{self, Message, Size};
+use crate::operation::Kind;
+use crate::service::{traced, unsupported};
+use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, slice_is_over};
+
+/// Watches on one connection.
+const WATCHES_MAX: usize = 65_536;
+/// The memory of a request in flight, apart from its names.
+const PENDING_BYTES: usize = 1536;
+/// The memory of requests in flight that needs no charge.
+const UNCHARGED_BYTES: usize = 4 << 10;
+/// Decoding or encoding more than this is offloaded.
+const INLINE_BYTES_MAX: usize = 512 << 10;
+
+/// What is kept of a request until its last reply.
+#[derive(Clone, Copy)]
+pub(super) struct Started {
+    id: u64,
+    kind: Kind,
+    arrival: Instant,
+    /// Its memory while it is in flight.
+    bytes: usize,
+    /// Whether it is one of the session's watches.
+    is_stream: bool,
+}
+
+/// A request in flight.
+pub(super) enum Pending {
+    Reply(Started, BoxFuture<'static, Reply>),
+    Watch(Started, StreamFuture<BoxStream<'static, Reply>>),
+}
+
+/// A reply, with the rest of the stream if it is a watch's and not its end.
+pub(super) type Done = (Started, Reply, Option<BoxStream<'static, Reply>>);
+
+impl Future for Pending {
+    type Output = Done;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
+        match self.get_mut() {
+            Pending::Reply(started, reply) => reply.poll_unpin(cx).map(|reply| (*started, reply, None)),
+            Pending::Watch(started, next) => next.poll_unpin(cx).map(|next| match next {
+                (Some(error @ Reply::Error(_)), _) => (*started, error, None),
+                (Some(reply), rest) => (*started, reply, Some(rest)),
+                (None, _) => (*started, Reply::WatchEnded, None),
+            }),
+        }
+    }
+}
+
+impl<S: Service> Session<S> {
+    /// Starts the requests that have arrived, while there is room for their replies. Returns whether the task's
+    /// slice ended first.
+    pub(super) async fn take(&mut self) -> io::Result<bool> {
+        while self.takes_requests() {
+            match self.input.next(self.limits.frame_bytes_max).map_err(|malformed| garbled(&malformed))? {
+                Next::Frame(frame) => self.start(frame).await?,
+                Next::Rejected(id, error) => self.reject(id, error),
+                Next::Incomplete => break,
+            }
+            if !self.input.is_empty() && slice_is_over() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn start(&mut self, frame: Frame) -> io::Result<()> {
+        let (id, frame_bytes) = (frame.id, frame.body.len());
+        let decoded = if frame_bytes <= INLINE_BYTES_MAX {
+            codec::decode(frame)
+        } else {
+            self.service.settle(false);
+            Box::pin(offload(|| codec::decode(frame))).await
+        };
+        let (mut operation, deadline_ms) = match decoded {
+            Ok((Message::Operation(operation), deadline_ms)) => (operation, deadline_ms),
+            Ok((Message::Unwatch(watch), _)) => {
+                // It stays listed until it has ended, so that its id is not reused earlier.
+                self.watches.get(&watch).into_iter().for_each(AbortHandle::abort);
+                return Ok(());
+            }
+            Ok((Message::Unsupported, _)) => {
+                self.reject(id, unsupported());
+                return Ok(());
+            }
+            Err(malformed) if malformed.is_argument() => {
+                self.reject(id, Error::InvalidArgument(malformed.to_string()));
+                return Ok(());
+            }
+            Err(malformed) => return Err(garbled(&malformed)),
+        };
+        let (kind, arrival) = (operation.kind(), self.input.arrival());
+        let started =
+            Started { id, kind, arrival, bytes: pending_bytes(&operation, frame_bytes), is_stream: false };
+        if let Err(error) = operation.authorize(&self.principal).and_then(|()| self.admit(started)) {
+            self.reject(id, error);
+            return Ok(());
+        }
+        let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
+        let mut handled = traced(kind, || self.service.handle(operation, origin));
+        loop {
+            match handled {
+                Handled::Now(reply) => self.end(started, reply).await,
+                Handled::Later(reply) => self.pending.push(Pending::Reply(started, reply)),
+                Handled::Stream(replies) => {
+                    let (handle, registration) = AbortHandle::new_pair();
+                    self.watches.insert(id, handle);
+                    let replies = Abortable::new(replies, registration).boxed();
+                    self.pending
+                        .push(Pending::Watch(Started { is_stream: true, ..started }, replies.into_future()));
+                }
+                Handled::Preparing(prepared) => {
+                    self.service.settle(false);
+                    handled = prepared.await;
+                    continue;
+                }
+            }
+            return Ok(());
+        }
+    }
+
+    /// Checks the session's limits, and charges the request until [`Session::release`].
+    #[inline]
+    fn admit(&mut self, Started { id, kind, bytes, .. }: Started) -> Result<(), Error> {
+        if self.stopping {
+            return Err(Error::Stopping);
+        }
+        if self.is_saturated() {
+            return Err(Error::Overloaded(format!(
+                "{IN_FLIGHT_MAX} requests are in flight on this connection"
+            )));
+        }
+        if kind == Kind::Watch && self.watches.contains_key(&id) {
+            return Err(Error::InvalidArgument(format!(
+                "watch id {id} is already in use on this connection"
+            )));
+        }
+        if kind == Kind::Watch && self.watches.len() >= WATCHES_MAX {
+            return Err(Error::Overloaded(format!("this connection already has {WATCHES_MAX} watches")));
+        }
+        let total = self.pending_bytes + bytes;
+        if total > UNCHARGED_BYTES {
+            self.pending_charge.raise_to(total as u64)?;
+        }
+        self.pending_bytes = total;
+        Ok(())
+    }
+
+    #[inline]
+    fn release(&mut self, started: Started) {
+        self.pending_bytes -= started.bytes;
+        // In steps, so that a steady pipeline does not change the node's sum with each request.
+        if self.pending_charge.bytes() > 2 * self.pending_bytes as u64 {
+            self.pending_charge.set(self.pending_bytes as u64);
+        }
+    }
+
+    /// Sends `first`, and the other replies that are ready, so that they share a write.
+    pub(super) async fn finish_ready(&mut self, first: Done) {
+        let mut next = Some(first);
+        while let Some((started, reply, rest)) = next {
+            let is_sent = self.send(started, reply).await;
+            match rest {
+                Some(rest) if is_sent => self.pending.push(Pending::Watch(started, rest.into_future())),
+                _ => {
+                    self.release(started);
+                    if started.is_stream {
+                        self.watches.remove(&started.id);
+                    }
+                }
+            }
+            self.sheds &= self.is_saturated();
+            let goes_on = self.pending.len() > 0 && self.output.has_room() && !slice_is_over();
+            next = goes_on.then(|| self.pending.next().now_or_never().flatten()).flatten();
+        }
+    }
+
+    async fn end(&mut self, started: Started, reply: Reply) {
+        self.send(started, reply).await;
+        self.release(started);
+    }
+
+    /// Queues and counts a reply. Returns false if there is no memory for it, and an error was queued instead.
+    async fn send(&mut self, Started { id, kind, arrival, .. }: Started, reply: Reply) -> bool {
+        let size = Size::of(&reply);
+        if let Err(error) = self.output.reserve(size, matches!(kind, Kind::Read | Kind::Watch)) {
+            self.reject(id, error);
+            return false;
+        }
+        self.service.counters().ended(kind, arrival, reply.error());
+        if size.copied <= INLINE_BYTES_MAX {
+            self.output.push(id, reply);
+        } else {
+            self.service.settle(false);
+            Box::pin(offload(|| self.output.push(id, reply))).await;
+        }
+        true
+    }
+
+    /// Responds to a request that is not executed, or no longer.
+    #[cold]
+    fn reject(&mut self, id: u64, error: Error) {
+        self.service.counters().failed(&error);
+        let reply = Reply::Error(error);
+        let _ = self.output.reserve(Size::of(&reply), false);
+        self.output.push(id, reply);
+    }
+
+    /// Starts the shutdown: watches end, waiting reads are rejected, and writes continue to their replies.
+    pub(super) fn stop(&mut self) {
+        self.stopping = true;
+        self.watches.values().for_each(AbortHandle::abort);
+        for pending in self.pending.take_all() {
+            match pending {
+                Pending::Reply(started @ Started { kind: Kind::Read, .. }, _) => {
+                    self.release(started);
+                    self.reject(started.id, Error::Stopping);
+                }
+                continues => self.pending.push(continues),
+            }
+        }
+    }
+
+    /// Ends the reads and watches in flight with `error`, before the connection is closed.
+    pub(super) fn abandon(&mut self, error: &Error) {
+        for Pending::Reply(started, _) | Pending::Watch(started, _) in self.pending.take_all() {
+            if matches!(started.kind, Kind::Read | Kind::Watch) && self.output.has_room() {
+                self.reject(started.id, error.clone());
+            }
+        }
+    }
+}
+
+/// The memory of a request in flight. A write's data counts toward the memory quota instead.
+#[inline]
+fn pending_bytes(operation: &Operation, frame_bytes: usize) -> usize {
+    PENDING_BYTES
+        + match operation {
+            Operation::Read(Read::Heads { shards, .. }, _) => frame_bytes + 48 * shards.len(),
+            Operation::Write(Write::Commit(commit), _) => 16 * commit.operations.len(),
+            Operation::Write(..) => 0,
+            _ => frame_bytes,
+        }
+}
+
+fn garbled(malformed: &Malformed) -> io::Error {
+    debug!(%malformed, "malformed frame; closing the connection");
+    io::Error::new(io::ErrorKind::InvalidData, malformed.to_string())
+}

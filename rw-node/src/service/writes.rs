@@ -1,0 +1,130 @@
+//! Starts a client's write without occupying the session thread for long.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::FutureExt;
+use headwater_node::{Handled, Write, offload, pace, slice_is_over};
+use headwater_protocol::commit::Commit;
+use headwater_protocol::{CommitMode, Error};
+
+use super::Rw;
+use crate::write::condition::CommitCondition;
+use crate::write::writer::{Decided, PrefixChecks, Writer};
+
+/// A write with more data, or with more conditions and operations, is offloaded.
+const INLINE_BYTES_MAX: usize = 512 << 10;
+const INLINE_ITEMS_MAX: usize = 1000;
+
+impl Rw {
+    /// Executes a write. Its reply waits for the commit.
+    pub(super) fn write(
+        self: &Arc<Self>,
+        write: Write,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+    ) -> Handled {
+        match write {
+            Write::Commit(commit) => self.atomic(commit, mode, deadline),
+            Write::CompareAndSet { shard, expected, data } => {
+                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
+                    writer.compare_and_set(shard, expected, data, condition)
+                })
+            }
+            Write::Begin { shard, seqno, data } => {
+                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
+                    writer.begin(shard, seqno, data, condition)
+                })
+            }
+            Write::Truncate { shard, cut } => {
+                self.decide(mode, deadline, |writer, condition| writer.truncate(shard, cut, condition))
+            }
+            _ => Handled::unsupported(),
+        }
+    }
+
+    fn atomic(self: &Arc<Self>, commit: Commit, mode: Option<CommitMode>, deadline: Instant) -> Handled {
+        match self.commit.writer.prepare(&commit) {
+            Ok(prefixes) => self.check_prefixes(commit, prefixes, mode, deadline),
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Continues the prefix checks for one slice, and decides the commit once they are complete.
+    fn check_prefixes(
+        self: &Arc<Self>,
+        commit: Commit,
+        mut prefixes: PrefixChecks,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+    ) -> Handled {
+        while !prefixes.is_complete() {
+            if let Err(error) = prefixes.step() {
+                return error.into();
+            }
+            if !prefixes.is_complete() && slice_is_over() {
+                if self.stop.is_stopped() {
+                    return Error::NotWritable { rw: String::new() }.into();
+                }
+                if Instant::now() >= deadline {
+                    return Error::Overloaded(
+                        "timed out checking the prefix conditions; nothing was written".into(),
+                    )
+                    .into();
+                }
+                let rw = self.clone();
+                return Handled::Preparing(
+                    pace().map(move |()| rw.check_prefixes(commit, prefixes, mode, deadline)).boxed(),
+                );
+            }
+        }
+        let is_large = commit.conditions.len() + commit.operations.len() > INLINE_ITEMS_MAX
+            || commit.bytes() > INLINE_BYTES_MAX;
+        self.sized(is_large, mode, deadline, move |writer, condition| {
+            writer.commit(commit, prefixes, condition)
+        })
+    }
+
+    #[inline]
+    fn sized(
+        self: &Arc<Self>,
+        is_large: bool,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
+    ) -> Handled {
+        if !is_large {
+            return self.decide(mode, deadline, decide);
+        }
+        let rw = self.clone();
+        Handled::Preparing(
+            offload(move || {
+                // Its client has given up while it waited for a thread.
+                if Instant::now() >= deadline {
+                    return Error::Overloaded(
+                        "timed out behind other large requests; nothing was written".into(),
+                    )
+                    .into();
+                }
+                let handled = rw.decide(mode, deadline, decide);
+                // The task may be dropped before it ends its batch.
+                rw.wal.wake_flusher();
+                handled
+            })
+            .boxed(),
+        )
+    }
+
+    fn decide(
+        &self,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
+    ) -> Handled {
+        // A withheld write would still commit, and weak reads would return it.
+        if self.fence.as_ref().is_some_and(|fence| !fence.holds()) {
+            return Error::NotWritable { rw: String::new() }.into();
+        }
+        self.guarded(self.commit.answer(mode, deadline, decide))
+    }
+}
