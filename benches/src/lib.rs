@@ -16,8 +16,8 @@
 //! # Cluster benchmarks
 //!
 //! Run the programs through `scripts/read-latency`, `scripts/peers`, `scripts/ablations`, `scripts/growth`,
-//! `scripts/measure-recovery` and `scripts/measure-rdma`. Each script's header describes its method.
-//! `headwater bench` measures a cluster that is already running.
+//! `scripts/heavy-requests`, `scripts/measure-recovery` and `scripts/measure-rdma`. Each script's header describes
+//! its method. `headwater bench` measures a cluster that is already running.
 //!
 //! Measure release builds. With each result, report the machine and its cores, the disk and its flush latency
 //! (`headwater doctor --data-dir DIR`), each RO's transport, the entry size, the numbers of clients and

@@ -3,11 +3,13 @@
 //! - [`etcd`], [`postgresql`] and [`s3`] start private servers.
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
+//! - [`batch`] sends encoded requests to either endpoint, at any pace.
 
 pub mod etcd;
 pub mod postgresql;
 pub mod s3;
 pub mod faulty_host;
 pub mod browser;
+pub mod batch;
 
 pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};
