@@ -1,4 +1,4 @@
-//! Keeps long work from delaying other clients of the same session thread.
+//! Keeps long work from delaying other clients of the same session thread (C3).
 //!
 //! A loop calls [`pace`], and so runs in slices. Work that cannot be divided runs in [`offload`].
 

@@ -7,10 +7,10 @@ use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{PrefixWatch, ShardLog};
 
 use crate::memory::Account;
-use crate::read::loading;
-use crate::{Reply, pace};
+use crate::read::{SHORT_SHARDS, loading};
+use crate::{Reply, next_slice};
 
-/// Prefix watches per node. Every write is compared with each of them.
+/// Prefix watches per node.
 const WATCHES_MAX: usize = 1024;
 /// The largest head that is sent with its data, which saves the client a scan.
 const HEAD_BYTES_MAX: usize = 4 << 10;
@@ -90,7 +90,9 @@ pub fn stream_changes(
         if feed.listing.is_none() {
             feed.changes.changed().await;
         }
-        pace().await;
+        if feed.listing.is_some() || feed.changes.waiting() > SHORT_SHARDS.into() {
+            next_slice().await;
+        }
         let loads = feed.log.loads();
         match position().map(|position| feed.next(position)) {
             Some(response) if feed.log.loads() == loads => Some((response, Some((feed, position)))),

@@ -15,8 +15,11 @@ use headwater_protocol::{Error, Lsn, Seqno, Served, ShardName};
 use headwater_shard_log::{Bounds, ShardLog};
 
 use crate::memory::Account;
-use crate::{Handled, Read, Reply};
+use crate::{Handled, Read, Reply, next_slice};
 use entries::{Range, Start};
+
+/// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
+pub(crate) const SHORT_SHARDS: u32 = 256;
 
 /// A read of one instant, with its limits clamped to the protocol's.
 #[derive(Clone, Debug)]
@@ -95,7 +98,7 @@ impl Read {
                 let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
                 Lookup::Scan { shard, from, limit, bytes_max }
             }
-            Read::Names { prefix, after, limit } => {
+            Read::Names { prefix, after, limit } if lists_few(log, &prefix, &after, limit) => {
                 Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) }
             }
             Read::Heads { shards, .. } if shards.len() > HEADS_MAX => {
@@ -138,7 +141,21 @@ impl Read {
 
     /// `log` must contain every record up to `barrier`.
     async fn read(self, log: &ShardLog, barrier: Reflects, account: &Account) -> Reply {
+        let is_short = match &self {
+            Read::Heads { shards, .. } => shards.len() <= SHORT_SHARDS as usize,
+            Read::Names { prefix, after, limit } | Read::List { prefix, after, limit, .. } => {
+                lists_few(log, prefix, after, *limit)
+            }
+            _ => true,
+        };
+        if !is_short {
+            next_slice().await;
+        }
         let range = match self {
+            Read::Names { prefix, after, limit } => {
+                let names = Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) };
+                return names.execute(log, barrier.lsn, barrier.served).0;
+            }
             Read::Heads { shards, with_data } => return snapshot::heads(log, &shards, with_data, barrier),
             Read::List { prefix, after, limit, with_deleted } => {
                 return snapshot::list(
@@ -154,10 +171,14 @@ impl Read {
                 Range::new(shard, Start::From(from), limit, bytes_max)
             }
             Read::Tail { shard, limit, bytes_max } => Range::new(shard, Start::Head, limit, bytes_max),
-            Read::Head { .. } | Read::Names { .. } => unreachable!("these are lookups"),
+            Read::Head { .. } => unreachable!("a head read is a lookup"),
         };
         range.read(log, barrier, account).await.unwrap_or_else(Reply::Error)
     }
+}
+
+fn lists_few(log: &ShardLog, prefix: &str, after: &str, limit: u32) -> bool {
+    limit <= SHORT_SHARDS || !log.names(prefix, Some(after), SHORT_SHARDS).1
 }
 
 /// The error of a read that needs one LSN, while a checkpoint leaves the shards at different ones (R7).

@@ -1,4 +1,4 @@
-//! The one entry point of a role, for all endpoints.
+//! The one entry point of a role, for all endpoints (C1).
 
 use std::sync::Arc;
 use std::time::Instant;

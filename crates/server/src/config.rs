@@ -110,13 +110,11 @@ impl Config {
              auto reads the limits once, at start-up, and takes the one that leaves the least room \
              after the node's fixed needs. Under a cgroup limit, these are 40MiB and twice \
              `ring_bytes`; on an RO, set `ring_bytes` to the RW's. At least 1/16 of the room is for \
-             large requests and open SQL transactions; a request that does not fit there fails as \
-             overloaded. The quota is 3/4 of the rest, and is logged as `memory quota`. With the \
+             clients, which also borrow memory that data does not use; a request that does not fit \
+             fails as overloaded. The quota is 3/4 of the rest, and is logged as `memory quota`. With the \
              default settings, a cgroup of 512MiB gives 207MiB, one of 8GiB gives 5.5GiB, and 16GiB of \
              RAM gives 9.7GiB.\n\n\
-             Set a size if the node shares its host or cgroup with other large processes, or has \
-             thousands of busy connections: auto does not count their buffers, prepared statements and \
-             pending responses.\n\n\
+             Set a size if the node shares its host or cgroup with other large processes.\n\n\
              With glibc, freed memory returns to the system within seconds, except for pages that still \
              hold part of an entry. If this fragmentation brings the process near its limit, the RW \
              rejects appends early and says so. A restart compacts the heap.",

@@ -255,7 +255,7 @@ impl ShardLog {
     }
 
     /// Subscribes to the changes of all shards with a prefix. A reader that subscribes before it takes a
-    /// [`Snapshot`] misses nothing. Every change costs one comparison per subscription.
+    /// [`Snapshot`] misses nothing. A change costs a search, and an insertion per matching prefix.
     pub fn watch_prefix(&self, prefix: &str) -> PrefixWatch {
         self.watch_prefix_within(prefix, |_| true)
     }

@@ -1,128 +1,166 @@
 //! Subscriptions to the changes of all shards with a prefix.
+//!
+//! A change is noted under its shard's lock, so its cost must not grow with the subscriptions. Those of one prefix
+//! share a [`Backlog`], and a change finds its prefixes by search.
 
-use std::collections::BTreeSet;
+mod backlog;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::log::free;
 use crate::watch::Watches;
+use backlog::Backlog;
+pub(crate) use backlog::Reserve;
 
-/// The names that one subscription remembers. Beyond that, the subscriber must list the prefix again.
-const CHANGED_MAX: usize = 100_000;
-/// The memory of a remembered name beside its text: its allocation, and its place in the set.
-const NAME_BYTES: u64 = 64;
-/// A subscription reserves memory in steps of this size.
-const STEP_BYTES: u64 = 4 << 10;
-
-/// Sets a subscription's memory to this many bytes, and returns whether it is granted. Lowering must succeed.
-pub(crate) type Reserve = Box<dyn FnMut(u64) -> bool + Send>;
-
-/// The shards that changed since their names were last taken.
-///
-/// Invariant: `bytes` is the memory of `names`, and at most `reserved`.
-struct Changed {
-    names: BTreeSet<ShardName>,
-    overflowed: bool,
-    bytes: u64,
-    reserved: u64,
-    reserve: Reserve,
-}
-
-impl Changed {
-    /// Makes the reservation fit `bytes`.
-    fn resize(&mut self) -> bool {
-        let wanted = self.bytes.next_multiple_of(STEP_BYTES);
-        let is_granted = wanted == self.reserved || (self.reserve)(wanted);
-        self.reserved = if is_granted { wanted } else { self.reserved };
-        is_granted
-    }
-}
-
-fn memory(name: &ShardName) -> u64 {
-    NAME_BYTES + name.as_str().len() as u64
-}
-
-pub(crate) struct Subscription {
-    prefix: String,
-    changed: Mutex<Changed>,
+/// The subscriptions of one prefix.
+#[derive(Default)]
+struct Group {
+    backlog: Mutex<Backlog>,
     notify: Notify,
 }
 
-impl Subscription {
+/// The watched prefixes. Invariant: each group has a subscriber, and `subscriptions` is their total.
+#[derive(Default)]
+pub(crate) struct Prefixes {
+    groups: BTreeMap<Box<[u8]>, Arc<Group>>,
+    pub(crate) subscriptions: usize,
+}
+
+impl Prefixes {
     pub(crate) fn note(&self, shard: &ShardName) {
-        if !shard.as_str().starts_with(&self.prefix) {
-            return;
+        // Every prefix of the name that has not been visited is a prefix of `rest`.
+        let mut rest = shard.as_str().as_bytes();
+        while let Some((prefix, group)) =
+            self.groups.range::<[u8], _>((Bound::Unbounded, Bound::Included(rest))).next_back()
+        {
+            let common = prefix.iter().zip(rest).take_while(|(a, b)| a == b).count();
+            if common < prefix.len() {
+                rest = &rest[..common];
+                continue;
+            }
+            if group.backlog.lock().note(shard) {
+                group.notify.notify_waiters();
+            }
+            let Some(shorter) = common.checked_sub(1) else { return };
+            rest = &rest[..shorter];
         }
-        let mut changed = self.changed.lock();
-        if changed.overflowed || !changed.names.insert(shard.clone()) {
-            return;
-        }
-        changed.bytes += memory(shard);
-        if changed.names.len() > CHANGED_MAX || !changed.resize() {
-            let names = std::mem::take(&mut changed.names);
-            (changed.bytes, changed.overflowed) = (0, true);
-            changed.resize();
-            free(names.len(), names);
-        }
-        self.notify.notify_one();
     }
 }
 
 /// A subscription to the changes of all shards with a prefix. It ends when dropped.
 pub struct PrefixWatch {
-    subscription: Arc<Subscription>,
+    prefix: Box<[u8]>,
+    group: Arc<Group>,
+    id: u64,
     watches: Arc<Watches>,
 }
 
 impl Drop for PrefixWatch {
     fn drop(&mut self) {
-        self.watches.remove_prefix(&self.subscription);
+        self.watches.change_prefixes(|prefixes| {
+            prefixes.subscriptions -= 1;
+            if self.group.backlog.lock().unsubscribe(self.id) {
+                prefixes.groups.remove(&self.prefix);
+            }
+        });
     }
 }
 
 impl PrefixWatch {
     pub(crate) fn new(watches: Arc<Watches>, prefix: &str, reserve: Reserve) -> PrefixWatch {
-        let subscription = Arc::new(Subscription {
-            prefix: prefix.into(),
-            changed: Mutex::new(Changed {
-                names: BTreeSet::new(),
-                overflowed: false,
-                bytes: 0,
-                reserved: 0,
-                reserve,
-            }),
-            notify: Notify::new(),
+        let prefix: Box<[u8]> = prefix.as_bytes().into();
+        let (id, group) = watches.change_prefixes(|prefixes| {
+            prefixes.subscriptions += 1;
+            let group = prefixes.groups.entry(prefix.clone()).or_default();
+            (group.backlog.lock().subscribe(reserve), group.clone())
         });
-        watches.add_prefix(subscription.clone());
-        PrefixWatch { subscription, watches }
+        PrefixWatch { prefix, group, id, watches }
     }
 
     /// Whether no change is waiting to be taken.
     pub fn is_quiet(&self) -> bool {
-        let changed = self.subscription.changed.lock();
-        changed.names.is_empty() && !changed.overflowed
+        self.waiting() == 0
     }
 
-    /// Takes up to `limit` names of changed shards. `None` means that too many changed, and that the caller
+    /// At most this many changes are waiting to be taken.
+    pub fn waiting(&self) -> u64 {
+        self.group.backlog.lock().waiting(self.id)
+    }
+
+    /// Takes up to `limit` names of changed shards, sorted. `None` means that too many changed, and that the caller
     /// must now read the whole prefix again.
     pub fn take(&self, limit: usize) -> Option<Vec<ShardName>> {
-        let mut changed = self.subscription.changed.lock();
-        if std::mem::take(&mut changed.overflowed) {
-            return None;
-        }
-        let names = Vec::from_iter(std::iter::from_fn(|| changed.names.pop_first()).take(limit));
-        changed.bytes -= names.iter().map(memory).sum::<u64>();
-        changed.resize();
+        let mut names = self.group.backlog.lock().take(self.id, limit)?;
+        names.sort_unstable();
         Some(names)
     }
 
     /// Returns once a change is waiting. Cancel-safe.
     pub async fn changed(&self) {
-        while self.is_quiet() {
-            self.subscription.notify.notified().await;
+        loop {
+            let notified = self.group.notify.notified();
+            if !self.is_quiet() {
+                return;
+            }
+            notified.await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Compares with one set of names per subscription. Every third has memory for no name.
+    #[test]
+    fn each_subscription_takes_exactly_the_changes_of_its_prefix() {
+        let mut seed = 1u64;
+        let mut random = |below: usize| {
+            seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
+            seed as usize % below
+        };
+        let (watches, mut open) = (Arc::new(Watches::default()), Vec::new());
+        for step in 0..20_000 {
+            let (action, length) = (random(8), random(4));
+            let text = String::from_iter((0..length).map(|_| ['a', 'b', 'é'][random(3)]));
+            match (action, ShardName::new(&text)) {
+                (0, _) if open.len() < 30 => {
+                    let has_memory = step % 3 > 0;
+                    let watch = PrefixWatch::new(
+                        watches.clone(),
+                        &text,
+                        Box::new(move |bytes| has_memory || bytes == 0),
+                    );
+                    open.push((watch, text, has_memory, BTreeSet::new()));
+                }
+                (0, _) => drop(open.swap_remove(random(30))),
+                (1..4, _) if !open.is_empty() => {
+                    let index = random(open.len());
+                    let (watch, _, has_memory, changed) = &mut open[index];
+                    assert_eq!(watch.is_quiet(), changed.is_empty(), "step {step}");
+                    let Some(taken) = watch.take(length) else {
+                        assert!(!*has_memory && !std::mem::take(changed).is_empty(), "step {step}");
+                        continue;
+                    };
+                    assert_eq!(taken.len(), length.min(changed.len()), "step {step}");
+                    assert!(taken.iter().all(|name| changed.remove(name)), "step {step}");
+                }
+                (_, Ok(name)) => {
+                    watches.note(&name);
+                    let matching = open.iter_mut().filter(|(_, prefix, ..)| text.starts_with(prefix));
+                    matching.for_each(|(.., changed)| drop(changed.insert(name.clone())));
+                }
+                _ => {}
+            }
+        }
+        drop(open);
+        assert!(!watches.any() && watches.change_prefixes(|prefixes| prefixes.groups.is_empty()));
     }
 }

@@ -6,21 +6,21 @@ use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::prefix_watch::Subscription;
+use crate::prefix_watch::Prefixes;
 
 /// The number of locks over the watched shards. It is fixed, so that simulations do not depend on the CPU count.
 const LOCKS: usize = 32;
 
 /// The watched shards and prefixes.
 ///
-/// - `count` is the length of `shards` plus that of `prefixes`, readable without their locks. A shard is counted while
+/// - `count` is the length of `shards` plus the prefix subscriptions, readable without their locks. A shard is counted while
 ///   its entry is locked, so a second subscriber never returns before the first one's increment.
 /// - A shard is in `shards` if and only if it has a [`Watch`].
 /// - No guard of `shards` outlives the statement that took it.
 pub(crate) struct Watches {
     count: AtomicUsize,
     shards: DashMap<ShardName, watch::Sender<()>>,
-    prefixes: Mutex<Vec<Arc<Subscription>>>,
+    prefixes: Mutex<Prefixes>,
 }
 
 impl Default for Watches {
@@ -43,18 +43,17 @@ impl Watches {
         Watch { shard: shard.clone(), changes: Some(changes), watches: Arc::clone(self) }
     }
 
-    pub(crate) fn add_prefix(&self, subscription: Arc<Subscription>) {
-        self.prefixes.lock().push(subscription);
-        self.count.fetch_add(1, Ordering::Relaxed);
+    /// Adds or removes prefix subscriptions.
+    pub(crate) fn change_prefixes<R>(&self, change: impl FnOnce(&mut Prefixes) -> R) -> R {
+        let mut prefixes = self.prefixes.lock();
+        let before = prefixes.subscriptions;
+        let result = change(&mut prefixes);
+        self.count.fetch_add(prefixes.subscriptions.wrapping_sub(before), Ordering::Relaxed);
+        result
     }
 
     pub(crate) fn prefixes(&self) -> usize {
-        self.prefixes.lock().len()
-    }
-
-    pub(crate) fn remove_prefix(&self, subscription: &Arc<Subscription>) {
-        self.prefixes.lock().retain(|other| !Arc::ptr_eq(other, subscription));
-        self.count.fetch_sub(1, Ordering::Relaxed);
+        self.prefixes.lock().subscriptions
     }
 
     /// Tells the prefix watches that `shard` changes, and returns [`Watches::any`]. Call it under the shard's
@@ -70,7 +69,7 @@ impl Watches {
 
     #[inline(never)]
     fn note_prefixes(&self, shard: &ShardName) {
-        self.prefixes.lock().iter().for_each(|subscription| subscription.note(shard));
+        self.prefixes.lock().note(shard);
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the

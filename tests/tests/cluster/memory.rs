@@ -1,5 +1,6 @@
 //! The memory quota, under real rlimits: a full node rejects appends, keeps serving, restarts and frees its memory.
 
+mod clients;
 mod quota;
 mod recovery;
 mod replicas;

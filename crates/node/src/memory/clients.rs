@@ -1,4 +1,4 @@
-//! Charges the memory that grows with clients to one budget, over all endpoints.
+//! Charges the memory that grows with clients to one budget, over all endpoints (C4).
 //!
 //! Each connection has an [`Account`], and each of its buffers a [`BufferCharge`] on that account. When the budget
 //! runs short, the largest user loses: a growing account is refused, and larger accounts are evicted for it.
