@@ -186,9 +186,10 @@ impl<S: Service> Session<S> {
                     return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
                 }
                 error = self.account.evicted(), if holds_memory || !self.watches.is_empty() => {
-                    self.abandon(&error);
-                    let _ = self.output.write_some(&mut writer).now_or_never();
-                    return Err(io::Error::other(error));
+                    if !self.give_up_memory(&error) {
+                        let _ = self.output.write_some(&mut writer).now_or_never();
+                        return Err(io::Error::other(error));
+                    }
                 }
             }
             if !unsent {

@@ -156,7 +156,7 @@ impl Account {
 
     /// Completes when the node needs this account's memory. Cancel-safe.
     ///
-    /// Await it wherever the connection waits for its client. Then send the error if possible, and close.
+    /// Await it wherever the connection waits for its client. Then free the memory, or send the error and close.
     pub async fn evicted(&self) -> Error {
         let Shared { memory, balance, eviction, .. } = &*self.0;
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
@@ -168,9 +168,9 @@ impl Account {
         let _listed = Listed(&memory.0.evictable, key);
         memory.evict_overdraft();
         evicted.await;
-        warn!(bytes, "memory for clients exhausted; closing the largest connection");
+        warn!(bytes, "memory for clients exhausted; evicting the largest connection");
         Error::Overloaded(format!(
-            "the node is short of memory for requests, and closed this connection because it held the most: {}",
+            "the node is short of memory for requests, and this connection held the most: {}",
             ByteSize(bytes)
         ))
     }

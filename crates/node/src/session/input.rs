@@ -118,6 +118,15 @@ impl Input {
         Ok(())
     }
 
+    /// Frees the buffer of a large frame that has not arrived completely, and skips that frame. Returns its id.
+    pub(super) fn skip_incomplete(&mut self) -> Option<u64> {
+        let (id, bytes) = frame::oversized(&self.bytes, KEPT_BYTES / 2).filter(|_| self.skipped == 0)?;
+        self.skipped = bytes.checked_sub(self.bytes.len())?;
+        self.bytes.clear();
+        self.shrink();
+        Some(id)
+    }
+
     #[cold]
     fn shrink(&mut self) {
         (self.bytes, self.has_grown) = (BytesMut::from(&self.bytes[..]), false);

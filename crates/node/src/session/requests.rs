@@ -237,13 +237,19 @@ impl<S: Service> Session<S> {
         }
     }
 
-    /// Ends the reads and watches in flight with `error`, before the connection is closed.
-    pub(super) fn abandon(&mut self, error: &Error) {
+    /// Handles an eviction. Returns true if rejecting an incomplete large request sufficed. Otherwise it ends the
+    /// reads and watches in flight with `error`, and the connection must be closed.
+    pub(super) fn give_up_memory(&mut self, error: &Error) -> bool {
+        if let Some(id) = self.input.skip_incomplete() {
+            self.reject(id, error.clone());
+            return true;
+        }
         for Pending::Reply(started, _) | Pending::Watch(started, _) in self.pending.take_all() {
             if matches!(started.kind, Kind::Read | Kind::Watch) && self.output.has_room() {
                 self.reject(started.id, error.clone());
             }
         }
+        false
     }
 }
 
