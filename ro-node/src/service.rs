@@ -15,6 +15,7 @@ use headwater_protocol::status::{
 };
 use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served};
 use headwater_security::Wire;
+use headwater_shard_log::ShardLog;
 use headwater_timestamp::Nanos;
 use headwater_wal::flushing_is_off;
 use tracing::debug;
@@ -69,6 +70,10 @@ impl Service for Ro {
         debug!("redirecting an attaching RO to the RW");
         // It fits the socket's buffer; if the peer is gone already there is nobody to tell.
         let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });
+    }
+
+    fn shard_log(&self) -> Option<&Arc<ShardLog>> {
+        Some(&self.state.log)
     }
 
     fn counters(&self) -> &Arc<Counters> {

@@ -17,6 +17,7 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
 use headwater_protocol::{Consistency, Error, Served};
 use headwater_security::{Identity, Wire};
+use headwater_shard_log::ShardLog;
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
@@ -92,6 +93,10 @@ impl Service for Rw {
 
     fn attach(self: &Arc<Self>, stream: Wire) {
         self.attacher.spawn(Stream::Tcp(stream));
+    }
+
+    fn shard_log(&self) -> Option<&Arc<ShardLog>> {
+        Some(&self.commit.log)
     }
 
     fn counters(&self) -> &Arc<Counters> {

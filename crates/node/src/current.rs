@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_shard_log::ShardLog;
 use parking_lot::RwLock;
 
 use crate::memory::Account;
@@ -16,6 +17,7 @@ trait Role: Send + Sync {
     fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled;
     fn settle(&self);
     fn counters(&self) -> &Arc<Counters>;
+    fn shard_log(&self) -> Option<&Arc<ShardLog>>;
 }
 
 impl<S: Service> Role for Arc<S> {
@@ -29,6 +31,10 @@ impl<S: Service> Role for Arc<S> {
 
     fn counters(&self) -> &Arc<Counters> {
         S::counters(self)
+    }
+
+    fn shard_log(&self) -> Option<&Arc<ShardLog>> {
+        S::shard_log(self)
     }
 }
 
@@ -115,6 +121,11 @@ impl Current {
         if let Some(role) = &*self.role.read() {
             role.counters().turned_away();
         }
+    }
+
+    /// The state of the current role. Reading it directly gives no consistency guarantee.
+    pub fn shard_log(&self) -> Option<Arc<ShardLog>> {
+        self.role.read().as_ref()?.shard_log().cloned()
     }
 
     /// Whether the node has recovered its log and is serving in a role.

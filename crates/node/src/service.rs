@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
 use headwater_protocol::{Error, v2};
 use headwater_security::Wire;
+use headwater_shard_log::ShardLog;
 use tracing::{Instrument, Span, debug_span};
 
 use crate::memory::Account;
@@ -117,6 +118,11 @@ pub trait Service: Send + Sync + 'static {
 
     /// The role's request counters.
     fn counters(&self) -> &Arc<Counters>;
+
+    /// The role's state, for [pins](ShardLog::pin). Without it, a long listing fails if its shards change.
+    fn shard_log(&self) -> Option<&Arc<ShardLog>> {
+        None
+    }
 
     /// Handles a request of protocol version 1.
     #[deprecated(note = "the node calls `handle`")]

@@ -7,6 +7,7 @@
 mod copy;
 mod extended;
 mod output;
+mod row;
 
 use std::io;
 

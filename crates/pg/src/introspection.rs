@@ -11,9 +11,11 @@ mod empty;
 mod filter;
 mod listing;
 
+use headwater_node::memory::Account;
 use pgwire::api::Type;
 
 use crate::error::SqlError;
+use crate::rows::Rows;
 use crate::value::Value;
 use lexeme::{Bindings, Lexeme};
 use listing::Listing;
@@ -55,15 +57,19 @@ impl Introspection {
         Ok(Some(Introspection { columns, parameters: lexeme::parameters(&query), bindings, listing }))
     }
 
-    pub(crate) fn rows(
+    pub(crate) async fn rows(
         &self,
         inventory: &Inventory,
         parameters: &[Option<Value>],
-    ) -> Result<Vec<Vec<Option<Value>>>, SqlError> {
+        account: &Account,
+    ) -> Result<Rows, SqlError> {
         if !self.bindings.hold(parameters) {
             return Err(unsupported());
         }
-        self.listing.as_ref().map_or(Ok(Vec::new()), |listing| listing.rows(inventory, parameters))
+        match &self.listing {
+            Some(listing) => listing.rows(inventory, parameters, account).await,
+            None => Ok(Rows::default()),
+        }
     }
 }
 

@@ -1,208 +1,201 @@
-//! A statement's result, read a page at a time.
+//! A statement's result, read a batch at a time.
+//!
+//! Invariant: whatever a result holds while the connection waits for its client is charged to its account.
 
-use std::collections::VecDeque;
+mod cursor;
+mod held;
+mod sort;
+mod totals;
+
+pub(crate) use cursor::{Cursor, Reading, Span};
+pub(crate) use held::Held;
+pub(crate) use sort::Sorter;
+pub(crate) use totals::Totals;
+
 use std::sync::Arc;
 
-use bytes::Bytes;
+use headwater_node::memory::Account;
+use headwater_node::pace;
 use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
-use headwater_protocol::{Consistency, ShardName};
+use headwater_shard_log::Pin;
 
-use crate::error::{SqlError, sqlstate};
-use crate::node::{Node, number_of};
-use crate::scalar::{Scalar, project};
-use crate::table::{Record, Shape};
+use crate::error::SqlError;
+use crate::node::Node;
+use crate::scalar::{Arguments, Scalar};
 use crate::value::Value;
+use held::{Item, Queue};
 
-/// The limit on a result that must be held in memory at once.
+/// The limit on the rows of a session's suspended portals, and on a first batch.
 pub(crate) const RESULT_BYTES: usize = 32 << 20;
-
-const VALUES_MAX: usize = 2_000_000;
+/// The most entries in one scan.
+pub(crate) const SCAN_ROWS: u64 = 1_000;
+/// The memory of a batch, while the node has enough.
+const BATCH_BYTES: usize = 128 << 10;
 
 /// A row's values; `None` is NULL.
 pub(crate) type Row = Vec<Option<Value>>;
 
 /// What is left of a result.
-#[derive(Default)]
 pub(crate) struct Rows {
-    ready: VecDeque<Row>,
+    ready: Queue<Ready>,
     rest: Option<Box<Stream>>,
 }
 
-/// Rows that are not read yet: their source, the output expressions, and the statement's arguments.
-type Stream = (Cursor, Arc<[Scalar]>, Row);
-
-/// Consecutive rows with one key.
-pub(crate) struct Run {
-    pub(crate) key: Bytes,
-    pub(crate) first: i64,
-    pub(crate) last: i64,
-    pub(crate) source: Source,
-}
-
-pub(crate) enum Source {
-    Stored(ShardName),
-    /// One value per row.
-    Buffered(VecDeque<Bytes>),
-    /// The data is empty, or the statement does not use it.
-    Blank,
-}
-
-/// Reads runs in order. Their bounds are of one snapshot, so the rows are too, or reading fails.
-pub(crate) struct Cursor {
-    pub(crate) shape: Shape,
-    pub(crate) runs: VecDeque<Run>,
-    /// Whether each run is read from its last row.
-    pub(crate) descends: bool,
+/// Rows that are not read yet.
+pub(crate) struct Stream {
+    pub(crate) cursor: Cursor,
+    pub(crate) outputs: Arc<[Scalar]>,
+    pub(crate) arguments: Row,
     /// What is left of the `LIMIT`.
-    pub(crate) left: u64,
+    pub(crate) limit: u64,
+}
+
+/// A computed row.
+struct Ready {
+    row: Row,
+    /// The size of the text and data that it may keep in memory.
+    payload: usize,
+}
+
+impl Ready {
+    /// Literals and arguments are shared by all rows, so only the input counts as payload.
+    fn projected(
+        outputs: &[Scalar],
+        arguments: Arguments,
+        input: &[Option<Value>],
+    ) -> Result<Ready, SqlError> {
+        let mut row = Vec::with_capacity(outputs.len());
+        for output in outputs {
+            row.push(output.evaluate(arguments, input)?);
+        }
+        Ok(Ready { row, payload: payload(input) })
+    }
+}
+
+impl Item for Ready {
+    fn bytes(&self) -> usize {
+        // A key has two allocations: its text, and the count of its references.
+        let key = allocation(0) + allocation(24);
+        size_of::<Ready>() + allocation(self.row.capacity() * size_of::<Option<Value>>()) + key + self.payload
+    }
+}
+
+impl Default for Rows {
+    /// An empty result, to which no row may be added.
+    fn default() -> Rows {
+        Rows { ready: Queue::new(Held::default()), rest: None }
+    }
 }
 
 impl Rows {
-    pub(crate) fn listed(rows: Vec<Row>) -> Rows {
-        Rows { ready: rows.into(), rest: None }
+    pub(crate) fn new(account: &Account) -> Rows {
+        Rows { ready: Queue::new(Held::new(account)), rest: None }
     }
 
-    pub(crate) fn one(row: Row) -> Rows {
-        Rows::listed(vec![row])
+    pub(crate) async fn listed(
+        rows: impl IntoIterator<Item = Row>,
+        account: &Account,
+    ) -> Result<Rows, SqlError> {
+        let mut listed = Rows::new(account);
+        for row in rows {
+            listed.ready.push(Ready { payload: payload(&row), row })?;
+            pace().await;
+        }
+        Ok(listed)
     }
 
-    /// Streams from a cursor. The first page is read now, while the statement can still be retried.
-    pub(crate) async fn streamed(source: Stream, node: &mut Node, rows_max: u64) -> Result<Rows, SqlError> {
-        let mut rows = Rows { ready: VecDeque::new(), rest: Some(Box::new(source)) };
-        rows.fill(node, rows_max).await?;
+    /// Adds the row that `outputs` compute from `input`.
+    pub(crate) fn push(
+        &mut self,
+        outputs: &[Scalar],
+        arguments: Arguments,
+        input: &[Option<Value>],
+    ) -> Result<(), SqlError> {
+        self.ready.push(Ready::projected(outputs, arguments, input)?)
+    }
+
+    /// Streams from a cursor. The first batch is read now, while the statement can still be retried.
+    ///
+    /// If the client takes no more than a native scan returns, and memory allows, that batch has all those rows. A
+    /// later truncation then cannot make the statement fail.
+    pub(crate) async fn streamed(
+        stream: Stream,
+        node: &mut Node,
+        rows_max: u64,
+        pin: Option<&Pin>,
+    ) -> Result<Rows, SqlError> {
+        let taken = stream.cursor.rows().min(stream.limit).min(rows_max);
+        let is_whole = stream.cursor.reading.with_data && taken <= u64::from(SCAN_ENTRIES_MAX);
+        let mut rows = Rows::new(&node.account);
+        rows.rest = Some(Box::new(stream));
+        rows.fill(node, rows_max, if is_whole { RESULT_BYTES } else { BATCH_BYTES }, pin).await?;
         Ok(rows)
     }
 
-    /// The memory that it holds.
+    /// The memory that it holds, which is already charged.
     pub(crate) fn bytes(&self) -> usize {
-        let run = |run: &Run| {
-            let buffered = if let Source::Buffered(data) = &run.source { data.len() } else { 0 };
-            size_of::<Run>() + 2 * run.key.len() + buffered * size_of::<Bytes>()
-        };
-        let runs = self.rest.iter().flat_map(|rest| &rest.0.runs).map(run).sum::<usize>();
-        runs + self.ready.iter().map(|row| row_bytes(row)).sum::<usize>()
+        self.ready.bytes() + self.rest.as_ref().map_or(0, |rest| rest.cursor.bytes())
     }
 
     /// The next row. `wanted` is how many the caller will take, this one included.
     pub(crate) async fn next(&mut self, node: &mut Node, wanted: u64) -> Result<Option<Row>, SqlError> {
-        if self.ready.is_empty() && self.rest.is_some() {
-            Box::pin(self.fill(node, wanted)).await?;
+        if self.ready.front().is_none() && self.rest.is_some() {
+            Box::pin(self.fill(node, wanted, BATCH_BYTES, None)).await?;
         }
-        Ok(self.ready.pop_front())
+        Ok(self.ready.pop_front().map(|ready| ready.row))
     }
 
-    async fn fill(&mut self, node: &mut Node, wanted: u64) -> Result<(), SqlError> {
-        let Some((cursor, outputs, arguments)) = self.rest.as_deref_mut() else { return Ok(()) };
-        for record in cursor.page(node, wanted.min(page_rows(outputs.len()))).await? {
-            self.ready.push_back(project(outputs, arguments, &record)?);
+    /// Reads at least one row, unless there is none, and at most `wanted`.
+    async fn fill(
+        &mut self,
+        node: &mut Node,
+        wanted: u64,
+        bytes_max: usize,
+        pin: Option<&Pin>,
+    ) -> Result<(), SqlError> {
+        let Some(Stream { cursor, outputs, arguments, limit }) = self.rest.as_deref_mut() else {
+            return Ok(());
+        };
+        let (mut wanted, mut payload) = (wanted.min(*limit).min(cursor.rows()), 0);
+        while wanted > 0 && payload < SCAN_BYTES_MAX as usize {
+            let room = bytes_max.min(read_ahead_bytes(&node.account)).saturating_sub(self.ready.bytes());
+            if room == 0 {
+                break;
+            }
+            let ready = if cursor.reading.is_grouped {
+                cursor.next_totals().map(|totals| Ready::projected(outputs, arguments, &totals.row()))
+            } else {
+                // Few rows are smaller than this.
+                let fitting = room.div_ceil(256) as u64;
+                let record = cursor.next(node, wanted.min(fitting), pin).await?;
+                record.map(|record| Ready::projected(outputs, arguments, &record))
+            };
+            let ready = ready.expect("the cursor counts its rows")?;
+            (wanted, *limit, payload) = (wanted - 1, *limit - 1, payload + ready.payload);
+            self.ready.push(ready)?;
+            pace().await;
         }
-        if cursor.is_done() {
+        cursor.pause();
+        if *limit == 0 || cursor.rows() == 0 {
             self.rest = None;
         }
         Ok(())
     }
 }
 
-/// How many rows with this number of columns a page may have.
-pub(crate) fn page_rows(columns: usize) -> u64 {
-    u64::from(SCAN_ENTRIES_MAX) / columns.div_ceil(3).max(1) as u64
+/// How much a result may read ahead of its client. It shrinks as memory runs short, so more readers fit.
+pub(crate) fn read_ahead_bytes(account: &Account) -> usize {
+    usize::try_from(account.room() / 8).unwrap_or(usize::MAX).max(4 << 10)
 }
 
-/// Checks the size of a result that is computed at once.
-pub(crate) fn check_values(rows: usize, columns: usize) -> Result<(), SqlError> {
-    if rows * columns > VALUES_MAX {
-        let why = format!("the rows to sort, group or return have more than {VALUES_MAX} values");
-        return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Select fewer rows or columns."));
-    }
-    Ok(())
+/// The size of a row's text and data.
+pub(crate) fn payload(row: &[Option<Value>]) -> usize {
+    let size =
+        |value: &Value| if let Value::Text(bytes) | Value::Data(bytes) = value { bytes.len() } else { 0 };
+    row.iter().flatten().map(size).sum()
 }
 
-fn row_bytes(row: &[Option<Value>]) -> usize {
-    let value = |value: &Option<Value>| match value {
-        Some(Value::Text(bytes) | Value::Data(bytes)) => size_of::<Option<Value>>() + bytes.len(),
-        _ => size_of::<Option<Value>>(),
-    };
-    size_of::<Row>() + row.iter().map(value).sum::<usize>()
-}
-
-impl Cursor {
-    fn is_done(&self) -> bool {
-        self.left == 0 || self.runs.is_empty()
-    }
-
-    /// Reads all rows, within [`RESULT_BYTES`].
-    pub(crate) async fn collect(mut self, node: &mut Node) -> Result<Vec<Record>, SqlError> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while !self.is_done() {
-            let page = self.page(node, u64::MAX).await?;
-            bytes += page.iter().map(|record| row_bytes(record)).sum::<usize>();
-            if bytes > RESULT_BYTES {
-                let why = format!("the rows to sort or return exceed {RESULT_BYTES} bytes");
-                return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why)
-                    .hint("Select fewer rows, or order by the primary key."));
-            }
-            records.extend(page);
-        }
-        Ok(records)
-    }
-
-    /// Reads about one scan's worth of rows, at most `wanted`, and at least one unless it is done.
-    async fn page(&mut self, node: &mut Node, wanted: u64) -> Result<Vec<Record>, SqlError> {
-        let wanted = wanted.min(self.left).min(SCAN_ENTRIES_MAX.into());
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while (records.len() as u64) < wanted
-            && bytes < SCAN_BYTES_MAX as usize
-            && let Some(run) = self.runs.front_mut()
-        {
-            let length = run.last.abs_diff(run.first) + 1;
-            let data = run.take(node, length.min(wanted - records.len() as u64), self.descends).await?;
-            let taken = data.len() as i64;
-            for (offset, data) in (0..).zip(data) {
-                bytes += data.len();
-                let seqno = if self.descends { run.last - offset } else { run.first + offset };
-                records.push(self.shape.record(&run.key, seqno, data)?);
-            }
-            match (taken as u64 == length, self.descends) {
-                (true, _) => drop(self.runs.pop_front()),
-                (false, true) => run.last -= taken,
-                (false, false) => run.first += taken,
-            }
-        }
-        self.left -= records.len() as u64;
-        Ok(records)
-    }
-}
-
-impl Run {
-    /// The data of the next 1 to `count` rows, in reading order.
-    async fn take(
-        &mut self,
-        node: &mut Node,
-        mut count: u64,
-        descends: bool,
-    ) -> Result<Vec<Bytes>, SqlError> {
-        let shard = match &mut self.source {
-            Source::Blank => return Ok(vec![Bytes::new(); count as usize]),
-            Source::Buffered(data) if descends => {
-                return Ok(data.drain(data.len() - count as usize..).rev().collect());
-            }
-            Source::Buffered(data) => return Ok(data.drain(..count as usize).collect()),
-            Source::Stored(shard) => shard,
-        };
-        loop {
-            let from = if descends { self.last - (count as i64 - 1) } else { self.first };
-            // The node already had these entries when their bounds were read.
-            let (entries, _) = node.scan(shard, from, count, Consistency::Eventual).await?;
-            if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
-                return Err(SqlError::moved("the shard was truncated while it was read"));
-            }
-            let data = entries.into_iter().map(|entry| entry.data);
-            match descends {
-                false => return Ok(data.collect()),
-                true if data.len() as u64 == count => return Ok(data.rev().collect()),
-                // The scan's size limit cut off the rows that come first.
-                true => count = (data.len() as u64).min(count / 2).max(1),
-            }
-        }
-    }
+/// The memory of an allocation, with the allocator's overhead.
+fn allocation(bytes: usize) -> usize {
+    bytes + 16
 }

@@ -100,12 +100,3 @@ impl Scalar {
         self.any(&|leaf| matches!(leaf, Scalar::Column(index) if test(*index)))
     }
 }
-
-/// Evaluates each of `scalars` on one row.
-pub(crate) fn project(
-    scalars: &[Scalar],
-    arguments: Arguments,
-    row: &[Option<Value>],
-) -> Result<Vec<Option<Value>>, SqlError> {
-    scalars.iter().map(|scalar| scalar.evaluate(arguments, row)).collect()
-}

@@ -4,9 +4,11 @@
 //! at one LSN therefore identify its rows at that LSN: a later scan returns the same entries, or finds them gone.
 
 mod commit;
+mod listing;
 mod pending;
 mod reads;
 
+pub(crate) use listing::Listing;
 pub(crate) use pending::{Edit, View};
 pub(crate) use reads::Group;
 
@@ -21,6 +23,7 @@ use headwater_protocol::{Lsn, ShardName};
 use crate::catalog::{Catalog, Change, Located};
 use crate::error::{SqlError, sqlstate};
 use crate::node::State;
+use crate::rows::Held;
 use crate::settings::Isolation;
 use pending::Pending;
 
@@ -41,6 +44,8 @@ pub(crate) struct Transaction {
     fully_seen: Vec<String>,
     /// Prefixes that were read for validation, and at which LSN.
     listed: BTreeMap<String, Lsn>,
+    /// Covers `seen`, `fully_seen` and `listed`, from the first read on.
+    read_charge: Option<Held>,
     /// The writes in order, each with the state that it was based on.
     edits: Vec<(ShardName, State, Edit)>,
     /// The net effect of `edits`.

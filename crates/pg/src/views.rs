@@ -3,26 +3,34 @@
 use std::time::Duration;
 
 use headwater_client::{Client, Options};
+use headwater_node::pace;
 use headwater_protocol::status::Role;
 
 use crate::catalog::Database;
 use crate::error::{SqlError, sqlstate};
 use crate::node::Node;
-use crate::rows::Row;
+use crate::rows::{Row, Rows};
+use crate::scalar::Scalar;
 use crate::statement::view_schema::{READS, columns};
 use crate::value::Value;
 
 /// How long the other nodes may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// The rows of `headwater_tables`, with `public.consensus` first.
-pub(crate) fn tables(database: &Database) -> Vec<Row> {
-    let mut tables: Vec<_> = database
-        .iter()
-        .flat_map(|(schema, tables)| tables.iter().map(move |table| (schema, table)))
-        .collect();
-    tables.sort_by_key(|(_, (_, table))| !table.prefix.is_empty());
-    tables.into_iter().map(|(schema, (name, _))| vec![text(schema), text(name)]).collect()
+/// Adds the rows of `headwater_tables`, with `public.consensus` first.
+pub(crate) async fn tables(database: &Database, outputs: &[Scalar], rows: &mut Rows) -> Result<(), SqlError> {
+    for is_native in [true, false] {
+        for (schema, tables) in database {
+            for (name, table) in tables {
+                if table.prefix.is_empty() == is_native {
+                    rows.push(outputs, &[], &[text(schema), text(name)])?;
+                }
+                pace().await;
+            }
+            pace().await;
+        }
+    }
+    Ok(())
 }
 
 /// The rows of a view on the nodes.

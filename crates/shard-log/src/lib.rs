@@ -26,7 +26,7 @@ mod prefix_watch;
 mod log;
 
 pub use change::Change;
-pub use log::{Applied, ShardLog, Snapshot};
+pub use log::{Applied, Pin, ShardLog, Snapshot};
 pub use memory::{entries_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;

@@ -1,4 +1,5 @@
 mod commit;
+mod pin;
 mod prefetch;
 mod snapshot;
 
@@ -18,6 +19,8 @@ use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
 use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
 use crate::watch::{Watch, Watches};
+pub use pin::Pin;
+use pin::{Pins, image};
 pub use snapshot::Snapshot;
 
 /// Maps among which the shards are spread, each with its own lock. Many, so that a long scan holds up few other
@@ -51,6 +54,7 @@ pub struct ShardLog {
     /// The memory of the shards without their entries, and of the tombstones.
     names_memory: AtomicU64,
     watches: Arc<Watches>,
+    pins: Pins,
 }
 
 /// The effect of a change.
@@ -74,6 +78,7 @@ impl ShardLog {
             data_bytes: AtomicU64::new(0),
             names_memory: AtomicU64::new(0),
             watches: Arc::default(),
+            pins: Pins::default(),
         }
     }
 
@@ -297,6 +302,7 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let mut map = self.map(hash).write();
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
+            self.pins.save(&name, || image(&name, Some(shard), None));
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
@@ -325,6 +331,7 @@ impl ShardLog {
         }
         let mut map = self.map(hash).write();
         self.insert(name, shard, hash, &mut map, &mut names);
+        self.pins.save(name, || None);
         map.changed_at(lsn);
         Ok(self.watches.note(name))
     }
@@ -349,6 +356,7 @@ impl ShardLog {
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
+        self.pins.save(&name, || image(&name, Some(shard), None));
         let before = shard.older_bytes();
         let removed: VecDeque<Bytes> = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,

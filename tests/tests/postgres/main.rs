@@ -8,6 +8,7 @@ mod compared;
 mod differential;
 mod introspection;
 mod races;
+mod reads;
 mod session;
 mod clients;
 mod script;

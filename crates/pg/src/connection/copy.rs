@@ -6,9 +6,9 @@ use headwater_security::Role;
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
-use super::output::put_message;
+use super::row::Message;
 use super::{Connection, Failure};
-use crate::copy::{Decoder, encode};
+use crate::copy::Decoder;
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::rows::Rows;
@@ -77,9 +77,7 @@ impl Connection {
         )));
         let mut sent = 0u64;
         while let Some(row) = rows.next(&mut self.session.node, u64::MAX).await? {
-            put_message(&mut self.wire.out, b'd', |out| {
-                encode(&row, self.session.settings.bytea_output, out)
-            });
+            self.put_row(&row, Message::Copy).await?;
             sent += 1;
             self.make_room(true).await?;
         }

@@ -1,10 +1,11 @@
 //! Sends results.
 
-use bytes::{BufMut, BytesMut};
+use headwater_node::pace;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{FieldDescription, RowDescription};
 use pgwire::messages::response::CommandComplete;
 
+use super::row::Message;
 use super::{Connection, Failure};
 use crate::node::stopping;
 use crate::rows::Rows;
@@ -24,16 +25,7 @@ impl Connection {
         while sent < rows_max
             && let Some(row) = rows.next(&mut self.session.node, rows_max - sent).await?
         {
-            put_message(&mut self.wire.out, b'D', |out| {
-                out.put_u16(u16::try_from(row.len()).expect("the number of columns was checked"));
-                for (index, value) in row.iter().enumerate() {
-                    let format = formats.get(index).copied().unwrap_or(Format::Text);
-                    match value {
-                        Some(value) => value.write(format, self.session.settings.bytea_output, out),
-                        None => out.put_i32(-1),
-                    }
-                }
-            });
+            self.put_row(&row, Message::Data(formats)).await?;
             sent += 1;
             // A write may have committed already, so nothing interrupts its `RETURNING`.
             self.make_room(tag == "SELECT").await?;
@@ -41,8 +33,9 @@ impl Connection {
         Ok(sent)
     }
 
-    /// Flushes a full output buffer.
+    /// Flushes a full output buffer, and lets other sessions run.
     pub(super) async fn make_room(&mut self, can_fail: bool) -> Result<(), Failure> {
+        pace().await;
         if self.wire.out.len() > OUT_BYTES {
             self.wire.flush().await?;
             if can_fail {
@@ -65,16 +58,6 @@ impl Connection {
         self.put_asides();
         self.wire.put(PgWireBackendMessage::CommandComplete(CommandComplete::new(tag)));
     }
-}
-
-/// Writes a message in place; the library's encoder would copy its data.
-pub(super) fn put_message(out: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
-    out.put_u8(kind);
-    let start = out.len();
-    out.put_i32(0);
-    body(out);
-    let length = i32::try_from(out.len() - start).expect("a row is bounded by an entry and a message");
-    (&mut out[start..start + 4]).put_i32(length);
 }
 
 pub(super) fn tag_of(command: &str, rows: u64) -> String {

@@ -6,7 +6,6 @@ use headwater_protocol::text::Name;
 use headwater_security::Role;
 use uuid::Uuid;
 
-use super::delete::ALL;
 use super::{Executor, Outcome};
 use crate::catalog::{self, Change, Located, SHARED, Schema, no_database};
 use crate::error::{SqlError, sqlstate};
@@ -173,12 +172,7 @@ impl Executor<'_> {
         let table = located.table.clone();
         self.node.permit(Role::Writer, &table.prefix)?;
         self.change(Change::DropTable(located)).await?;
-        for group in
-            self.transaction.list(self.node, (&table, &table.prefix), false, true, self.consistency).await?
-        {
-            self.remove(table.shape, group, ALL)?;
-        }
-        Ok(())
+        self.remove_all(&table).await
     }
 }
 

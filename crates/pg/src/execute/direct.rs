@@ -7,6 +7,7 @@
 //! Native clients can create shards while `public.consensus` is dropped. `Node::has_recent_catalog` covers that.
 
 use bytes::Bytes;
+use headwater_node::pace;
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome as Committed};
 
 use headwater_node::{Reply, Write};
@@ -19,8 +20,8 @@ use super::{Outcome, written};
 use crate::error::{Cause, SqlError};
 use crate::filter::{Filter, Keys, Selection};
 use crate::node::{Node, number_of, seqno_of};
-use crate::rows::{Rows, page_rows};
-use crate::scalar::{Arguments, aggregate, project};
+use crate::rows::{Rows, SCAN_ROWS, read_ahead_bytes};
+use crate::scalar::{Arguments, aggregate};
 use crate::statement::{Delete, Grouping, GuardTest, Insert, Order, Select};
 use crate::table::{MARKER, Record, Shape, Table, marker_of};
 use crate::value::Value;
@@ -59,7 +60,8 @@ impl Direct<'_> {
         if limit == 0 || select.grouping != Grouping::None && !is_max {
             return Ok(None);
         }
-        let rows = if is_max || shape == Shape::Oracle || *seqnos_descend && limit == 1 {
+        let mut rows = Rows::new(&self.node.account);
+        if is_max || shape == Shape::Oracle || *seqnos_descend && limit == 1 {
             let head = self.node.head(&shard, level).await?;
             let Some(head) = head.filter(|head| (from..=to).contains(&number_of(head.seqno))) else {
                 return Ok(None);
@@ -68,13 +70,13 @@ impl Direct<'_> {
             if is_max {
                 let mut row: [Option<Value>; aggregate::END] = Default::default();
                 row[aggregate::MAX_SEQNO] = Some(Value::Number(seqno));
-                vec![project(outputs, self.arguments, &row)?]
+                rows.push(outputs, self.arguments, &row)?;
             } else {
-                vec![project(outputs, self.arguments, &shape.record(&key, seqno, head.data)?)?]
+                rows.push(outputs, self.arguments, &shape.record(&key, seqno, head.data)?)?;
             }
         } else if !seqnos_descend && from > MARKER {
             let wanted = limit.min(to.abs_diff(from) + 1);
-            let asked = wanted.min(rows_max).min(page_rows(outputs.len()));
+            let asked = wanted.min(rows_max).min(SCAN_ROWS);
             let (mut entries, more) = self.node.scan(&shard, from, asked, level).await?;
             if more && (entries.len() as u64) < wanted {
                 return Ok(None);
@@ -88,13 +90,21 @@ impl Direct<'_> {
             }
             // If the start was truncated, the scan begins and ends further on.
             entries.retain(|entry| number_of(entry.seqno) <= to);
-            let records =
-                entries.into_iter().map(|entry| shape.record(&key, number_of(entry.seqno), entry.data));
-            records.map(|record| project(outputs, self.arguments, &record?)).collect::<Result<_, _>>()?
+            let bytes_max = read_ahead_bytes(&self.node.account);
+            for (index, entry) in entries.into_iter().enumerate() {
+                // The general path streams what is too large to hold.
+                if rows.bytes() > bytes_max {
+                    return Ok(None);
+                }
+                rows.push(outputs, self.arguments, &shape.record(&key, number_of(entry.seqno), entry.data)?)?;
+                if index % 32 == 31 {
+                    pace().await;
+                }
+            }
         } else {
             return Ok(None);
-        };
-        Ok(Some(Outcome::Rows(Rows::listed(rows), "SELECT")))
+        }
+        Ok(Some(Outcome::Rows(rows, "SELECT")))
     }
 
     /// Appends one entry, or creates a shard with its marker.
@@ -122,10 +132,9 @@ impl Direct<'_> {
             (None, 1) if previous >= 0 => {}
             _ => return Box::pin(self.create(insert, shard, row)).await,
         }
-        let result =
-            |rows: &[Record]| written("INSERT 0", rows.iter(), insert.returning.as_ref(), self.arguments);
+        let (returning, rows) = (insert.returning.as_ref(), std::slice::from_ref(&row));
         // `RETURNING` can fail, so it is evaluated before the write.
-        let inserted = result(std::slice::from_ref(&row))?;
+        let inserted = written("INSERT 0", rows, returning, self.arguments, &self.node.account).await?;
         let (data, commit) = (self.table.shape.data(&row), self.node.commit_mode().await?);
         let request = headwater_node::Operation::Write(
             Write::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data },
@@ -149,7 +158,7 @@ impl Direct<'_> {
         if is_duplicate && !insert.skips_duplicates {
             return Err(duplicate(self.table, name, &row));
         }
-        result(&[]).map(Some)
+        written("INSERT 0", &[], returning, self.arguments, &self.node.account).await.map(Some)
     }
 
     /// A first write. No live shard shows that the table exists, so it is conditional on the catalog.
@@ -166,7 +175,8 @@ impl Direct<'_> {
             }
             commit = commit.begin(&marker, Seqno::ZERO, "");
         }
-        let inserted = written("INSERT 0", rows.iter(), insert.returning.as_ref(), self.arguments)?;
+        let inserted =
+            written("INSERT 0", &rows, insert.returning.as_ref(), self.arguments, &self.node.account).await?;
         if commit.check(self.node.shared.entry_bytes_max).is_err() {
             return Ok(None);
         }

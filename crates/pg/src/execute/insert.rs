@@ -39,8 +39,10 @@ impl Executor<'_> {
         let starts_anywhere = matches!(insert.guard, Some(Guard { test: GuardTest::Empty, .. }));
         let rules = Rules { table, name, skips_duplicates: insert.skips_duplicates, starts_anywhere };
         let added = self.add(rules, &records, insert.guard.as_ref()).await?;
-        let added = records.iter().zip(added).filter_map(|(record, is_added)| is_added.then_some(record));
-        written("INSERT 0", added, insert.returning.as_ref(), self.arguments)
+        let added =
+            records.into_iter().zip(added).filter_map(|(record, is_added)| is_added.then_some(record));
+        let added: Vec<Record> = added.collect();
+        written("INSERT 0", &added, insert.returning.as_ref(), self.arguments, &self.node.account).await
     }
 
     pub(crate) async fn copy(
@@ -51,7 +53,7 @@ impl Executor<'_> {
     ) -> Result<Outcome, SqlError> {
         self.add(Rules { table, name, skips_duplicates: false, starts_anywhere: true }, records, None)
             .await?;
-        written("COPY", records.iter(), None, &[])
+        written("COPY", records, None, &[], &self.node.account).await
     }
 
     /// Buffers rows, which may come in any order. Returns for each whether it was added.

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use headwater_node::memory::Account;
+use headwater_node::offload;
 use pgwire::api::Type;
 
 use super::filter::{Filter, Test};
@@ -9,7 +11,13 @@ use super::lexeme::{Bindings, Lexeme, clause, split};
 use super::object::{Inventory, Object};
 use super::sources::{SOURCES, Source};
 use crate::error::SqlError;
+use crate::rows::{Held, Rows};
 use crate::value::Value;
+
+/// The memory for listing one catalog entry: a table has an index and five columns.
+const ENTRY_BYTES: usize = 3 << 10;
+/// A larger catalog is listed on another thread.
+const INLINE_ENTRIES_MAX: usize = 50;
 
 /// Sources and fields are identified by their positions in [`SOURCES`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,11 +75,29 @@ impl Listing {
         Some((columns, matcher.bindings, Listing { source, outputs, filters, order }))
     }
 
-    pub(super) fn rows(
+    pub(super) async fn rows(
         &self,
         inventory: &Inventory,
         parameters: &[Option<Value>],
-    ) -> Result<Vec<Vec<Option<Value>>>, SqlError> {
+        account: &Account,
+    ) -> Result<Rows, SqlError> {
+        let (size, mut held) = (inventory.size().await, Held::new(account));
+        held.add(size * ENTRY_BYTES)?;
+        // A pattern can take a millisecond for one name.
+        let has_pattern = self
+            .filters
+            .iter()
+            .any(|(_, filter)| matches!(filter, Filter::Matches(_) | Filter::DoesNotMatch(_)));
+        let select = || self.select(inventory, parameters);
+        let objects =
+            if has_pattern || size > INLINE_ENTRIES_MAX { offload(select).await } else { select() }?;
+        let fields = SOURCES[self.source].fields;
+        let row = |object: Object| self.outputs.iter().map(|field| fields[*field].1.of(&object)).collect();
+        Rows::listed(objects.into_iter().map(row), account).await
+    }
+
+    /// The objects that pass the filters, in order.
+    fn select(&self, inventory: &Inventory, parameters: &[Option<Value>]) -> Result<Vec<Object>, SqlError> {
         let source = &SOURCES[self.source];
         let value = |field: usize, object: &Object| source.fields[field].1.of(object);
         let mut objects = (source.objects)(inventory);
@@ -86,8 +112,7 @@ impl Listing {
             });
             by_key.fold(Ordering::Equal, Ordering::then)
         });
-        let row = |object| self.outputs.iter().map(|field| value(*field, object)).collect();
-        Ok(objects.iter().map(row).collect())
+        Ok(objects)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use headwater_node::pace;
+
 use super::identifier::quote;
 use crate::catalog::Database;
 use crate::table::{Shape, Table};
@@ -37,6 +39,16 @@ pub(super) struct Object {
 }
 
 impl Inventory {
+    /// The number of databases, schemas and tables.
+    pub(super) async fn size(&self) -> usize {
+        let mut size = self.databases.len();
+        for tables in self.database.values() {
+            size += 1 + tables.len();
+            pace().await;
+        }
+        size
+    }
+
     pub(super) fn databases(&self) -> Vec<Object> {
         self.databases.iter().map(named).collect()
     }

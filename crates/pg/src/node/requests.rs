@@ -1,17 +1,16 @@
 //! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
 
-use headwater_node::{Operation, Read, Reply, Write};
+use headwater_node::{Operation, Read, Reply, Write, pace};
 use headwater_protocol::commit::{Commit, Outcome};
-use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName};
 
 use super::Node;
-use crate::error::{SqlError, sqlstate};
+use crate::error::SqlError;
 use crate::settings::SynchronousCommit;
-use crate::table::{MARKERS, RESERVED, covers};
 
-/// Bounds the memory of a statement on many shards.
-const LISTED_MAX: usize = 1_000_000;
+/// The shards in one read of heads. Nothing is applied while the node reads them.
+const STATES_MAX: usize = 1_000;
 
 /// What the node stores for a shard. `lsn` is that of its last change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +21,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    fn of(info: &ShardInfo) -> State {
+    pub(crate) fn of(info: &ShardInfo) -> State {
         let (lo, head, lsn) = (number_of(info.lo), number_of(info.head), info.lsn);
         if info.deleted { State::Deleted { head, lsn } } else { State::Live { lo, head, lsn } }
     }
@@ -90,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Returns the shards' states, and the LSN at which the first [`HEADS_MAX`] of them were read.
+    /// Returns the shards' states, and the LSN at which the first [`STATES_MAX`] of them were read.
     pub(crate) async fn states(
         &mut self,
         mut shards: &[ShardName],
@@ -99,7 +98,7 @@ impl Node {
         let (mut states, mut first) = (Vec::with_capacity(shards.len()), None);
         loop {
             let batch;
-            (batch, shards) = shards.split_at(shards.len().min(HEADS_MAX));
+            (batch, shards) = shards.split_at(shards.len().min(STATES_MAX));
             let request =
                 Operation::Read(Read::Heads { shards: batch.to_vec(), with_data: false }, consistency);
             let Reply::Heads { shards: found, reflects } = self.ask(request).await? else {
@@ -110,6 +109,7 @@ impl Node {
             if shards.is_empty() {
                 return Ok((states, first));
             }
+            pace().await;
         }
     }
 
@@ -129,35 +129,6 @@ impl Node {
             Reply::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
             other => unreachable!("unexpected response to a listing: {other:?}"),
         }
-    }
-
-    /// Lists the shards that the prefixes [cover](covers). Also returns `as_of`, or else the first page's LSN: the
-    /// listing is the state at that LSN unless it has a later one. Earlier tombstones are listed only if `wanted`.
-    pub(crate) async fn list(
-        &mut self,
-        prefixes: &[String],
-        as_of: Option<Lsn>,
-        wanted: impl Fn(&ShardName) -> bool,
-        consistency: Consistency,
-    ) -> Result<(Vec<(ShardName, State)>, Lsn), SqlError> {
-        let (mut listed, mut first) = (Vec::new(), as_of);
-        for prefix in prefixes.iter().filter(|prefix| prefix.len() <= SHARD_NAME_BYTES_MAX) {
-            let mut next = Some(String::new());
-            while let Some(after) = next {
-                let consistency = first.map_or(consistency, Consistency::AtLeast);
-                let (page, more, lsn) = self.list_page(prefix, after, SHARDS_NAMES_MAX, consistency).await?;
-                let as_of = *first.get_or_insert(lsn);
-                next = page.last().filter(|_| more).map(|last| resume_after(prefix, last.name.as_str()));
-                let covered = page.iter().filter(|info| covers(prefix, info.name.as_str()));
-                let covered = covered.filter(|info| !info.deleted || info.lsn > as_of || wanted(&info.name));
-                listed.extend(covered.map(|info| (info.name.clone(), State::of(info))));
-                if listed.len() > LISTED_MAX {
-                    let why = format!("the statement covers more than {LISTED_MAX} shards and markers");
-                    return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why).hint("Select a part with LIKE."));
-                }
-            }
-        }
-        Ok((listed, first.unwrap_or(self.lsn)))
     }
 
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
@@ -200,13 +171,4 @@ fn remote_mode(remote: SynchronousCommit, default: CommitMode) -> Result<CommitM
         (_, CommitMode::Local) => Ok(CommitMode::Received(1)),
         _ => Ok(default),
     }
-}
-
-/// Where a listing continues after `last`. It skips the other tables that lie within the native table's range.
-fn resume_after(prefix: &str, last: &str) -> String {
-    if covers(prefix, last) {
-        return last.into();
-    }
-    let markers = if prefix.starts_with(MARKERS) { MARKERS } else { "" };
-    format!("{markers}{RESERVED}{}", char::MAX).max(last.into())
 }

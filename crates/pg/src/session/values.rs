@@ -7,7 +7,7 @@ use crate::catalog::{Database, SHARED};
 use crate::error::SqlError;
 use crate::execute::Outcome;
 use crate::rows::Rows;
-use crate::scalar::Arguments;
+use crate::scalar::{Arguments, Scalar};
 use crate::settings::{self, on_off};
 use crate::statement::{Constant, Statement, view_schema};
 use crate::value::Value;
@@ -29,7 +29,8 @@ impl Session {
         if name == "all" {
             return Err(SqlError::unsupported("SHOW ALL is not supported; name a setting"));
         }
-        Ok(Outcome::Rows(Rows::one(vec![text(self.setting(name).await?)]), "SHOW"))
+        let row = vec![text(self.setting(name).await?)];
+        Ok(Outcome::Rows(Rows::listed([row], &self.node.account).await?, "SHOW"))
     }
 
     pub(super) async fn values(&mut self, run: Run<'_>, is_alone: bool) -> Result<Outcome, SqlError> {
@@ -37,25 +38,33 @@ impl Session {
         if !is_alone {
             self.block.transaction.take_snapshot(&mut self.node, self.settings.consistency).await?;
         }
+        let account = self.node.account.clone();
         let rows = match &run.prepared.statement {
             Statement::View { view, columns } => {
-                let rows = match &**view {
-                    view_schema::TABLES => views::tables(&self.database().await?),
-                    view => views::rows(view, &mut self.node).await?,
-                };
-                rows.iter().map(|row| columns.iter().map(|index| row[*index].clone()).collect()).collect()
+                let outputs: Vec<_> = columns.iter().copied().map(Scalar::Column).collect();
+                let mut rows = Rows::new(&account);
+                if **view == *view_schema::TABLES {
+                    views::tables(&self.database().await?, &outputs, &mut rows).await?;
+                } else {
+                    for row in views::rows(view, &mut self.node).await? {
+                        rows.push(&outputs, &[], &row)?;
+                    }
+                }
+                rows
             }
-            Statement::Introspection(query) => query.rows(&self.inventory().await?, run.arguments)?,
+            Statement::Introspection(query) => {
+                query.rows(&self.inventory().await?, run.arguments, &account).await?
+            }
             Statement::Constants(constants) => {
                 let mut row = Vec::with_capacity(constants.len());
                 for (.., constant) in constants {
                     row.push(self.constant(constant, run.arguments).await?);
                 }
-                vec![row]
+                Rows::listed([row], &account).await?
             }
             _ => unreachable!("the statement is a view, a catalog query or a row of constants"),
         };
-        Ok(Outcome::Rows(Rows::listed(rows), "SELECT"))
+        Ok(Outcome::Rows(rows, "SELECT"))
     }
 
     async fn constant(

@@ -1,21 +1,23 @@
 //! How a transaction reads the bounds of shards: at its snapshot, with its own writes, recorded for validation.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use bytes::Bytes;
+use headwater_node::memory::Account;
+use headwater_node::pace;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Lsn, ShardName};
 
 use super::{Transaction, View};
 use crate::error::SqlError;
 use crate::node::{Node, State};
+use crate::rows::Held;
 use crate::settings::Isolation;
-use crate::table::{MARKER, MARKERS, Shape, Table, covers, marker_of};
+use crate::table::{MARKER, Shape, covers, marker_of};
 
 /// Bounds `seen`. Past it, or past [`PREFIXES_MAX`], validation requires that no shard at all has changed.
 const SEEN_MAX: usize = 5_000;
 const PREFIXES_MAX: usize = 100;
+/// The memory of a remembered shard or prefix, without its name.
+const READ_BYTES: usize = 128;
 
 /// The rows of a table that have the same key.
 pub(crate) struct Group {
@@ -66,8 +68,11 @@ impl Transaction {
         with_markers: bool,
         level: Consistency,
     ) -> Result<Vec<Group>, SqlError> {
+        let mut held = Held::new(&node.account);
+        held.add(keys.len() * (size_of::<Group>() + 2 * size_of::<(ShardName, State)>()))?;
         let mut names = Vec::with_capacity(2 * keys.len());
         for (_, shard) in &keys {
+            pace().await;
             names.push(shard.clone());
             names.extend(with_markers.then(|| marker_of(shard)).flatten());
         }
@@ -76,7 +81,8 @@ impl Transaction {
         let mut keys = keys.into_iter().peekable();
         for (name, state) in names.into_iter().zip(states) {
             let view = self.view(name, state)?;
-            self.remember(&view, lsn);
+            self.remember(&view, lsn, &node.account)?;
+            pace().await;
             match (keys.next_if(|(_, shard)| *shard == view.shard), groups.last_mut()) {
                 (Some((key, _)), _) => groups.push(Group { key, entries: view, marker: None }),
                 (None, Some(group)) => group.marker = Some(view),
@@ -86,81 +92,46 @@ impl Transaction {
         Ok(groups)
     }
 
-    /// Lists, as of one LSN and in key order, the groups of a table whose shards start with `prefix`.
-    ///
-    /// With `keys_only`, only the set of groups is exact, so appends cannot make a long listing fail. With
-    /// `drops`, the commit requires that none of them has changed, and that no other has appeared.
-    pub(crate) async fn list(
-        &mut self,
-        node: &mut Node,
-        (table, prefix): (&Table, &str),
-        keys_only: bool,
-        drops: bool,
-        level: Consistency,
-    ) -> Result<Vec<Group>, SqlError> {
-        let mut prefixes = vec![prefix.to_owned()];
-        prefixes.extend((table.shape == Shape::Log).then(|| format!("{MARKERS}{prefix}")));
-        let is_written = |shard: &ShardName| self.pending.contains_key(shard);
-        let (listed, lsn) = node.list(&prefixes, self.snapshot, is_written, level).await?;
-        if self.snapshot.is_none() && listed.iter().any(|(_, state)| state.lsn() > lsn) {
-            // Two equal sets of names were both the set at a moment between the two listings.
-            let names = |(name, state): &(ShardName, State)| (name.clone(), state.span().is_some());
+    /// Whether a listing of this many shards can be remembered whole.
+    pub(super) fn can_remember(&self, shards: usize) -> bool {
+        self.snapshot.is_some()
+            && self.seen.len() + shards <= SEEN_MAX
+            && self.fully_seen.len() < PREFIXES_MAX
+    }
 
-            if !keys_only
-                || !node
-                    .list(&prefixes, Some(lsn), is_written, level)
-                    .await?
-                    .0
-                    .iter()
-                    .map(names)
-                    .eq(listed.iter().map(names))
-            {
-                return Err(SqlError::moved("the table changed while its shards were listed"));
+    /// Records that the prefixes were listed as of `lsn`. `states` are those of all their shards, if known.
+    pub(super) async fn remember_listing(
+        &mut self,
+        prefixes: Vec<String>,
+        lsn: Lsn,
+        states: Option<Vec<(ShardName, State)>>,
+        account: &Account,
+    ) -> Result<(), SqlError> {
+        let is_whole = states.is_some();
+        for (shard, state) in states.unwrap_or_default() {
+            if !self.seen.contains_key(&shard) {
+                self.charge_read(shard.as_str(), account)?;
+                self.seen.insert(shard, state);
             }
-        }
-        let mut states: BTreeMap<ShardName, State> = listed.into_iter().collect();
-        for prefix in &prefixes {
-            let written = self.pending.range::<str, _>((Bound::Included(&**prefix), Bound::Unbounded));
-            let written = written.map(|(name, _)| name).take_while(|name| name.as_str().starts_with(prefix));
-            for name in written.filter(|name| covers(prefix, name.as_str())) {
-                states.entry(name.clone()).or_insert(State::Unwritten);
-            }
-        }
-        let keeps = self.snapshot.is_some()
-            && self.seen.len() + states.len() <= SEEN_MAX
-            && self.fully_seen.len() < PREFIXES_MAX;
-        let mut groups: BTreeMap<ShardName, Group> = BTreeMap::new();
-        for (name, state) in states {
-            let view = self.view(name, state)?;
-            if keeps {
-                self.seen.entry(view.shard.clone()).or_insert(view.stored);
-            }
-            let owner = view.shard.as_str().strip_prefix(MARKERS).map(ShardName::new);
-            let Ok(shard) = owner.clone().unwrap_or_else(|| Ok(view.shard.clone())) else { continue };
-            let key = Bytes::copy_from_slice(&shard.as_str().as_bytes()[table.prefix.len()..]);
-            let entries = View::of(shard.clone(), State::Unwritten);
-            let group = groups.entry(shard).or_insert(Group { key, entries, marker: None });
-            if owner.is_some() { group.marker = Some(view) } else { group.entries = view }
+            pace().await;
         }
         for prefix in prefixes {
-            if drops {
-                self.dropped.push((prefix.clone(), lsn));
-            }
-            if keeps && !self.fully_seen.contains(&prefix) {
+            if is_whole && !self.fully_seen.contains(&prefix) {
+                self.charge_read(&prefix, account)?;
                 self.fully_seen.push(prefix.clone());
             }
-            self.remember_prefix(prefix, lsn);
+            self.remember_prefix(prefix, lsn, account)?;
         }
-        Ok(groups.into_values().filter(|group| group.head().is_some()).collect())
+        Ok(())
     }
 
     /// Whether this transaction writes to a shard with the prefix.
     pub(crate) fn writes_under(&self, prefix: &str) -> bool {
-        self.pending.keys().any(|name| covers(prefix, name.as_str()))
+        self.written_under(prefix).next().is_some()
     }
 
     /// What the transaction sees of a shard whose current state is `state`.
-    fn view(&self, shard: ShardName, mut state: State) -> Result<View, SqlError> {
+    pub(super) fn view(&self, shard: ShardName, mut state: State) -> Result<View, SqlError> {
         let conflict = || SqlError::conflict(format_args!("shard {}", Name(shard.as_str())));
         if self.snapshot.is_some_and(|snapshot| state.lsn() > snapshot) {
             let is_new = || self.fully_seen.iter().any(|prefix| covers(prefix, shard.as_str()));
@@ -174,21 +145,29 @@ impl Transaction {
         }
     }
 
-    fn remember(&mut self, view: &View, lsn: Lsn) {
+    fn remember(&mut self, view: &View, lsn: Lsn, account: &Account) -> Result<(), SqlError> {
         if self.snapshot.is_none() && !self.validates() || self.seen.contains_key(&view.shard) {
-            return;
+            return Ok(());
         }
-        if self.seen.len() < SEEN_MAX {
-            self.seen.insert(view.shard.clone(), view.stored);
-        } else {
-            self.remember_prefix(String::new(), self.snapshot.unwrap_or(lsn));
+        if self.seen.len() >= SEEN_MAX {
+            return self.remember_prefix(String::new(), self.snapshot.unwrap_or(lsn), account);
         }
+        self.charge_read(view.shard.as_str(), account)?;
+        self.seen.insert(view.shard.clone(), view.stored);
+        Ok(())
     }
 
-    fn remember_prefix(&mut self, prefix: String, since: Lsn) {
-        if self.validates() {
-            let has_room = self.listed.len() < PREFIXES_MAX || self.listed.contains_key(&prefix);
-            self.listed.entry(if has_room { prefix } else { String::new() }).or_insert(since);
+    fn remember_prefix(&mut self, prefix: String, since: Lsn, account: &Account) -> Result<(), SqlError> {
+        let has_room = self.listed.len() < PREFIXES_MAX || self.listed.contains_key(&prefix);
+        let prefix = if has_room { prefix } else { String::new() };
+        if self.validates() && !self.listed.contains_key(&prefix) {
+            self.charge_read(&prefix, account)?;
+            self.listed.insert(prefix, since);
         }
+        Ok(())
+    }
+
+    fn charge_read(&mut self, name: &str, account: &Account) -> Result<(), SqlError> {
+        self.read_charge.get_or_insert_with(|| Held::new(account)).add(READ_BYTES + name.len())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use super::{ShardLog, free, map_index};
+use super::{ShardLog, free, image, map_index};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -76,6 +76,7 @@ impl ShardLog {
         names: &mut Names,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
         let Step { kind, shard: name, first: seqno, last, data } = step;
+        self.pins.save(&name, || image(&name, map.get(hash, name.as_str()), names.deleted.get(&name)));
         let bytes = data.len() as u64;
         match (kind, map.get_mut(hash, name.as_str())) {
             (StepKind::Append, Some(shard)) => {

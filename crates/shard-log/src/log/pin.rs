@@ -1,0 +1,161 @@
+//! Keeps the bounds of shards as they were at one LSN, so that a long listing does not have to stop writers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use headwater_protocol::{Lsn, ShardInfo, ShardName};
+use parking_lot::{Mutex, RwLock};
+
+use super::ShardLog;
+use crate::names::Tombstone;
+use crate::shard::Shard;
+
+/// The memory of one before-image, without its name and its head's data.
+const IMAGE_BYTES: usize = 256;
+/// A before-image includes the head's data up to this size.
+const HEAD_BYTES_MAX: usize = 64;
+
+/// The before-images of the shards that changed after one LSN. Recording ends when it is dropped.
+///
+/// Invariant: a shard's image is saved under the lock of its change. A reader that has seen
+/// the change therefore finds the image, unless the pin is full or the change came from a checkpoint.
+pub struct Pin {
+    log: Arc<ShardLog>,
+    lsn: Lsn,
+    recorder: Arc<Recorder>,
+}
+
+struct Recorder {
+    prefixes: Vec<String>,
+    bytes_max: usize,
+    images: Mutex<Images>,
+}
+
+#[derive(Default)]
+struct Images {
+    /// `None` for a shard that had never been written.
+    shards: BTreeMap<ShardName, Option<ShardInfo>>,
+    bytes: usize,
+}
+
+/// The pins of one log.
+#[derive(Default)]
+pub(super) struct Pins {
+    /// Set while every map is locked, so a change that holds its map's lock misses no pin.
+    is_any: AtomicBool,
+    recorders: RwLock<Vec<Arc<Recorder>>>,
+}
+
+impl ShardLog {
+    /// Pins the current state of the shards with these prefixes, with up to about `bytes_max` of before-images.
+    ///
+    /// Every change then costs one comparison per prefix, so hold it only while reading.
+    pub fn pin(self: &Arc<Self>, prefixes: Vec<String>, bytes_max: usize) -> Pin {
+        let recorder = Arc::new(Recorder { prefixes, bytes_max, images: Mutex::default() });
+        let snapshot = self.snapshot();
+        let mut recorders = self.pins.recorders.write();
+        recorders.push(recorder.clone());
+        self.pins.is_any.store(true, Ordering::Relaxed);
+        Pin { log: self.clone(), lsn: snapshot.lsn(), recorder }
+    }
+}
+
+impl Pin {
+    /// The LSN of the newest change in the pinned state.
+    pub fn lsn(&self) -> Lsn {
+        self.lsn
+    }
+
+    /// The pinned state of a shard that has changed since, or `None` if it was not saved. `Some(None)` means that
+    /// the shard had never been written. The head's data is included only if it is small.
+    pub fn before(&self, name: &ShardName) -> Option<Option<ShardInfo>> {
+        let image = self.recorder.images.lock().shards.get(name).cloned();
+        // A checkpoint changes shards without saving them, so their next change saves a later state.
+        image.filter(|image| image.as_ref().is_none_or(|info| info.lsn <= self.lsn))
+    }
+
+    /// The memory of the before-images.
+    pub fn bytes(&self) -> usize {
+        self.recorder.images.lock().bytes
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        let mut recorders = self.log.pins.recorders.write();
+        recorders.retain(|recorder| !Arc::ptr_eq(recorder, &self.recorder));
+        self.log.pins.is_any.store(!recorders.is_empty(), Ordering::Relaxed);
+        drop(recorders);
+        let images = std::mem::take(&mut self.recorder.images.lock().shards);
+        // An image takes about as long to free as several entries.
+        super::free(8 * images.len(), images);
+    }
+}
+
+impl Pins {
+    /// Saves the state of a shard that is about to change. The caller holds the write lock of its map.
+    #[inline]
+    pub(super) fn save(&self, name: &ShardName, state: impl Fn() -> Option<ShardInfo>) {
+        if self.is_any.load(Ordering::Relaxed) {
+            self.save_in_each(name, &state);
+        }
+    }
+
+    #[cold]
+    fn save_in_each(&self, name: &ShardName, state: &dyn Fn() -> Option<ShardInfo>) {
+        for recorder in &*self.recorders.read() {
+            if !recorder.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)) {
+                continue;
+            }
+            let mut images = recorder.images.lock();
+            if images.bytes < recorder.bytes_max && !images.shards.contains_key(name) {
+                images.bytes += IMAGE_BYTES + name.as_str().len();
+                images.shards.insert(name.clone(), state());
+            }
+        }
+    }
+}
+
+/// The before-image of a shard that is live, deleted, or neither.
+pub(super) fn image(
+    name: &ShardName,
+    live: Option<&Shard>,
+    deleted: Option<&Tombstone>,
+) -> Option<ShardInfo> {
+    let Some(shard) = live else {
+        return deleted.map(|tombstone| ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn));
+    };
+    let bounds = shard.bounds();
+    let mut info = ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.size().1);
+    info.head_data = Some(shard.head_data()).filter(|data| data.len() <= HEAD_BYTES_MAX).cloned();
+    Some(info)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use headwater_protocol::Seqno;
+
+    use super::*;
+    use crate::Change;
+
+    #[test]
+    fn a_pin_saves_the_first_change_of_each_shard_until_it_is_full() {
+        let (log, name) = (Arc::new(ShardLog::new()), |name| ShardName::new(name).unwrap());
+        let append = |shard, seqno, lsn| {
+            let change =
+                Change::Append { shard: name(shard), seqno: Seqno::new(seqno).unwrap(), data: Bytes::new() };
+            log.apply(change, Lsn::new(lsn)).unwrap();
+        };
+        append("a1", 0, 1);
+        let pin = log.pin(vec!["a".into()], 2 * IMAGE_BYTES);
+        for (lsn, (shard, seqno)) in (2..).zip([("b", 0), ("a1", 1), ("a1", 2), ("a2", 0), ("a3", 0)]) {
+            append(shard, seqno, lsn);
+        }
+        let head = |shard| pin.before(&name(shard)).map(|image| image.map(|info| info.head.get()));
+        assert_eq!(["a1", "a2", "a3", "b"].map(head), [Some(Some(0)), Some(None), None, None]);
+        drop(pin);
+        assert!(!log.pins.is_any.load(Ordering::Relaxed));
+    }
+}
