@@ -78,7 +78,7 @@ fn receive(c: &mut Criterion) {
         group.bench_function(BenchmarkId::new("data", data_bytes), |b| {
             b.iter(|| {
                 loop {
-                    if let Some(received) = records.next(wal.appended()).expect("the records are valid") {
+                    if let Some(received) = records.receive(wal.appended()).expect("the records are valid") {
                         break received;
                     }
                     records = receiver(memory.clone(), &wal);

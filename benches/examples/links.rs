@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use headwater_rdma::verbs::{Listener, Side, TOKEN_BYTES, route};
+use headwater_rdma::verbs::{Listener, Side, TOKEN_BYTES};
 use headwater_rdma::{Access, BELL_WORDS, Export, Link, Region, tcp, verbs};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -71,15 +71,21 @@ fn by_tcp(near: IpAddr, far: IpAddr) -> Result<(Party, Party), Failed> {
 
 fn by_verbs(near: IpAddr, far: IpAddr) -> Result<(Party, Party), Failed> {
     let listener = Listener::bind((far, 0).into())?;
-    let route = route(listener.address()?, Some(near), PATIENCE)?;
+    let route = verbs::route_with_tos(listener.address()?, Some(near), None, PATIENCE)?;
     let (near_stream, far_stream) = sockets(near, far)?;
     let ((near_log, near_exports), (far_log, far_exports)) = (exports()?, exports()?);
     let other = thread::spawn(move || -> Result<Arc<dyn Link>, Failed> {
         let request = listener.accept()?.ok_or("no RDMA connection request arrived")?;
-        Ok(verbs::link(Side::Accepting(request), far_stream, far_exports, PATIENCE)?)
+        Ok(verbs::link_with_lease(
+            Side::Accepting(request),
+            far_stream,
+            far_exports,
+            PATIENCE,
+            Duration::ZERO,
+        )?)
     });
     let side = Side::Connecting(route, [0; TOKEN_BYTES]);
-    let near = verbs::link(side, near_stream, near_exports, PATIENCE)?;
+    let near = verbs::link_with_lease(side, near_stream, near_exports, PATIENCE, Duration::ZERO)?;
     let far = other.join().map_err(|_| "the peer's thread panicked")??;
     Ok((Party { link: near, log: near_log }, Party { link: far, log: far_log }))
 }

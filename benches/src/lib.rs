@@ -33,11 +33,9 @@ pub use headwater_harness::bench::workers;
 pub use headwater_harness::bench::{load, machine};
 
 use std::convert::Infallible;
-use std::future::{Ready, ready};
-use std::pin::pin;
+use std::future::Ready;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use headwater_protocol::request::{Request, RequestFrame};
@@ -122,10 +120,6 @@ pub type Near = Lamport<Ready<Result<u64, Infallible>>>;
 
 /// The timestamp for a read that arrived at `arrival`, and whether it reused another read's fetch. Never waits.
 pub fn timestamp(lamport: &Near, arrival: Nanos) -> (Lsn, bool) {
-    let fetch = || ready(Ok(64));
-    let get = pin!(lamport.get(arrival, || arrival, fetch));
-    match get.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok((stamp, reused))) => (stamp.lsn, reused),
-        Poll::Pending => unreachable!("the fetch completes immediately"),
-    }
+    let Ok((stamp, reused)) = lamport.load(arrival, || arrival, || Ok::<_, Infallible>(64));
+    (stamp.lsn, reused)
 }

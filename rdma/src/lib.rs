@@ -108,6 +108,8 @@ pub mod tcp;
 #[cfg(not(headwater_loom))]
 #[cfg_attr(not(feature = "verbs"), path = "verbs/absent.rs")]
 pub mod verbs;
+#[cfg(not(headwater_loom))]
+mod compat;
 
 use std::fmt;
 use std::future::Future;

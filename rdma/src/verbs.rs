@@ -63,6 +63,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::closing::{Closing, Threads};
+#[allow(deprecated)]
+pub use crate::compat::{link, route};
 use crate::error::{LinkError, Violation, Why};
 use crate::export::{Export, RegionId};
 use crate::{Link, LinkStats, Post, Progress, Read, Region, Transfer, TransferId, Transport};
@@ -71,7 +73,7 @@ use cm::{Event, Id, ReadDepth};
 pub use device::devices;
 pub use discover::{address_of, discover};
 use endpoint::Endpoint;
-pub use establish::{Listener, Request, Route, TOKEN_BYTES, route, route_with_tos};
+pub use establish::{Listener, Request, Route, TOKEN_BYTES, route_with_tos};
 use establish::{private_data, readable, wait};
 use handshake::Remote;
 pub use inventory::{Address, Inventory};
@@ -98,19 +100,11 @@ pub enum Side {
 /// Both sides call this, one with a [`Route`] and the other with the resulting [`Request`]. Both succeed or
 /// both fail, unless the peer dies at the last moment. Takes at most `timeout`.
 ///
+/// The link timeout derives from `lease` and the device, and is 600 ms for a zero `lease`; see [`Timeouts`].
+///
 /// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
 /// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a
 /// duplicate id.
-pub fn link(
-    side: Side,
-    stream: impl Into<Wire>,
-    exports: Vec<Export>,
-    timeout: Duration,
-) -> Result<Arc<dyn Link>, LinkError> {
-    link_with_lease(side, stream, exports, timeout, Duration::ZERO)
-}
-
-/// Like [`link`], whose link timeout is 600 ms, but derives that from `lease` and the device; see [`Timeouts`].
 pub fn link_with_lease(
     side: Side,
     stream: impl Into<Wire>,

@@ -86,10 +86,18 @@ mod verbs {
         leaves_nothing("after requests that were turned down", 100, || {
             let [near, far] = common::verbs_addresses();
             let listener = Listener::bind((far, 0).into()).unwrap();
-            let route = verbs::route(listener.address().unwrap(), Some(near), DEADLINE).unwrap();
+            let route =
+                verbs::route_with_tos(listener.address().unwrap(), Some(near), None, DEADLINE).unwrap();
             let (stream, _far) = common::tcp_sockets();
             let asking = std::thread::spawn(move || {
-                verbs::link(Side::Connecting(route, [1; TOKEN_BYTES]), stream, exports(), DEADLINE).map(drop)
+                verbs::link_with_lease(
+                    Side::Connecting(route, [1; TOKEN_BYTES]),
+                    stream,
+                    exports(),
+                    DEADLINE,
+                    Duration::ZERO,
+                )
+                .map(drop)
             });
             drop(listener.accept().unwrap());
             assert!(matches!(asking.join().unwrap(), Err(LinkError::Io { .. })));

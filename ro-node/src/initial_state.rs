@@ -11,7 +11,7 @@ use std::sync::Arc;
 use headwater_archive::Archive;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
-use headwater_wal::{DataDir, LogIdentity, Received, Record, RecordV2};
+use headwater_wal::{AnyRecord, DataDir, LogIdentity, Received, Record};
 
 /// The initial state of an RO.
 pub struct Beginning<R = Record> {
@@ -43,8 +43,8 @@ impl Beginning {
     }
 }
 
-impl From<Beginning> for Beginning<RecordV2> {
-    fn from(Beginning { log, applied, tail, whole, kept, archive }: Beginning) -> Beginning<RecordV2> {
+impl From<Beginning> for Beginning<AnyRecord> {
+    fn from(Beginning { log, applied, tail, whole, kept, archive }: Beginning) -> Beginning<AnyRecord> {
         Beginning { log, applied, tail: tail.into_iter().map(Received::from).collect(), whole, kept, archive }
     }
 }

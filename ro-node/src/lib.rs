@@ -1,6 +1,6 @@
 //! The read replica (RO): applies the log of the primary (RW) and serves reads, including linearizable ones.
 //!
-//! [`follow`] runs the role until the node shuts down, is promoted or must resynchronize. `headwater-server`
+//! [`run`] runs the role until the node shuts down, is promoted or must resynchronize. `headwater-server`
 //! decides what follows, `headwater-node` runs the client sessions, and `headwater-attach` opens the link.
 //!
 //! | Module | Job |
@@ -46,6 +46,7 @@ mod replication;
 mod read;
 mod ablations;
 mod service;
+mod compat;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,10 +58,12 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
-use headwater_wal::{DataDir, OpenError, RecordV2, Standing};
+use headwater_wal::{AnyRecord, DataDir, OpenError, Standing};
 use thiserror::Error;
 use uuid::Uuid;
 
+#[allow(deprecated)]
+pub use crate::compat::{follow, follow_v2};
 pub use crate::config::Config;
 use crate::config::Switch;
 pub use crate::initial_state::{Beginning, Kept};
@@ -113,23 +116,12 @@ pub enum RoError {
 }
 
 /// Replicates from the RW and serves reads until the node shuts down, is promoted or must resynchronize.
-pub fn follow(
+pub fn run(
     host: &Host,
     server: Server,
     config: &Config,
     entry_bytes_max: usize,
-    beginning: Beginning,
-) -> Result<Ended, RoError> {
-    follow_v2(host, server, config, entry_bytes_max, beginning.into())
-}
-
-/// Like [`follow`], from a local log of any format.
-pub fn follow_v2(
-    host: &Host,
-    server: Server,
-    config: &Config,
-    entry_bytes_max: usize,
-    beginning: Beginning<RecordV2>,
+    beginning: Beginning<AnyRecord>,
 ) -> Result<Ended, RoError> {
     let kept = beginning.kept.clone();
     let node = kept.as_ref().map_or_else(Uuid::new_v4, |kept| kept.dir.node());

@@ -8,6 +8,7 @@ use crate::{Config, Ended, LeaderLease, Mandate, ReignError};
 
 /// Like [`run`](crate::run), for an RW that steps down as soon as it loses `mandate`.
 #[deprecated(note = "use `run`")]
+#[doc(hidden)]
 pub fn reign(
     host: &Host,
     server: Server,

@@ -66,7 +66,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use headwater_archive::{Archive, Keeper};
+use headwater_archive::{Archive, Archiver};
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
@@ -161,7 +161,7 @@ pub fn run(
     let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;
     let archive =
-        archive.map(|archive| Arc::new(Keeper::new(archive, wal.clone(), host.common.archive_every)));
+        archive.map(|archive| Arc::new(Archiver::new(archive, wal.clone(), host.common.archive_every)));
     // Not on the control thread: the archiver's work grows with the clients' writes.
     let archiving = archive.clone().map(|keeper| host.runtime.spawn(async move { keeper.run().await }));
     let checkpointer = start_checkpointer(host, &wal, &commit, archive.clone())?;
@@ -324,7 +324,7 @@ fn start_checkpointer(
     host: &Host,
     wal: &Arc<Wal>,
     commit: &Arc<Commit>,
-    archive: Option<Arc<Keeper>>,
+    archive: Option<Arc<Archiver>>,
 ) -> Result<Checkpointer, OpenError> {
     let (about_wal, about_commit) = (wal.clone(), commit.clone());
     // What is not confirmed yet may be lost, and a node that begins with it would have to be rebuilt.
@@ -496,7 +496,7 @@ fn stop_shm_listener(thread: thread::JoinHandle<()>, socket: &Path) {
 }
 
 /// Archives the rest of the log, waiting at most [`ARCHIVE_MAX`].
-fn finish_archive(host: &Host, wal: &Wal, keeper: &Keeper) {
+fn finish_archive(host: &Host, wal: &Wal, keeper: &Archiver) {
     let finished = async { tokio::time::timeout(ARCHIVE_MAX, keeper.finish()).await };
     if host.runtime.block_on(finished).is_err() {
         warn!(archived = %keeper.archived(), end = %wal.published(), "the archive is incomplete; the next RW continues it");

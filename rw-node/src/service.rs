@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_archive::Keeper;
+use headwater_archive::Archiver;
 use headwater_node::{
     Counters, Handled, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop, Timer, stream_changes,
     stream_entries,
@@ -44,7 +44,7 @@ pub(crate) struct Rw {
     /// `None` without etcd.
     pub(crate) fence: Option<Arc<Fence>>,
     /// Puts the log into the archive, if there is one.
-    pub(crate) archive: Option<Arc<Keeper>>,
+    pub(crate) archive: Option<Arc<Archiver>>,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
 }

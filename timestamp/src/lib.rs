@@ -21,6 +21,7 @@ mod layout;
 mod table;
 mod lamport;
 mod position;
+mod compat;
 
 pub use lamport::{Lamport, Nanos, Stamp};
 pub use layout::{InvalidLayout, Layout, SLOTS_MAX};

@@ -14,11 +14,11 @@ use headwater_shard_log::{Change, ShardLog, entries_memory};
 use crate::checkpoint;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
-use crate::record::{Record, RecordV2};
+use crate::record::{AnyRecord, Record};
 use crate::recovered::{Recovered, replay_each};
 
 /// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
-pub type RecoveredState = (ShardLog, Recovered<RecordV2>, Lsn);
+pub type RecoveredState = (ShardLog, Recovered<AnyRecord>, Lsn);
 
 /// What recovery may load.
 pub(crate) struct Budget<'a> {
@@ -54,32 +54,34 @@ impl Budget<'_> {
         Err(FileError::of("load", path)(io::Error::new(ErrorKind::OutOfMemory, why)))
     }
 
-    fn drop_needless_data(&self, record: &mut RecordV2) {
+    fn drop_needless_data(&self, record: &mut AnyRecord) {
         let drop_data = |shard: &ShardName, seqno: Seqno, data: &mut Bytes| {
             if !self.needs(shard, seqno.get()) {
                 *data = Bytes::new();
             }
         };
         match record {
-            RecordV2::V1(Record::Change(Change::Append { shard, seqno, data })) => {
+            AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
                 drop_data(shard, *seqno, data)
             }
-            RecordV2::V1(_) => {}
-            RecordV2::Commit(steps) => {
+            AnyRecord::V1(_) => {}
+            AnyRecord::Commit(steps) => {
                 steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
             }
         }
     }
 }
 
-impl RecordV2 {
+impl AnyRecord {
     /// The memory of the entries that it adds.
     #[inline]
     pub fn entries_memory(&self) -> u64 {
         match self {
-            RecordV2::V1(Record::Change(Change::Append { data, .. })) => entries_memory(1, data.len() as u64),
-            RecordV2::V1(_) => 0,
-            RecordV2::Commit(steps) => {
+            AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
+                entries_memory(1, data.len() as u64)
+            }
+            AnyRecord::V1(_) => 0,
+            AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64)).sum()
             }
@@ -88,7 +90,7 @@ impl RecordV2 {
 }
 
 impl DataDir {
-    /// Loads the checkpoint and replays the log, like [`DataDir::load_checkpoint`] and [`DataDir::recover_v2`].
+    /// Loads the checkpoint and replays the log, like [`DataDir::load_checkpoint`] and [`DataDir::recover_log`].
     /// Calls `observe` with the [usage](ShardLog::memory_bytes) as it changes.
     ///
     /// Above `lean_above` it starts again without the entries that the log removes later; 0 does so from the start.
@@ -141,13 +143,13 @@ impl DataDir {
         let checkpoints = checkpoint::list(self.path())?;
         let origin = checkpoints.iter().find_map(|(_, path)| Some(checkpoint::inspect(path).ok()?.0));
         let mut cuts = HashMap::new();
-        self.recover_v2(cluster, origin.as_ref(), &mut |record, _| {
+        self.recover_log(cluster, origin.as_ref(), &mut |record, _| {
             match record {
-                RecordV2::V1(Record::Change(Change::Truncate { shard, cut })) => {
+                AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
                     cuts.extend([(shard, cut.get())])
                 }
-                RecordV2::V1(_) => {}
-                RecordV2::Commit(steps) => {
+                AnyRecord::V1(_) => {}
+                AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));
                 }

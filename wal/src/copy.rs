@@ -24,8 +24,7 @@ use crate::error::{FileError, FlushError};
 use crate::health::DiskHealth;
 use crate::marker::Marker;
 use crate::receive::Received;
-use crate::record::RecordV2;
-use crate::record::{Record, WORD_BYTES};
+use crate::record::{AnyRecord, Record, WORD_BYTES};
 use crate::recovered::LogIdentity;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
 
@@ -163,30 +162,14 @@ impl LogCopy {
     }
 
     /// Queues the next record, with its words as they appear in the log.
-    pub fn push(&self, received: &Received, header: &[u64], body: &[u64]) {
-        self.queue(received, Some(&received.record), FIRST, header, body);
-    }
-
-    /// Like [`LogCopy::push`], for a record of any format.
-    pub fn push_v2(&self, received: &Received<RecordV2>, header: &[u64], body: &[u64]) {
-        let record = if let RecordV2::V1(record) = &received.record { Some(record) } else { None };
-        self.queue(received, record, received.record.format(), header, body);
-    }
-
-    fn queue<R>(
-        &self,
-        received: &Received<R>,
-        record: Option<&Record>,
-        format: u32,
-        header: &[u64],
-        body: &[u64],
-    ) {
+    pub fn enqueue(&self, received: &Received<AnyRecord>, header: &[u64], body: &[u64]) {
+        let format = received.record.format();
         let mut waiting = self.shared.waiting.lock();
         let before = waiting.bytes;
         waiting.bytes += size_of_val(header) + size_of_val(body);
         let wakes = before == 0 || (before < GATHERED_BYTES_MAX && waiting.bytes >= GATHERED_BYTES_MAX);
-        let starts = match record {
-            Some(Record::EpochStart(_, _, ring_bytes)) => Some(*ring_bytes),
+        let starts = match received.record {
+            AnyRecord::V1(Record::EpochStart(_, _, ring_bytes)) => Some(ring_bytes),
             _ => None,
         };
         let follows = waiting.stretches.back().is_some_and(|last| last.last.lsn == received.start);

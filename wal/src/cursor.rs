@@ -5,7 +5,7 @@
 use headwater_protocol::{History, Lsn};
 
 use crate::error::Flaw;
-use crate::record::{HEADER_WORDS, Header, Record, RecordV2};
+use crate::record::{AnyRecord, HEADER_WORDS, Header, Record};
 
 /// A place between two records of a log with a known history.
 ///
@@ -50,8 +50,8 @@ impl Cursor {
     }
 
     /// Checks the body that belongs to a header from [`Cursor::header`] and steps past the record.
-    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<RecordV2, Flaw> {
-        self.accept(header, header.record_v2(body)?)
+    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<AnyRecord, Flaw> {
+        self.accept(header, header.any_record(body)?)
     }
 
     /// Whether a header that another cursor has checked is that of this cursor's next record.
@@ -61,11 +61,11 @@ impl Cursor {
 
     /// Checks the next record against the history, and steps past it. Its checksums must be verified.
     #[inline]
-    pub(crate) fn accept(&mut self, header: &Header, record: RecordV2) -> Result<RecordV2, Flaw> {
+    pub(crate) fn accept(&mut self, header: &Header, record: AnyRecord) -> Result<AnyRecord, Flaw> {
         let start = self.next_start();
         let begins = self.history.epoch_at(start).filter(|epoch| epoch.start == start);
         let said = match &record {
-            RecordV2::V1(Record::EpochStart(said, ..)) => Some(said),
+            AnyRecord::V1(Record::EpochStart(said, ..)) => Some(said),
             _ => None,
         };
         if begins != said

@@ -171,11 +171,6 @@ impl DataDir {
         self.read_json(MEMBERS_FILE)
     }
 
-    /// Persists the member list.
-    pub fn set_members(&self, members: &Members) -> Result<(), FileError> {
-        self.write_json(MEMBERS_FILE, members)
-    }
-
     /// The member list and the log formats that were stored with it.
     pub fn members_with_formats(&self) -> Result<WithFormats<Members>, OpenError> {
         self.read_json(MEMBERS_FILE)

@@ -159,7 +159,7 @@ pub enum OpenError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// There is no log in this directory. Only [`check`](crate::check) returns this.
+    /// There is no log in this directory. Only [`check_log`](crate::check_log) returns this.
     #[error("there is no log in {}", .0.display())]
     NoLog(PathBuf),
     /// The log belongs to another cluster: correct the directory or the cluster name.

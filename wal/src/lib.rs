@@ -2,9 +2,9 @@
 //! buffer's memory, and may share it. After a disk error it writes nothing more (W5).
 //!
 //! A change is encoded as a [`Prepared`] record. The [`Appender`] assigns its LSN and copies it into the
-//! [`Ring`], and the [`Flusher`] writes it to segment files. [`DataDir::recover`] and [`check`] read it back,
-//! and on a read replica (RO) a [`Receiver`] verifies it. An LSN is a byte position; a record's LSN is its
-//! exclusive end.
+//! [`Ring`], and the [`Flusher`] writes it to segment files. [`DataDir::recover_log`] and [`check_log`] read it
+//! back, and on a read replica (RO) a [`Receiver`] verifies it. An LSN is a byte position; a record's LSN is
+//! its exclusive end.
 //!
 //! Positions on the primary (RW): `published <= flushed <= appended <= reserved`, and
 //! `reserved - flushed <= ring bytes` (W6).
@@ -38,9 +38,12 @@ mod reader;
 mod segment_reader;
 mod copy;
 pub mod checkpoint;
+mod compat;
 
 pub use append::Appender;
 pub use bounded::RecoveredState;
+#[allow(deprecated)]
+pub use compat::{RecordInfoV2, RecordV2, check, check_v2};
 pub use copy::LogCopy;
 pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;
@@ -55,8 +58,8 @@ pub use flush::{Duty, Flusher, spawn_flusher};
 pub use health::DiskHealth;
 pub use reader::LogReader;
 pub use receive::{Received, Receiver};
-pub use record::{HEADER_BYTES, Kind, Prepared, Record, RecordInfo, RecordInfoV2, RecordV2};
-pub use recover::{Report, Torn, check, check_v2};
+pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record, RecordInfo};
+pub use recover::{Report, Torn, check_log};
 pub use recovered::{LogIdentity, Recovered, Standing};
 pub use ring::{Ring, Words};
 pub use segment_reader::{SegmentRange, SegmentReader};

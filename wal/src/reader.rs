@@ -6,8 +6,8 @@ use uuid::Uuid;
 use crate::cursor::Cursor;
 use crate::error::Flaw;
 use crate::record::{
-    COMMIT_KIND, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, RecordInfoV2,
-    RecordV2, WORD_BYTES, body_words,
+    AnyRecord, AnyRecordInfo, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, WORD_BYTES,
+    body_words,
 };
 
 /// Reads and verifies a log record by record, from a given position.
@@ -57,27 +57,18 @@ impl LogReader {
 
     /// The next record, or `None` if it has not been pushed completely. An error says why the bytes are not
     /// the log's next record.
-    pub fn read_record(&mut self) -> Result<Option<(RecordInfo, Record)>, Flaw> {
-        Ok(self.read(false)?.and_then(|(info, record)| info.into_v1().zip(record.into_v1())))
-    }
-
-    /// Like [`LogReader::read_record`], for a log of any format.
-    pub fn read_record_v2(&mut self) -> Result<Option<(RecordInfoV2, RecordV2)>, Flaw> {
-        self.read(true)
-    }
-
-    fn read(&mut self, takes_commits: bool) -> Result<Option<(RecordInfoV2, RecordV2)>, Flaw> {
-        let Some((head, rest)) = self.words[self.read..].split_first_chunk::<HEADER_WORDS>() else {
-            return Ok(None);
-        };
-        let header = self.cursor.header(head)?;
-        if header.kind.is_none() && !takes_commits {
-            return Err(Flaw::Kind(COMMIT_KIND));
-        }
+    pub fn next_record(&mut self) -> Result<Option<(AnyRecordInfo, AnyRecord)>, Flaw> {
+        let Some(header) = self.next_header()? else { return Ok(None) };
+        let rest = &self.words[self.read + HEADER_WORDS..];
         let Some(body) = rest.get(..body_words(header.body_bytes)) else { return Ok(None) };
         let record = self.cursor.step(&header, body)?;
         self.read += HEADER_WORDS + body.len();
         Ok(Some((header.info(), record)))
+    }
+
+    /// The next record's verified header, if it has been pushed. Consumes nothing.
+    pub(crate) fn next_header(&self) -> Result<Option<Header>, Flaw> {
+        self.words[self.read..].first_chunk().map(|words| self.cursor.header(words)).transpose()
     }
 }
 

@@ -5,7 +5,7 @@ use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 use crate::cursor::Cursor;
 use crate::error::{Flaw, Unverified};
 use crate::record::{
-    COMMIT_KIND, HEADER_BYTES, HEADER_WORDS, Record, RecordInfo, RecordInfoV2, RecordV2, body_words,
+    AnyRecord, AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, body_words,
     record_bytes,
 };
 use crate::ring::{RingMemory, Words};
@@ -27,22 +27,15 @@ pub struct Received<R = Record> {
     pub time_ms: u64,
 }
 
-impl From<Received> for Received<RecordV2> {
-    fn from(received: Received) -> Received<RecordV2> {
+impl From<Received> for Received<AnyRecord> {
+    fn from(received: Received) -> Received<AnyRecord> {
         let Received { record, start, end, epoch, chain, time_ms } = received;
-        Received { record: RecordV2::V1(record), start, end, epoch, chain, time_ms }
-    }
-}
-
-impl Received<RecordV2> {
-    pub(crate) fn into_v1(self) -> Option<Received> {
-        let Received { record, start, end, epoch, chain, time_ms } = self;
-        Some(Received { record: record.into_v1()?, start, end, epoch, chain, time_ms })
+        Received { record: AnyRecord::V1(record), start, end, epoch, chain, time_ms }
     }
 }
 
 impl<R> Received<R> {
-    pub(crate) fn new(record: R, info: &RecordInfoV2) -> Received<R> {
+    pub(crate) fn new(record: R, info: &AnyRecordInfo) -> Received<R> {
         let RecordInfo { start, end, epoch, chain, time_ms, .. } = *info;
         Received { record, start, end, epoch, chain, time_ms }
     }
@@ -92,27 +85,31 @@ impl Receiver {
     ///
     /// [`Unverified`] means that the bytes below `tail` are torn, stale, overwritten or from another epoch.
     /// Nothing was consumed: retry later, or have the log shipped again from [`Receiver::received`].
-    pub fn next(&mut self, tail: Lsn) -> Result<Option<Received>, Unverified> {
-        Ok(self.read(tail, false)?.and_then(Received::into_v1))
+    pub fn receive(&mut self, tail: Lsn) -> Result<Option<Received<AnyRecord>>, Unverified> {
+        let Some(header) = self.read_header(tail)? else { return Ok(None) };
+        self.read_body(&header, tail)
     }
 
-    /// Like [`Receiver::next`], for a log of any format.
-    pub fn next_v2(&mut self, tail: Lsn) -> Result<Option<Received<RecordV2>>, Unverified> {
-        self.read(tail, true)
-    }
-
+    /// Copies and verifies the next record's header, if it is below `tail`. Consumes nothing.
     #[inline(always)]
-    fn read(&mut self, tail: Lsn, takes_commits: bool) -> Result<Option<Received<RecordV2>>, Unverified> {
+    pub(crate) fn read_header(&mut self, tail: Lsn) -> Result<Option<Header>, Unverified> {
         let start = self.cursor.next_start();
         if tail.since(start) < HEADER_BYTES as u64 {
             return Ok(None);
         }
-        let unverified = |what| Unverified { at: start, what };
         self.memory.load(start, &mut self.header);
-        let header = self.cursor.header(&self.header).map_err(unverified)?;
-        if header.kind.is_none() && !takes_commits {
-            return Err(unverified(Flaw::Kind(COMMIT_KIND)));
-        }
+        self.cursor.header(&self.header).map(Some).map_err(|what| Unverified { at: start, what })
+    }
+
+    /// Copies and verifies the body for a result of [`Receiver::read_header`], and consumes the record.
+    #[inline(always)]
+    pub(crate) fn read_body(
+        &mut self,
+        header: &Header,
+        tail: Lsn,
+    ) -> Result<Option<Received<AnyRecord>>, Unverified> {
+        let start = self.cursor.next_start();
+        let unverified = |what| Unverified { at: start, what };
         if record_bytes(header.body_bytes) > self.memory.bytes() {
             return Err(unverified(Flaw::Length(header.body_bytes as u64)));
         }
@@ -121,11 +118,11 @@ impl Receiver {
         }
         self.body.resize(body_words(header.body_bytes), 0);
         self.memory.load(start.advance(HEADER_BYTES as u64), &mut self.body);
-        let record = self.cursor.step(&header, &self.body).map_err(unverified)?;
+        let record = self.cursor.step(header, &self.body).map_err(unverified)?;
         Ok(Some(Received::new(record, &header.info())))
     }
 
-    /// The header and body words of the record that [`Receiver::next`] last returned.
+    /// The header and body words of the record that [`Receiver::receive`] last returned.
     pub fn words(&self) -> (&[u64], &[u64]) {
         (&self.header, &self.body)
     }

@@ -34,7 +34,7 @@
 //! lost with the RW.
 
 mod commit;
-mod v2;
+mod any;
 
 use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -47,8 +47,8 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
-pub(crate) use v2::COMMIT_KIND;
-pub use v2::{RecordInfoV2, RecordV2};
+pub(crate) use any::COMMIT_KIND;
+pub use any::{AnyRecord, AnyRecordInfo};
 
 /// Bytes of the log's words: everything in it is a multiple of this.
 pub(crate) const WORD_BYTES: usize = size_of::<u64>();
@@ -352,22 +352,22 @@ impl Header {
 
     /// Verifies the body and reads what it says. The data is a copy of exactly its own size.
     #[inline]
-    pub(crate) fn record_v2(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
+    pub(crate) fn any_record(&self, body: &[u64]) -> Result<AnyRecord, Flaw> {
         self.verify(body)?;
         self.decode_body(body)
     }
 
-    /// Like [`Header::record_v2`], for a body that has passed [`Header::verify`].
+    /// Like [`Header::any_record`], for a body that has passed [`Header::verify`].
     #[inline]
-    pub(crate) fn decode_body(&self, body: &[u64]) -> Result<RecordV2, Flaw> {
+    pub(crate) fn decode_body(&self, body: &[u64]) -> Result<AnyRecord, Flaw> {
         let bytes = &bytemuck::cast_slice(body)[..self.body_bytes];
         match self.kind {
-            Some(kind) => self.decode_v1(kind, body, bytes).map(RecordV2::V1),
-            None => commit::decode(bytes).map(RecordV2::Commit).ok_or(Flaw::Content),
+            Some(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
+            None => commit::decode(bytes).map(AnyRecord::Commit).ok_or(Flaw::Content),
         }
     }
 
-    /// Like [`Header::record_v2`], for a record of format 1.
+    /// Like [`Header::any_record`], for a record of format 1.
     pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
         let kind = self.kind.ok_or(Flaw::Kind(COMMIT_KIND))?;
         self.decode_v1(kind, body, self.verify(body)?)
@@ -413,7 +413,7 @@ impl Header {
         }
     }
 
-    pub(crate) fn info(&self) -> RecordInfoV2 {
+    pub(crate) fn info(&self) -> AnyRecordInfo {
         RecordInfo {
             kind: self.kind,
             start: Lsn::new(self.lsn.get() - record_bytes(self.body_bytes)),

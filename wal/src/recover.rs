@@ -26,8 +26,8 @@ use crate::data_dir::read_node_id;
 use crate::error::{Damage, FileError, Flaw, OpenError};
 use crate::marker;
 use crate::record::{
-    BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind, Record, RecordInfo,
-    RecordInfoV2, RecordV2, WORD_BYTES,
+    AnyRecord, AnyRecordInfo, BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind,
+    Record, WORD_BYTES,
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
@@ -80,23 +80,11 @@ pub struct Torn {
 /// Verifies a log, and calls `visit` with each record, its file and its offset. It is read-only and takes no
 /// lock, so in a log that is in use a half-written record may appear as a torn tail.
 ///
-/// Fails as [`DataDir::recover`](crate::DataDir::recover) would. On corruption, it first visits the preceding
-/// records.
-pub fn check(
+/// Fails as [`DataDir::recover_log`](crate::DataDir::recover_log) would. On corruption, it first visits the
+/// preceding records.
+pub fn check_log(
     dir: &Path,
-    visit: &mut dyn FnMut(&Path, u64, &RecordInfo, &Record),
-) -> Result<Report, OpenError> {
-    walk_all(dir, &mut |file, offset, info, record| {
-        let (info, record) = info.into_v1().zip(record.into_v1()).ok_or_else(|| later_format(file))?;
-        visit(file, offset, &info, &record);
-        Ok(())
-    })
-}
-
-/// Like [`check`], for a log of any format.
-pub fn check_v2(
-    dir: &Path,
-    mut visit: impl FnMut(&Path, u64, &RecordInfoV2, &RecordV2),
+    mut visit: impl FnMut(&Path, u64, &AnyRecordInfo, &AnyRecord),
 ) -> Result<Report, OpenError> {
     walk_all(dir, &mut |file, offset, info, record| {
         visit(file, offset, &info, &record);
@@ -104,14 +92,9 @@ pub fn check_v2(
     })
 }
 
-/// The error of a format 1 function that meets a commit record.
-pub(crate) fn later_format(file: &Path) -> OpenError {
-    OpenError::Version { file: file.to_owned(), found: 2, known: 1 }
-}
-
-fn walk_all(
+pub(crate) fn walk_all(
     dir: &Path,
-    visit: &mut impl FnMut(&Path, u64, RecordInfoV2, RecordV2) -> Result<(), OpenError>,
+    visit: &mut impl FnMut(&Path, u64, AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
 ) -> Result<Report, OpenError> {
     let is_from_zero = segment::list(dir)?.first().is_some_and(|file| file.header.first == Lsn::ZERO);
     // As much of the log as can be read.
@@ -346,7 +329,7 @@ impl Found {
     /// Verifies every record in order and gives it to `visit`, whose error ends it.
     pub(crate) fn walk(
         &self,
-        visit: &mut dyn FnMut(RecordInfoV2, RecordV2) -> Result<(), OpenError>,
+        visit: &mut dyn FnMut(AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
         let cursor = Cursor::new(self.history.clone(), self.origin.lsn, self.origin.chain);
         Verified::read_ahead(self, cursor.clone(), |verified| self.walk_from(cursor, verified, visit))
@@ -356,7 +339,7 @@ impl Found {
         &self,
         mut cursor: Cursor,
         mut verified: Verified,
-        visit: &mut dyn FnMut(RecordInfoV2, RecordV2) -> Result<(), OpenError>,
+        visit: &mut dyn FnMut(AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
         let mut window = Window { layout: &self.layout, begin: Lsn::ZERO, words: Vec::new() };
         let (mut records, mut bytes, mut flushed, mut closed) = (0, 0, self.origin.lsn, false);
@@ -502,7 +485,7 @@ impl Window<'_> {
         &mut self,
         cursor: &mut Cursor,
         limit: Lsn,
-    ) -> Result<Result<(RecordInfoV2, RecordV2), Flaw>, FileError> {
+    ) -> Result<Result<(AnyRecordInfo, AnyRecord), Flaw>, FileError> {
         let start = cursor.next_start();
         if limit.since(start) < HEADER_BYTES as u64 {
             return Ok(Err(Flaw::PastEnd));

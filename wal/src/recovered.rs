@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use headwater_protocol::{History, LastRecord, Lsn};
-use headwater_shard_log::{Change, ShardLog};
+use headwater_shard_log::ShardLog;
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -13,8 +13,8 @@ use crate::checkpoint::{self, About};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::receive::Received;
-use crate::record::{Record, RecordV2};
-use crate::recover::{Found, later_format};
+use crate::record::{AnyRecord, Record};
+use crate::recover::Found;
 use crate::segment::{self, Layout};
 
 /// The most records, and about the most log, that are replayed together. Their shards must fit into the CPU's cache.
@@ -157,31 +157,15 @@ impl DataDir {
     /// Recovers the log from the checkpoint `origin`, or from its start. Returns `None` if there is neither a
     /// log nor an origin.
     ///
-    /// Calls `replay` with each change up to [`Recovered::applied`] and its LSN, in order; an error from it
+    /// Calls `replay` with each record up to [`Recovered::applied`] and its LSN, in order; an error from it
     /// aborts recovery. Truncates a torn tail, and flushes the recovered log before it is trusted (W7). After
-    /// [`OpenError::Damaged`], some changes may already have been replayed.
-    pub fn recover(
+    /// [`OpenError::Damaged`], some records may already have been replayed.
+    pub fn recover_log(
         &self,
         cluster: &str,
         origin: Option<&About>,
-        replay: &mut dyn FnMut(Change, Lsn) -> Result<(), String>,
-    ) -> Result<Option<Recovered>, OpenError> {
-        let convert = |record: RecordV2| record.into_v1().ok_or_else(|| later_format(self.path()));
-        self.recover_as(cluster, origin, convert, |batch| {
-            replay_each(batch, |record, lsn| match record {
-                Record::Change(change) => replay(change, lsn),
-                Record::EpochStart(..) | Record::Close => Ok(()),
-            })
-        })
-    }
-
-    /// Like [`DataDir::recover`], for a log of any format. It calls `replay` with each record.
-    pub fn recover_v2(
-        &self,
-        cluster: &str,
-        origin: Option<&About>,
-        replay: &mut dyn FnMut(RecordV2, Lsn) -> Result<(), String>,
-    ) -> Result<Option<Recovered<RecordV2>>, OpenError> {
+        replay: &mut dyn FnMut(AnyRecord, Lsn) -> Result<(), String>,
+    ) -> Result<Option<Recovered<AnyRecord>>, OpenError> {
         self.recover_as(cluster, origin, Ok, |batch| replay_each(batch, &mut *replay))
     }
 
@@ -190,7 +174,7 @@ impl DataDir {
         &self,
         cluster: &str,
         origin: Option<&About>,
-        convert: impl Fn(RecordV2) -> Result<R, OpenError>,
+        convert: impl Fn(AnyRecord) -> Result<R, OpenError>,
         mut replay: impl FnMut(&mut Vec<Received<R>>) -> Result<(), OpenError>,
     ) -> Result<Option<Recovered<R>>, OpenError> {
         let Some(found) = Found::read(self.path(), origin)? else { return Ok(None) };

@@ -13,12 +13,11 @@ use uuid::Uuid;
 
 use crate::append::Appender;
 use crate::data_dir::DataDir;
-use crate::error::{FileError, Flaw, OpenError, ReadError};
+use crate::error::{FileError, OpenError, ReadError};
 use crate::flush::Turn;
 use crate::marker;
 use crate::record::{
-    COMMIT_KIND, HEADER_BYTES, HEADER_WORDS, Header, Prepared, RecordInfo, RecordInfoV2, WORD_BYTES,
-    body_words, now_ms,
+    AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words, now_ms,
 };
 use crate::recovered::LogIdentity;
 use crate::ring::{Ring, Words};
@@ -480,14 +479,7 @@ impl Wal {
     /// The handshake compares it with the RO's record (E1).
     ///
     /// Fails with [`ReadError::NotARecord`] if no record begins there, and otherwise as [`Wal::read`].
-    pub fn record_at(&self, start: Lsn) -> Result<RecordInfo, ReadError> {
-        self.record_at_v2(start)?
-            .into_v1()
-            .ok_or(ReadError::NotARecord { at: start, what: Flaw::Kind(COMMIT_KIND) })
-    }
-
-    /// Like [`Wal::record_at`], for a record of any format.
-    pub fn record_at_v2(&self, start: Lsn) -> Result<RecordInfoV2, ReadError> {
+    pub fn record_info(&self, start: Lsn) -> Result<AnyRecordInfo, ReadError> {
         let not_a_record = |what| ReadError::NotARecord { at: start, what };
         let mut words = [0; HEADER_WORDS];
         self.read_appended(start, &mut words)?;

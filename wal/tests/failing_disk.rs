@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headwater_protocol::Lsn;
-use headwater_wal::{AppendError, Prepared, check, spawn_flusher};
+use headwater_wal::{AppendError, Prepared, check_log, spawn_flusher};
 use support::*;
 
 /// Opens a log whose segment file then becomes `device`, flushes, and expects the failure to be final.
@@ -118,6 +118,6 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     let third = append_until_full(&mut log);
     assert!(third > second + 500, "{first} {second} {third}");
     log.close();
-    let report = check(&log_dir, &mut |_, _, _, _| ()).unwrap();
+    let report = check_log(&log_dir, |_, _, _, _| ()).unwrap();
     assert!(report.closed && report.records > third);
 }

@@ -144,7 +144,7 @@ async fn describe(node: &Node) {
     let (_, info) = checkpoint::inspect(&newest_checkpoint(node)).expect("the checkpoint is valid");
     let (dir, mut log_bytes) = (node.data_dir(), 0);
     let count = move || {
-        headwater_wal::check_v2(&dir, |_, _, record, _| {
+        headwater_wal::check_log(&dir, |_, _, record, _| {
             log_bytes += record.end.since(record.start.max(info.from.lsn));
         })
         .map(|_| log_bytes)

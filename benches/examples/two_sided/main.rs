@@ -70,15 +70,27 @@ fn or_exit<T>(result: Result<T, impl Into<Failed>>) -> T {
 
 fn one_sided(near: IpAddr, far: IpAddr, far_cpu: usize, table: Arc<Region>) -> Result<Method, Failed> {
     let (listener, control) = (Listener::bind((far, 0).into())?, TcpListener::bind((far, 0))?);
-    let route = verbs::route(listener.address()?, Some(near), TIMEOUT)?;
+    let route = verbs::route_with_tos(listener.address()?, Some(near), None, TIMEOUT)?;
     let stream = TcpStream::connect(control.local_addr()?)?;
     let responder = thread::spawn(move || -> Result<_, Failed> {
         pin(far_cpu)?;
         let request = listener.accept()?.ok_or("no RDMA connection request arrived")?;
         let exports = vec![Export { id: TABLE, region: table, access: Access::Read }];
-        Ok(verbs::link(Side::Accepting(request), control.accept()?.0, exports, TIMEOUT)?)
+        Ok(verbs::link_with_lease(
+            Side::Accepting(request),
+            control.accept()?.0,
+            exports,
+            TIMEOUT,
+            Duration::ZERO,
+        )?)
     });
-    let requester = verbs::link(Side::Connecting(route, [0; TOKEN_BYTES]), stream, Vec::new(), TIMEOUT)?;
+    let requester = verbs::link_with_lease(
+        Side::Connecting(route, [0; TOKEN_BYTES]),
+        stream,
+        Vec::new(),
+        TIMEOUT,
+        Duration::ZERO,
+    )?;
     Ok(Method::OneSided { requester, _responder: responder.join().map_err(|_| "the responder panicked")?? })
 }
 

@@ -120,7 +120,7 @@ fn record_received() -> Operation {
     }
     let mut records = receiver(memory, &wal);
     Box::new(move || {
-        black_box(records.next_v2(wal.appended()).expect("the records are valid").expect("there are enough"));
+        black_box(records.receive(wal.appended()).expect("the records are valid").expect("there are enough"));
     })
 }
 

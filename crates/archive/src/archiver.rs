@@ -33,7 +33,7 @@ const PROBES_PER_AUDIT: u32 = 60;
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Archives the log and checkpoints of an RW.
-pub struct Keeper {
+pub struct Archiver {
     archive: Archive,
     wal: Arc<Wal>,
     every: Duration,
@@ -45,10 +45,10 @@ pub struct Keeper {
     repairing: tokio::sync::Mutex<()>,
 }
 
-impl Keeper {
+impl Archiver {
     /// Creates an archiver that uploads committed log at the interval `every`, and each new checkpoint.
-    pub fn new(archive: Archive, wal: Arc<Wal>, every: Duration) -> Keeper {
-        Keeper {
+    pub fn new(archive: Archive, wal: Arc<Wal>, every: Duration) -> Archiver {
+        Archiver {
             archive,
             wal,
             every,

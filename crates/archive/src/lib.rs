@@ -1,6 +1,6 @@
 //! Continuous backup of checkpoints and log to a directory or an S3 bucket.
 //!
-//! The RW writes the archive ([`Keeper`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
+//! The RW writes the archive ([`Archiver`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
 //! Operators [restore](Archive::restore), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
 //!
 //! Any checkpoint with the log after it is enough to restore, and only verified data from the log's history
@@ -16,6 +16,7 @@
 //!   data.
 
 mod archiver;
+mod compat;
 mod contents;
 mod error;
 mod history;
@@ -33,7 +34,9 @@ use headwater_protocol::{History, Lsn};
 use object_store::ObjectStore;
 use object_store::path::Path;
 
-pub use crate::archiver::Keeper;
+pub use crate::archiver::Archiver;
+#[allow(deprecated)]
+pub use crate::compat::Keeper;
 pub use crate::contents::Checkpoint;
 pub use crate::error::ArchiveError;
 pub use crate::history::Log;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_protocol::{History, LastRecord};
 use headwater_wal::checkpoint::{About, Info};
-use headwater_wal::{FileError, LogReader, OpenError, RecordInfo, RecordInfoV2, RecordV2};
+use headwater_wal::{AnyRecord, AnyRecordInfo, FileError, LogReader, OpenError, RecordInfo};
 use object_store::path::Path;
 use object_store::{ListResult, ObjectStore, ObjectStoreExt};
 
@@ -112,7 +112,7 @@ impl Archive {
         extents: &[Extent<'_>],
         last: &mut LastRecord,
         mut progress: impl FnMut(u64),
-        mut visit: impl FnMut(&RecordInfoV2, RecordV2) -> Result<ControlFlow<()>, ArchiveError>,
+        mut visit: impl FnMut(&AnyRecordInfo, AnyRecord) -> Result<ControlFlow<()>, ArchiveError>,
     ) -> Result<ControlFlow<()>, ArchiveError> {
         let mut reader = LogReader::new(history.clone(), *last);
         let (mut ahead, mut downloads) = (extents.iter(), FuturesOrdered::new());
@@ -124,9 +124,7 @@ impl Archive {
             reader.push(&downloads.next().await.expect("every extent has a download")?);
             let corrupt =
                 |lsn, what| ArchiveError::Damaged { object: self.name(&extent.object.path), lsn, what };
-            while let Some((info, record)) =
-                reader.read_record_v2().map_err(|what| corrupt(last.lsn, what))?
-            {
+            while let Some((info, record)) = reader.next_record().map_err(|what| corrupt(last.lsn, what))? {
                 if visit(&info, record)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }

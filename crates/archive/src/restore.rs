@@ -6,7 +6,7 @@ use std::path::Path;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, About};
-use headwater_wal::{DataDir, OpenError, RecordInfoV2, RecordV2};
+use headwater_wal::{AnyRecord, AnyRecordInfo, DataDir, OpenError};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -151,7 +151,7 @@ impl Archive {
             fetched += bytes;
             progress(fetched, total);
         };
-        let apply = |info: &RecordInfoV2, record: RecordV2| {
+        let apply = |info: &AnyRecordInfo, record: AnyRecord| {
             if !until.includes(info.end, info.time_ms) {
                 return Ok(ControlFlow::Break(()));
             }

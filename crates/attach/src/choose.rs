@@ -75,21 +75,9 @@ impl Better {
     }
 }
 
-/// Makes one attempt to attach to the RW.
-pub fn attach(peer: &Peer, stand: Stand, choice: Choice) -> Result<Attached, AttachError> {
-    Ok(attach_with_formats(peer, stand, choice)?.0)
-}
-
-/// Like [`attach`], and also returns the log formats of the members in the RW's welcome.
-pub fn attach_with_formats(
-    peer: &Peer,
-    stand: Stand,
-    choice: Choice,
-) -> Result<(Attached, Formats), AttachError> {
-    attach_with_tos(peer, stand, choice, None)
-}
-
-/// Like [`attach_with_formats`], with a type of service for a verbs link and its probes.
+/// Makes one attempt to attach to the RW. Also returns the log formats of the members in the RW's welcome.
+///
+/// `tos` is the type of service for a verbs link and its probes.
 pub fn attach_with_tos(
     peer: &Peer,
     stand: Stand,

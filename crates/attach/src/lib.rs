@@ -1,8 +1,8 @@
 //! Connects a read replica (RO) to the primary (RW): the replication handshake, transport selection and link
 //! setup.
 //!
-//! [`attach`] opens a link for replication. [`probe`] opens a test link, with which an RO detects that a
-//! better transport has become available, and an operator checks what works between two hosts.
+//! [`attach_with_tos`] opens a link for replication. [`probe_with_tos`] opens a test link, with which an RO detects
+//! that a better transport has become available, and an operator checks what works between two hosts.
 //!
 //! The crate validates what the RW offers, and exports fresh memory for each link (E3). It never substitutes
 //! another transport for an explicitly chosen one.
@@ -12,11 +12,14 @@ mod error;
 mod checkpoint;
 mod choose;
 mod probe;
+mod compat;
 
 pub use checkpoint::{Partial, discard, fetch_checkpoint, look};
-pub use choose::{Attached, Better, Choice, attach, attach_with_formats, attach_with_tos, layout};
+pub use choose::{Attached, Better, Choice, attach_with_tos, layout};
+#[allow(deprecated)]
+pub use compat::{attach, attach_with_formats, probe};
 pub use error::AttachError;
-pub use probe::{probe, probe_with_tos};
+pub use probe::probe_with_tos;
 
 use headwater_protocol::Epoch;
 use headwater_protocol::replication::Hello;

@@ -11,11 +11,8 @@ use crate::error::AttachError;
 
 /// Opens a test link to the RW over exactly `transport`. It exposes only the read-only region
 /// [`PROBE`](headwater_protocol::regions::region::PROBE), and the RW closes it after a few seconds.
-pub fn probe(peer: &Peer, transport: Transport) -> Result<Arc<dyn Link>, AttachError> {
-    probe_with_tos(peer, transport, None)
-}
-
-/// Like [`probe`], with a type of service for a verbs link.
+///
+/// `tos` is the type of service for a verbs link.
 pub fn probe_with_tos(
     peer: &Peer,
     transport: Transport,

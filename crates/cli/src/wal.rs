@@ -5,7 +5,7 @@ use headwater_protocol::Lsn;
 use headwater_protocol::text::Name;
 use headwater_settings::number;
 use headwater_shard_log::{Change, Step};
-use headwater_wal::{Damage, OpenError, Record, RecordInfoV2, RecordV2, Report, check_v2};
+use headwater_wal::{AnyRecord, AnyRecordInfo, Damage, OpenError, Record, Report, check_log};
 use serde_json::{Value, json};
 
 use crate::exit::Exit;
@@ -47,13 +47,13 @@ pub(crate) struct DumpArgs {
 /// Reads a log without changing anything; the RW may be running.
 pub(crate) fn run(out: Output, command: WalCommand) -> Result<Exit, Failure> {
     match command {
-        WalCommand::Check(args) => check_log(out, &args.dir),
+        WalCommand::Check(args) => check_dir(out, &args.dir),
         WalCommand::Dump(args) => dump(out, &args),
     }
 }
 
-fn check_log(out: Output, dir: &Path) -> Result<Exit, Failure> {
-    match check_v2(dir, |_, _, _, _| {}) {
+fn check_dir(out: Output, dir: &Path) -> Result<Exit, Failure> {
+    match check_log(dir, |_, _, _, _| {}) {
         Ok(report) => {
             out.emit(&report_json(&report), || report_people(out, &report))?;
             Ok(Exit::Done)
@@ -141,7 +141,7 @@ fn report_people(out: Output, report: &Report) -> String {
 fn dump(out: Output, args: &DumpArgs) -> Result<Exit, Failure> {
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut written = Ok(());
-    let checked = check_v2(&args.dir, |file, offset, info, record| {
+    let checked = check_log(&args.dir, |file, offset, info, record| {
         if info.end > Lsn::new(args.from) && left > 0 && written.is_ok() {
             left -= 1;
             written = dump_record(out, file, offset, info, record);
@@ -156,24 +156,24 @@ fn dump_record(
     out: Output,
     file: &Path,
     offset: u64,
-    info: &RecordInfoV2,
-    record: &RecordV2,
+    info: &AnyRecordInfo,
+    record: &AnyRecord,
 ) -> Result<(), Failure> {
     let (what, text) = match record {
-        RecordV2::V1(Record::Change(Change::Append { shard, seqno, data })) => (
+        AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => (
             json!({ "kind": "append", "shard": shard, "seqno": seqno, "bytes": data.len() }),
             format!("append      {} {seqno}  {}", Name(shard.as_str()), units::bytes(data.len() as u64)),
         ),
-        RecordV2::V1(Record::Change(Change::Truncate { shard, cut })) => (
+        AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => (
             json!({ "kind": "truncate", "shard": shard, "cut": cut }),
             format!("truncate    {} below {cut}", Name(shard.as_str())),
         ),
-        RecordV2::V1(Record::EpochStart(start, ..)) => (
+        AnyRecord::V1(Record::EpochStart(start, ..)) => (
             json!({ "kind": "epoch-start", "previous_end": start.previous_end }),
             format!("epoch-start {} after LSN {}", info.epoch, start.previous_end),
         ),
-        RecordV2::V1(Record::Close) => (json!({ "kind": "close" }), "close".into()),
-        RecordV2::Commit(steps) => {
+        AnyRecord::V1(Record::Close) => (json!({ "kind": "close" }), "close".into()),
+        AnyRecord::Commit(steps) => {
             let (steps, texts): (Vec<Value>, Vec<String>) = steps.iter().map(describe_step).unzip();
             (json!({ "kind": "commit", "steps": steps }), format!("commit      {}", texts.join("; ")))
         }

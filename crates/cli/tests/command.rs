@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_archive::{Archive, Keeper};
+use headwater_archive::{Archive, Archiver};
 use headwater_protocol::{Seqno, ShardName};
 use headwater_shard_log::Change;
 use headwater_wal::{Prepared, Wal, spawn_flusher};
@@ -65,7 +65,7 @@ fn write_log_kept_in(dir: &Path, archive: Option<&Path>) {
     wal.set_published(end);
     if let Some(archive) = archive {
         let archive = Archive::open(archive.to_str().unwrap()).unwrap();
-        let keeper = Keeper::new(archive, wal.clone(), Duration::ZERO);
+        let keeper = Archiver::new(archive, wal.clone(), Duration::ZERO);
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
             tokio::select! {

@@ -49,6 +49,7 @@
 
 mod access;
 mod clock;
+mod compat;
 mod endpoint;
 mod error;
 mod etcd;
@@ -106,11 +107,8 @@ impl Coordinator {
     ///
     /// Does not wait for etcd, so a node can start during an etcd outage. Returns [`Error::Invalid`] for an
     /// invalid argument.
-    pub async fn connect(endpoints: &[String], cluster: &str, ttl: Duration) -> Result<Coordinator, Error> {
-        Coordinator::connect_with(endpoints, cluster, ttl, Security::default()).await
-    }
-
-    /// Like [`Coordinator::connect`], with TLS and authentication. An endpoint is
+    ///
+    /// `security` configures TLS and authentication. An endpoint is
     /// `[http[s]://][USER:PASSWORD@]HOST[:PORT]`.
     ///
     /// A host without a port means port 2379; a URL without one means 80 or 443. A single such host, without

@@ -35,16 +35,8 @@ pub enum GreetingError {
 }
 
 /// Performs the handshake on `stream`, a new connection to the node at `address`.
-pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    address: &str,
-    protocol: [u8; 8],
-    identity: &Identity,
-) -> Result<Stream<S>, GreetingError> {
-    negotiate(stream, address, protocol, identity).await.map(|(stream, _)| stream)
-}
-
-/// Like [`greet`], and also returns the newest protocol version that both sides support.
+///
+/// Also returns the newest protocol version that both sides support.
 pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: &str,
@@ -96,7 +88,7 @@ async fn exchange(
     }
 }
 
-/// Like [`greet`], with blocking I/O. The socket's timeouts apply.
+/// Performs the handshake of [`negotiate`] with blocking I/O. The socket's timeouts apply.
 pub fn greet_blocking(
     mut stream: TcpStream,
     address: &str,

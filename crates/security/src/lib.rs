@@ -1,7 +1,7 @@
 //! Authentication, authorization and TLS.
 //!
 //! A client holds its credentials and trusted CAs in an [`Identity`], and performs the connection handshake
-//! with [`greet`].
+//! with [`negotiate`].
 //!
 //! The `server` feature adds the node side, which also authorizes requests. All listeners of a node share one
 //! set of [`Users`], for whom it stores only SCRAM-SHA-256 verifiers (RFC 7677).
@@ -16,6 +16,7 @@
 //! - No secret appears in a log, an error or a status.
 
 mod file;
+mod compat;
 mod greeting;
 mod identity;
 mod secret;
@@ -30,16 +31,16 @@ mod guard;
 #[cfg(feature = "server")]
 mod permission;
 #[cfg(feature = "server")]
-mod compat;
-#[cfg(feature = "server")]
 mod tls;
 #[cfg(feature = "server")]
 mod users;
 
+#[allow(deprecated)]
+pub use compat::greet;
 #[cfg(feature = "server")]
 pub use expiry::CertificateExpiry;
 pub use file::SecurityError;
-pub use greeting::{GreetingError, greet, greet_blocking, negotiate};
+pub use greeting::{GreetingError, greet_blocking, negotiate};
 #[cfg(feature = "server")]
 pub use guard::{Guard, into_wire, is_of_this_host, take};
 pub use identity::{Identity, NODE};

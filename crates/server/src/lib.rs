@@ -32,7 +32,7 @@ use headwater_ro_node::{Beginning, Ended, Kept, RoError};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::{
-    DataDir, LogIdentity, OpenError, RecordV2, Recovered, RecoveredState, ReignOptions, Standing,
+    AnyRecord, DataDir, LogIdentity, OpenError, Recovered, RecoveredState, ReignOptions, Standing,
     turn_direct_io_off, turn_flushing_off,
 };
 use tracing::{error, info, warn};
@@ -94,7 +94,7 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
 /// What a node does next.
 enum Role {
     Rw(Standing, ReignOptions),
-    Ro(Beginning<RecordV2>),
+    Ro(Beginning<AnyRecord>),
 }
 
 fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError> {
@@ -229,7 +229,7 @@ impl Node {
     }
 
     /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
-    fn follow(&self, beginning: Beginning<RecordV2>, server: Server) -> Result<Option<Role>, RunError> {
+    fn follow(&self, beginning: Beginning<AnyRecord>, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
             Some(coordination) => host.control().spawn(coordination.clone().stand_by(role.clone())),
@@ -242,7 +242,7 @@ impl Node {
                 ))
             }
         };
-        let ended = headwater_ro_node::follow_v2(
+        let ended = headwater_ro_node::run(
             host,
             server,
             &self.config.ro,
@@ -369,7 +369,7 @@ impl Node {
     }
 
     /// An RO that has nothing.
-    fn anew(&self) -> Beginning<RecordV2> {
+    fn anew(&self) -> Beginning<AnyRecord> {
         Beginning::anew(self.dir.clone().map(|dir| Kept { dir, identity: None }), self.archive.clone()).into()
     }
 
@@ -385,7 +385,7 @@ impl Node {
 fn keep_tail(
     dir: &Arc<DataDir>,
     log: Arc<ShardLog>,
-    recovered: Recovered<RecordV2>,
+    recovered: Recovered<AnyRecord>,
 ) -> Result<Standing, OpenError> {
     let Recovered { identity, applied, tail, end, .. } = recovered;
     for received in tail {

@@ -8,7 +8,7 @@ use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, o
 use headwater_node::Host;
 use headwater_protocol::EpochStart;
 use headwater_protocol::status::FailoverStatus;
-use headwater_wal::{DataDir, RecordV2, Recovered, flushing_is_off};
+use headwater_wal::{AnyRecord, DataDir, Recovered, flushing_is_off};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -76,7 +76,11 @@ async fn may_be_up(address: &str) -> bool {
 }
 
 /// F2. Whether this node resumes as the RW. Gives it a new id if its disk was rolled back or copied (F3).
-pub(crate) fn resumes(host: &Host, dir: &DataDir, recovered: &Recovered<RecordV2>) -> Result<bool, RunError> {
+pub(crate) fn resumes(
+    host: &Host,
+    dir: &DataDir,
+    recovered: &Recovered<AnyRecord>,
+) -> Result<bool, RunError> {
     let history = &recovered.identity.history;
     let mut own = NodeView::default();
     (own.id, own.cluster_id, own.epoch) = (dir.node(), Some(recovered.identity.cluster_id), history.epoch());

@@ -16,6 +16,8 @@ pub use timeouts::Timeouts;
 use headwater_security::Wire;
 
 use crate::Link;
+#[allow(deprecated)]
+pub use crate::compat::{link, route};
 use crate::error::LinkError;
 use crate::export::Export;
 
@@ -54,19 +56,6 @@ pub fn address_of(_: &str) -> Result<IpAddr, Unavailable> {
 }
 
 /// [`Unavailable::NotBuilt`].
-pub fn route(_: SocketAddr, _: Option<IpAddr>, _: Duration) -> Result<Route, LinkError> {
-    Err(not_built())
-}
-
-/// Cannot be called in this build.
-pub fn link(side: Side, _: impl Into<Wire>, _: Vec<Export>, _: Duration) -> Result<Arc<dyn Link>, LinkError> {
-    match side {
-        Side::Connecting(Route(none), _) => match none {},
-        Side::Accepting(Request { _none: none, .. }) => match none {},
-    }
-}
-
-/// [`Unavailable::NotBuilt`].
 pub fn discover() -> Result<Inventory, Unavailable> {
     Err(Unavailable::NotBuilt)
 }
@@ -84,12 +73,15 @@ pub fn route_with_tos(
 /// Cannot be called in this build.
 pub fn link_with_lease(
     side: Side,
-    stream: impl Into<Wire>,
-    exports: Vec<Export>,
-    timeout: Duration,
+    _: impl Into<Wire>,
+    _: Vec<Export>,
+    _: Duration,
     _: Duration,
 ) -> Result<Arc<dyn Link>, LinkError> {
-    link(side, stream, exports, timeout)
+    match side {
+        Side::Connecting(Route(none), _) => match none {},
+        Side::Accepting(Request { _none: none, .. }) => match none {},
+    }
 }
 
 impl Request {

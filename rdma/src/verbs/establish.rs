@@ -134,7 +134,7 @@ impl Drop for Undecided {
     }
 }
 
-/// A connection request. [`link`](super::link) accepts it, and dropping it rejects it.
+/// A connection request. [`link_with_lease`](super::link_with_lease) accepts it, and dropping it rejects it.
 pub struct Request {
     /// The token that identifies the peer.
     pub token: [u8; TOKEN_BYTES],
@@ -153,17 +153,12 @@ impl Request {
     }
 }
 
-/// A resolved route to a peer. [`link`](super::link) turns it into a connection.
+/// A resolved route to a peer. [`link_with_lease`](super::link_with_lease) turns it into a connection.
 pub struct Route(pub(super) Id);
 
 /// Resolves the route to a listener at `to`, from the local address `from` if given. Takes at most `timeout`.
 ///
-/// Errors: [`LinkError::Io`] if no device reaches the address, or it does not respond.
-pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<Route, LinkError> {
-    route_with_tos(to, from, None, timeout)
-}
-
-/// Like [`route`], with a type of service instead of the system's default.
+/// `tos` is a type of service to use instead of the system's default.
 ///
 /// The connection request carries the resolved path, and the listener's side sends on its reverse. So `tos`
 /// applies in both directions, and a listener has none of its own.
@@ -171,7 +166,8 @@ pub fn route(to: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> Result<
 /// On InfiniBand, `tos` is the QoS class that the subnet manager maps to a service level. It has no effect if
 /// `ibacm` supplies the path.
 ///
-/// Errors: also [`LinkError::Io`] for a `tos` on InfiniBand with IPv6, which the kernel would ignore.
+/// Errors: [`LinkError::Io`] if no device reaches the address, if it does not respond, or for a `tos` on
+/// InfiniBand with IPv6, which the kernel would ignore.
 pub fn route_with_tos(
     to: SocketAddr,
     from: Option<IpAddr>,

@@ -103,7 +103,7 @@ pub(crate) fn verbs_with_lease(
         assert_eq!(request.token, [7; verbs::TOKEN_BYTES]);
         verbs::link_with_lease(verbs::Side::Accepting(request), accepted, right, DEADLINE, lease).unwrap()
     });
-    let route = verbs::route(address, Some(near), DEADLINE).unwrap();
+    let route = verbs::route_with_tos(address, Some(near), None, DEADLINE).unwrap();
     let side = verbs::Side::Connecting(route, [7; verbs::TOKEN_BYTES]);
     let left = verbs::link_with_lease(side, stream, left, DEADLINE, lease).unwrap();
     (left, right.join().unwrap())

@@ -61,7 +61,8 @@ fn where_there_is_no_rdma_it_says_so() {
             assert!(!matches!(unavailable, Unavailable::NoSuchDevice(_)), "{unavailable}");
             let error = Listener::bind("127.0.0.1:0".parse().unwrap()).err().unwrap();
             assert!(matches!(error, LinkError::Io { .. }), "{error}");
-            let error = verbs::route("127.0.0.1:1".parse().unwrap(), None, DEADLINE).err().unwrap();
+            let error =
+                verbs::route_with_tos("127.0.0.1:1".parse().unwrap(), None, None, DEADLINE).err().unwrap();
             assert!(matches!(error, LinkError::Io { .. }), "{error}");
         }
     }
@@ -123,12 +124,20 @@ mod needs_devices {
         let listener = Listener::bind((far, 0).into()).unwrap();
         let address = listener.address().unwrap();
         assert_eq!(address.ip(), far);
-        let route = verbs::route(address, Some(near), DEADLINE).unwrap();
+        let route = verbs::route_with_tos(address, Some(near), None, DEADLINE).unwrap();
         let (stream, _far) = tcp_sockets();
         let asking = thread::spawn(move || {
             let start = Instant::now();
             (
-                verbs::link(Side::Connecting(route, TOKEN), stream, vec![], DEADLINE).err().unwrap(),
+                verbs::link_with_lease(
+                    Side::Connecting(route, TOKEN),
+                    stream,
+                    vec![],
+                    DEADLINE,
+                    Duration::ZERO,
+                )
+                .err()
+                .unwrap(),
                 start.elapsed(),
             )
         });
@@ -141,12 +150,17 @@ mod needs_devices {
 
         // Nobody listens there any more.
         drop(listener);
-        let route = verbs::route(address, Some(near), DEADLINE).unwrap();
+        let route = verbs::route_with_tos(address, Some(near), None, DEADLINE).unwrap();
         let (stream, _far) = tcp_sockets();
-        refused(verbs::link(Side::Connecting(route, TOKEN), stream, vec![], DEADLINE).err().unwrap());
+        refused(
+            verbs::link_with_lease(Side::Connecting(route, TOKEN), stream, vec![], DEADLINE, Duration::ZERO)
+                .err()
+                .unwrap(),
+        );
 
         // No device leads there.
-        let error = verbs::route("127.0.0.1:1".parse().unwrap(), None, DEADLINE).err().unwrap();
+        let error =
+            verbs::route_with_tos("127.0.0.1:1".parse().unwrap(), None, None, DEADLINE).err().unwrap();
         assert!(matches!(error, LinkError::Io { .. }), "{error}");
     }
 
@@ -169,7 +183,9 @@ mod needs_devices {
         };
         at_best(Duration::from_secs(4), || {
             let start = Instant::now();
-            let error = verbs::route((nobody, 1).into(), Some(near), Duration::from_secs(2)).err().unwrap();
+            let error = verbs::route_with_tos((nobody, 1).into(), Some(near), None, Duration::from_secs(2))
+                .err()
+                .unwrap();
             assert!(matches!(error, LinkError::Io { .. }), "{error}");
             start.elapsed()
         });
@@ -181,18 +197,29 @@ mod needs_devices {
         let [near, far] = verbs_addresses();
         let timeout = Duration::from_millis(300);
         let listener = Listener::bind((far, 0).into()).unwrap();
-        let connect = || verbs::route(listener.address().unwrap(), Some(near), DEADLINE).unwrap();
+        let connect =
+            || verbs::route_with_tos(listener.address().unwrap(), Some(near), None, DEADLINE).unwrap();
 
         // It takes no decision.
         let (stream, _far) = tcp_sockets();
-        let error = verbs::link(Side::Connecting(connect(), TOKEN), stream, vec![], timeout).err().unwrap();
+        let error = verbs::link_with_lease(
+            Side::Connecting(connect(), TOKEN),
+            stream,
+            vec![],
+            timeout,
+            Duration::ZERO,
+        )
+        .err()
+        .unwrap();
         let LinkError::Io { source, .. } = &error else { panic!("{error}") };
         assert_eq!(source.kind(), ErrorKind::TimedOut, "{error}");
         let request = listener.accept().unwrap().unwrap();
 
         // It goes away.
         let (stream, gone) = tcp_sockets();
-        let asking = thread::spawn(move || verbs::link(Side::Accepting(request), stream, vec![], DEADLINE));
+        let asking = thread::spawn(move || {
+            verbs::link_with_lease(Side::Accepting(request), stream, vec![], DEADLINE, Duration::ZERO)
+        });
         drop(gone);
         let start = Instant::now();
         assert!(asking.join().unwrap().is_err());
@@ -207,9 +234,17 @@ mod needs_devices {
         let address = listener.address().unwrap();
         let ask = || {
             let (stream, far) = tcp_sockets();
-            let route = verbs::route(address, Some(near), DEADLINE).unwrap();
+            let route = verbs::route_with_tos(address, Some(near), None, DEADLINE).unwrap();
             let asking = thread::spawn(move || {
-                verbs::link(Side::Connecting(route, TOKEN), stream, vec![], DEADLINE).map(drop).unwrap_err()
+                verbs::link_with_lease(
+                    Side::Connecting(route, TOKEN),
+                    stream,
+                    vec![],
+                    DEADLINE,
+                    Duration::ZERO,
+                )
+                .map(drop)
+                .unwrap_err()
             });
             (asking, far)
         };

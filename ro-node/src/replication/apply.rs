@@ -9,7 +9,7 @@ use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
 use headwater_timestamp::Layout;
-use headwater_wal::{LogCopy, Received, Receiver, Record, RecordV2, Unverified};
+use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, Record, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
@@ -58,7 +58,7 @@ pub(crate) struct Applier {
 #[derive(Default)]
 pub(crate) struct Held {
     pub(crate) applied: LastRecord,
-    pub(crate) pending: VecDeque<Received<RecordV2>>,
+    pub(crate) pending: VecDeque<Received<AnyRecord>>,
 }
 
 impl Held {
@@ -169,18 +169,18 @@ impl Applier {
             if self.received() >= batch_end || !self.has_room() || !self.quota.has_room() {
                 break;
             }
-            match self.receiver.next_v2(tail) {
+            match self.receiver.receive(tail) {
                 Ok(Some(record)) => {
                     self.unverified_since = None;
                     if let Some(copy) = &self.copy {
                         let (header, body) = self.receiver.words();
-                        copy.push_v2(&record, header, body);
+                        copy.enqueue(&record, header, body);
                     }
                     if let Some(table) = &self.table {
                         match &record.record {
-                            RecordV2::V1(Record::Change(change)) => table.stamp(change, record.end, log),
-                            RecordV2::V1(Record::EpochStart(..) | Record::Close) => {}
-                            RecordV2::Commit(steps) => table.stamp_commit(steps, record.end),
+                            AnyRecord::V1(Record::Change(change)) => table.stamp(change, record.end, log),
+                            AnyRecord::V1(Record::EpochStart(..) | Record::Close) => {}
+                            AnyRecord::Commit(steps) => table.stamp_commit(steps, record.end),
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
                     }
@@ -216,7 +216,7 @@ impl Applier {
     }
 }
 
-fn apply(received: Received<RecordV2>, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
+fn apply(received: Received<AnyRecord>, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
     let Received { record, end: lsn, .. } = received;
     let applied = if lsn <= whole { record.replay(log, lsn) } else { record.apply(log, lsn) };
     applied.map_err(|violation| ApplyError::Violation { lsn, violation })

@@ -2,7 +2,7 @@
 
 use headwater_protocol::{History, LastRecord};
 use headwater_shard_log::ShardLog;
-use headwater_wal::{Flaw, HEADER_BYTES, LogReader, Prepared, RecordV2};
+use headwater_wal::{AnyRecord, Flaw, HEADER_BYTES, LogReader, Prepared};
 
 use crate::state::check_state;
 use crate::written::{BLOCK_BYTES, FILES, LOG, seal_records};
@@ -29,7 +29,7 @@ pub(crate) fn run(mut input: &[u8]) {
     reader.push(&log);
     let (applied, replayed) = (ShardLog::new(), ShardLog::new());
     loop {
-        let (info, record) = match reader.read_record_v2() {
+        let (info, record) = match reader.next_record() {
             Ok(Some(read)) => read,
             Ok(None) => break,
             Err(flaw) => {
@@ -37,7 +37,7 @@ pub(crate) fn run(mut input: &[u8]) {
                 break;
             }
         };
-        if let RecordV2::Commit(steps) = &record {
+        if let AnyRecord::Commit(steps) = &record {
             assert_eq!(Prepared::commit(steps).log_bytes(), info.end.since(info.start));
         }
         if record.clone().apply(&applied, info.end).is_err() {

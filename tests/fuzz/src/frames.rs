@@ -26,8 +26,8 @@ pub(crate) fn run(input: &[u8]) {
     while let Ok(Some(frame)) = split(&mut bytes, FRAME_BYTES_MAX) {
         request(&frame);
         response(&frame);
-        request_v2(&frame);
-        response_v2(&frame);
+        any_request(&frame);
+        any_response(&frame);
     }
 }
 
@@ -58,7 +58,7 @@ fn response(frame: &Frame) {
 }
 
 /// A new request has exactly one encoding, unless the decoder stopped one item past a limit.
-fn request_v2(frame: &Frame) {
+fn any_request(frame: &Frame) {
     let decoded = v2::RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
     if !v2::RequestFrame::is_new(frame.kind) {
         let v1 = RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
@@ -84,7 +84,7 @@ fn request_v2(frame: &Frame) {
     assert!(is_cut || whole(encoded) == *frame, "the request has another encoding");
 }
 
-fn response_v2(frame: &Frame) {
+fn any_response(frame: &Frame) {
     let Ok(response) = v2::Response::decode(frame.kind, frame.body.clone()) else { return };
     let mut out = Outgoing::default();
     response.encode(frame.id, &mut out);

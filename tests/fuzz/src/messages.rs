@@ -54,7 +54,7 @@ fn believe(welcome: Welcome) {
     }
     let words: Vec<AtomicU64> = (0..ring_bytes / 8).map(|_| AtomicU64::new(0)).collect();
     let mut receiver = Receiver::new(Arc::new(words), 0, ring_bytes, history.clone(), Lsn::ZERO, 0);
-    let _ = receiver.next(Lsn::new(u64::MAX));
+    let _ = receiver.receive(Lsn::new(u64::MAX));
     turn_flushing_off();
     let (_folder, dir) = data_dir(&[]);
     let identity = LogIdentity { cluster, cluster_id, segment_bytes, ring_bytes, history };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::{LogReader, Receiver, RecordV2};
+use headwater_wal::{AnyRecord, LogReader, Receiver};
 
 use crate::edits::edit;
 use crate::written::{BLOCK_BYTES, FILES, LOG, first_end, seal_segments};
@@ -26,7 +26,7 @@ pub(crate) fn run(input: &[u8]) {
     let starts = [Lsn::ZERO, history.0[1].start];
 
     let mut reader = LogReader::new(history.clone(), LastRecord::default());
-    let mut read: Vec<(Lsn, u64, RecordV2)> = Vec::new();
+    let mut read: Vec<(Lsn, u64, AnyRecord)> = Vec::new();
     'pieces: loop {
         let needs = reader.needs();
         let epoch = usize::from(needs >= starts[1]);
@@ -38,7 +38,7 @@ pub(crate) fn run(input: &[u8]) {
         }
         reader.push(&bytes[..piece]);
         loop {
-            match reader.read_record_v2() {
+            match reader.next_record() {
                 Ok(Some((info, record))) => read.push((info.end, info.chain, record)),
                 Ok(None) => break,
                 Err(_) => break 'pieces,
@@ -55,7 +55,7 @@ pub(crate) fn run(input: &[u8]) {
             place.store(u64::from_le_bytes(word), Ordering::Relaxed);
         }
         let tail = start.advance(bytes.len() as u64 / 8 * 8);
-        while let Ok(Some(next)) = receiver.next_v2(tail) {
+        while let Ok(Some(next)) = receiver.receive(tail) {
             received.push((next.end, next.chain, next.record));
         }
     }

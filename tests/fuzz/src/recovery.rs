@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::About;
-use headwater_wal::{DataDir, RecordV2, Recovered, ReignOptions, Wal, turn_flushing_off};
+use headwater_wal::{AnyRecord, DataDir, Recovered, ReignOptions, Wal, turn_flushing_off};
 
 use crate::edits::edit;
 use crate::written::{FILES, LOG, data_dir, read, seal_segments};
@@ -50,10 +50,10 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 /// Recovers as a node does.
-pub(crate) fn recover(dir: &DataDir, origin: Option<&About>) -> Option<Recovered<RecordV2>> {
+pub(crate) fn recover(dir: &DataDir, origin: Option<&About>) -> Option<Recovered<AnyRecord>> {
     let log = ShardLog::new();
     let cluster = origin.map_or("fuzz", |origin| &origin.cluster);
-    let recovered = dir.recover_v2(cluster, origin, &mut |record, lsn| {
+    let recovered = dir.recover_log(cluster, origin, &mut |record, lsn| {
         record.replay(&log, lsn).map_err(|violation| violation.to_string())
     });
     recovered.ok().flatten()

@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use headwater_protocol::{LastRecord, Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog};
-use headwater_wal::{
-    DataDir, LogIdentity, Prepared, Record, ReignOptions, Wal, Words, checkpoint, spawn_flusher,
-};
+use headwater_wal::{DataDir, LogIdentity, Prepared, ReignOptions, Wal, Words, checkpoint, spawn_flusher};
 use uuid::Uuid;
 
 const RING_BYTES: u64 = 4096;
@@ -32,15 +30,13 @@ fn change(number: u64) -> Change {
 fn reign(path: &Path, first: u64) {
     let dir = Arc::new(DataDir::open(path).unwrap());
     let log = ShardLog::new();
-    let recovered = dir.recover("fuzz", None, &mut |change, lsn| {
-        log.apply(change, lsn).map(drop).map_err(|violation| violation.to_string())
+    let recovered = dir.recover_log("fuzz", None, &mut |record, lsn| {
+        record.apply(&log, lsn).map_err(|violation| violation.to_string())
     });
     let (identity, end) = match recovered.unwrap() {
         Some(recovered) => {
             for received in recovered.tail {
-                if let Record::Change(change) = received.record {
-                    log.apply(change, received.end).unwrap();
-                }
+                received.record.apply(&log, received.end).unwrap();
             }
             checkpoint::write_alone(path, &recovered.identity.clone().about(recovered.end), &log).unwrap();
             (recovered.identity, recovered.end)

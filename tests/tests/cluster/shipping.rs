@@ -32,7 +32,7 @@ async fn lap_a_stopped_ro(transport: &str, ring_bytes: usize) -> Cluster {
     let expected = snapshot(&rw, Consistency::Strong, PATIENCE).await.unwrap();
     assert!(snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap() == expected);
     let [ours, theirs] =
-        [&cluster.rw, ro].map(|node| headwater_wal::check_v2(&node.data_dir(), |_, _, _, _| {}).unwrap());
+        [&cluster.rw, ro].map(|node| headwater_wal::check_log(&node.data_dir(), |_, _, _, _| {}).unwrap());
     assert_eq!((theirs.end, theirs.chain, theirs.torn), (end, ours.chain, None));
     cluster
 }

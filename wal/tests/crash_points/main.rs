@@ -19,7 +19,7 @@ use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, About};
 use headwater_wal::{
-    DataDir, Flaw, LogCopy, LogIdentity, OpenError, Receiver, ReignOptions, Wal, Words, check,
+    DataDir, Flaw, LogCopy, LogIdentity, OpenError, Receiver, ReignOptions, Wal, Words, check_log,
 };
 use support::*;
 use uuid::Uuid;
@@ -50,10 +50,10 @@ impl Opened {
     fn of(path: &Path) -> Opened {
         let dir = DataDir::open(path).unwrap();
         let origin = dir.load_checkpoint().unwrap().1.map(|(about, _)| about);
-        let recovered = dir.recover("test", origin.as_ref(), &mut |_, _| Ok(())).unwrap().unwrap();
+        let recovered = dir.recover_log("test", origin.as_ref(), &mut |_, _| Ok(())).unwrap().unwrap();
         let checkpoint = origin.map(|about| about.from);
         let mut records = Vec::new();
-        check(path, &mut |_, _, info, _| {
+        check_log(path, |_, _, info, _| {
             let (lsn, start, chain, epoch, time_ms) =
                 (info.end, info.start, info.chain, info.epoch, info.time_ms);
             records.push(LastRecord { lsn, start, chain, epoch, time_ms });
@@ -93,7 +93,7 @@ fn three_copied_epochs(path: &Path) -> Opened {
         .unwrap();
     let dir = Arc::new(DataDir::open(path).unwrap());
     dir.renew_node_id().unwrap();
-    let identity = dir.recover("test", None, &mut |_, _| Ok(())).unwrap().unwrap().identity;
+    let identity = dir.recover_log("test", None, &mut |_, _| Ok(())).unwrap().unwrap().identity;
     // This also creates the failover reserve.
     drop(LogCopy::spawn(dir, identity, end, |_| {}, |error| panic!("{error}"), || true).unwrap());
     Opened::of(path)
@@ -117,8 +117,8 @@ fn follow(path: &Path, keep: usize) {
     let mut receiver = Receiver::new(words, FIRST_WORD, RING, wal.history().clone(), end.lsn, end.chain);
     let dir = Arc::new(DataDir::open(path).unwrap());
     let copy = LogCopy::spawn(dir, wal.identity(), end, |_| {}, |error| panic!("{error}"), || true).unwrap();
-    let received = receiver.next(wal.appended()).unwrap().unwrap();
-    copy.push(&received, receiver.words().0, receiver.words().1);
+    let received = receiver.receive(wal.appended()).unwrap().unwrap();
+    copy.enqueue(&received, receiver.words().0, receiver.words().1);
 }
 
 /// Expects the old id, the records up to `keep`, and then either more of the old log or the new epoch's start.
@@ -290,7 +290,7 @@ fn an_epoch_that_the_released_version_half_dropped_is_no_corruption() {
             fs::remove_file(file).unwrap();
         }
     }
-    let assert_corrupt = |why| match check(dir, &mut |_, _, _, _| ()) {
+    let assert_corrupt = |why| match check_log(dir, |_, _, _, _| ()) {
         Err(OpenError::Damaged(damage)) if matches!(damage.what, Flaw::FileLength { .. }) => {}
         other => panic!("{why}: {other:?}"),
     };

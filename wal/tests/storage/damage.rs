@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crate::support::*;
 use headwater_protocol::Lsn;
-use headwater_wal::{Damage, Flaw, HEADER_BYTES, Kind, OpenError, Record, RecordInfo, Report, check};
+use headwater_wal::{
+    AnyRecord, AnyRecordInfo, Damage, Flaw, HEADER_BYTES, Kind, OpenError, Record, Report, check_log,
+};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -16,13 +18,13 @@ const BLOCK_BYTES: u64 = 4096;
 struct Written {
     file: PathBuf,
     offset: u64,
-    info: RecordInfo,
-    record: Record,
+    info: AnyRecordInfo,
+    record: AnyRecord,
 }
 
 fn read(dir: &Path) -> (Vec<Written>, Result<Report, OpenError>) {
     let mut records = Vec::new();
-    let report = check(dir, &mut |file, offset, info, record| {
+    let report = check_log(dir, |file, offset, info, record| {
         records.push(Written { file: file.to_owned(), offset, info: *info, record: record.clone() });
     });
     (records, report)
@@ -74,7 +76,7 @@ impl Model {
         let (first, newest) = (&self.written[lost[0]].info, self.written.last().unwrap().info.epoch);
         let others = self.written.iter().enumerate().filter(|(i, _)| !lost.contains(i));
         first.epoch < newest
-            || first.kind == Kind::EpochStart
+            || first.kind == Some(Kind::EpochStart)
             || others.into_iter().any(|(_, other)| other.info.flushed > first.start)
     }
 
@@ -138,7 +140,7 @@ fn in_a_copy_only_its_mark_proves_anything() {
     let newest = model.written.last().unwrap().info.epoch;
     let is_proven = |i: &usize| {
         let info = &model.written[*i].info;
-        info.epoch == newest && info.kind != Kind::EpochStart && model.proven(&[*i])
+        info.epoch == newest && info.kind != Some(Kind::EpochStart) && model.proven(&[*i])
     };
     let proven: Vec<_> = (0..model.written.len()).filter(is_proven).collect();
     assert!(!proven.is_empty());
@@ -192,7 +194,7 @@ fn bytes_after_the_end_are_torn_and_cost_nothing() {
 fn after_a_close_nothing_before_it_is_cut() {
     let model = Model::new(true);
     let closing = model.written.len() - 1;
-    assert_eq!(model.written[closing].info.kind, Kind::Close);
+    assert_eq!(model.written[closing].info.kind, Some(Kind::Close));
     for (i, record) in model.written[..closing].iter().enumerate() {
         assert!(model.proven(&[i]));
         for byte in 0..record.info.end.since(record.info.start) {
@@ -258,7 +260,8 @@ fn a_refused_log_is_not_touched_and_a_cut_one_goes_on() {
     let last = model.written.last().unwrap();
     let handle = File::options().write(true).open(&last.file).unwrap();
     handle.write_all_at(&[0xee], last.offset + 60).unwrap();
-    let changes = model.written.iter().filter(|w| matches!(w.record, Record::Change(_))).count();
+    let changes =
+        model.written.iter().filter(|w| matches!(w.record, AnyRecord::V1(Record::Change(_)))).count();
     for round in 0..2 {
         let log = Log::open(model.dir.path()).unwrap();
         assert_eq!(log.replayed.len(), changes - 1);

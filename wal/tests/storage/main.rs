@@ -9,6 +9,7 @@
 mod support;
 
 mod checkpoint;
+mod compat;
 mod damage;
 mod in_place;
 mod inline_flush;

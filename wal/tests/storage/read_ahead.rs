@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use headwater_protocol::Lsn;
 use headwater_shard_log::Change;
-use headwater_wal::{DataDir, Flaw, HEADER_BYTES, OpenError, Record, RecordInfo, Report, check};
+use headwater_wal::{
+    AnyRecord, AnyRecordInfo, DataDir, Flaw, HEADER_BYTES, OpenError, Record, Report, check_log,
+};
 
 use crate::support::*;
 
@@ -40,13 +42,13 @@ fn write_log(dir: &Path) -> Vec<Change> {
 }
 
 /// A record's file, offset and position.
-type Place = (PathBuf, u64, RecordInfo);
+type Place = (PathBuf, u64, AnyRecordInfo);
 
 fn read(dir: &Path) -> (Vec<Place>, Vec<Change>, Result<Report, String>) {
     let (mut places, mut changes) = (Vec::new(), Vec::new());
-    let report = check(dir, &mut |file, offset, info, record| {
+    let report = check_log(dir, |file, offset, info, record| {
         places.push((file.to_owned(), offset, *info));
-        if let Record::Change(change) = record {
+        if let AnyRecord::V1(Record::Change(change)) = record {
             changes.push(change.clone());
         }
     });
@@ -84,7 +86,7 @@ fn records_and_errors_are_the_same_with_and_without_the_thread() {
     }
 
     // The thread ends when replay fails, although it has more to read.
-    let failed = DataDir::open(dir).unwrap().recover("test", None, &mut |_, _| Err("no".into()));
+    let failed = DataDir::open(dir).unwrap().recover_log("test", None, &mut reject_changes);
     let failed_at: Lsn = places[1].2.end;
     assert!(matches!(failed, Err(OpenError::Replay { lsn, .. }) if lsn == failed_at));
 }

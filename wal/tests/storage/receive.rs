@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::*;
 use headwater_protocol::{History, Lsn};
-use headwater_wal::{Flaw, Received, Receiver, Record, Words};
+use headwater_wal::{AnyRecord, Flaw, Received, Receiver, Record, Words};
 
 fn receiver(words: &Words, history: History, position: Lsn, chain: u64) -> Receiver {
     Receiver::new(words.clone(), FIRST_WORD, RING_BYTES, history, position, chain)
@@ -23,9 +23,9 @@ fn ship(log: &Log, ro: &Words, from: Lsn, to: Lsn) {
     }
 }
 
-fn changes(received: &[Received]) -> Vec<u64> {
-    let change = |r: &Received| match &r.record {
-        Record::Change(change) => Some(number(change)),
+fn changes(received: &[Received<AnyRecord>]) -> Vec<u64> {
+    let change = |r: &Received<AnyRecord>| match &r.record {
+        AnyRecord::V1(Record::Change(change)) => Some(number(change)),
         _ => None,
     };
     received.iter().filter_map(change).collect()
@@ -42,15 +42,15 @@ fn records_arrive_in_order_over_many_rounds_of_the_ring() {
         let change = change(i, (i * 53 % 1500) as usize);
         let end = log.append_and_flush(&change);
         ship(&log, &ro, receiver.received(), end);
-        while let Some(next) = receiver.next(end).unwrap() {
-            assert_eq!(log.wal.record_at(next.start).unwrap().chain, next.chain);
+        while let Some(next) = receiver.receive(end).unwrap() {
+            assert_eq!(log.wal.record_info(next.start).unwrap().chain, next.chain);
             received.push(next);
         }
         assert_eq!(receiver.received(), end);
-        assert_eq!(received.last().unwrap().record, Record::Change(change));
+        assert_eq!(received.last().unwrap().record, AnyRecord::V1(Record::Change(change)));
     }
     assert_eq!(changes(&received), (0..200).collect::<Vec<_>>());
-    assert!(matches!(&received[0].record, Record::EpochStart(start, id, RING_BYTES)
+    assert!(matches!(&received[0].record, AnyRecord::V1(Record::EpochStart(start, id, RING_BYTES))
         if Some(start) == log.wal.history().current() && *id == log.wal.cluster_id()));
     assert!(received.windows(2).all(|pair| pair[0].end == pair[1].start));
 }
@@ -63,13 +63,13 @@ fn nothing_past_the_tail_is_taken() {
     let (start, end) = (log.wal.recovered(), log.append(&change(1, 100)));
     ship(&log, &ro, Lsn::ZERO, end);
     let mut receiver = receiver(&ro, log.wal.history().clone(), Lsn::ZERO, 0);
-    assert!(receiver.next(Lsn::ZERO).unwrap().is_none());
-    assert!(receiver.next(end).unwrap().is_some());
+    assert!(receiver.receive(Lsn::ZERO).unwrap().is_none());
+    assert!(receiver.receive(end).unwrap().is_some());
     for tail in (start.get()..end.get()).step_by(8) {
-        assert!(receiver.next(Lsn::new(tail)).unwrap().is_none(), "{tail} of {end}");
+        assert!(receiver.receive(Lsn::new(tail)).unwrap().is_none(), "{tail} of {end}");
     }
-    assert_eq!(receiver.next(end).unwrap().unwrap().end, end);
-    assert!(receiver.next(end).unwrap().is_none());
+    assert_eq!(receiver.receive(end).unwrap().unwrap().end, end);
+    assert!(receiver.receive(end).unwrap().is_none());
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn no_torn_or_stale_word_is_accepted_and_the_whole_record_is_later() {
     // A round of the ring first, so that what is stale is records of this very log.
     let mut end = log.wal.recovered();
     ship(&log, &ro, Lsn::ZERO, end);
-    receiver.next(end).unwrap().unwrap();
+    receiver.receive(end).unwrap().unwrap();
     for i in 0..12 {
         let start = end;
         end = log.append_and_flush(&change(5 * i, 800));
@@ -92,7 +92,7 @@ fn no_torn_or_stale_word_is_accepted_and_the_whole_record_is_later() {
             ship(&log, &ro, start, end);
             let fresh = word(&ro, start.advance(missing * 8)).swap(stale, Ordering::Relaxed);
             if stale != fresh {
-                let refused = receiver.next(end).unwrap_err();
+                let refused = receiver.receive(end).unwrap_err();
                 assert_eq!(refused.at, start, "word {missing}: {}", refused.what);
                 assert_eq!(receiver.received(), start);
             }
@@ -102,7 +102,7 @@ fn no_torn_or_stale_word_is_accepted_and_the_whole_record_is_later() {
             }
         }
         ship(&log, &ro, start, end);
-        assert_eq!(receiver.next(end).unwrap().unwrap().end, end);
+        assert_eq!(receiver.receive(end).unwrap().unwrap().end, end);
     }
 }
 
@@ -114,13 +114,13 @@ fn an_overwritten_record_is_not_taken_for_the_one_expected() {
     let mut receiver = receiver(&ro, log.wal.history().clone(), Lsn::ZERO, 0);
     let mut end = log.wal.recovered();
     ship(&log, &ro, Lsn::ZERO, end);
-    receiver.next(end).unwrap().unwrap();
+    receiver.receive(end).unwrap().unwrap();
     for _ in 0..8 {
         let start = end;
         end = log.append_and_flush(&change(1, 900));
         ship(&log, &ro, start, end);
     }
-    let refused = receiver.next(end).unwrap_err();
+    let refused = receiver.receive(end).unwrap_err();
     assert_eq!(refused.at, log.wal.recovered());
 }
 
@@ -132,7 +132,7 @@ fn the_jump_to_the_next_epoch_is_followed_and_its_start_believed_only_if_the_his
     let old_end = log.append_and_flush(&change(0, 50));
     ship(&log, &ro, Lsn::ZERO, old_end);
     let mut first = receiver(&ro, log.wal.history().clone(), Lsn::ZERO, 0);
-    while first.next(old_end).unwrap().is_some() {}
+    while first.receive(old_end).unwrap().is_some() {}
     let chain = first.chain();
     drop(log);
     let mut log = Log::open(dir.path()).unwrap();
@@ -142,14 +142,15 @@ fn the_jump_to_the_next_epoch_is_followed_and_its_start_believed_only_if_the_his
 
     let mut second = receiver(&ro, log.wal.history().clone(), old_end, chain);
     assert_eq!(second.received(), start, "after a jump: the next epoch's start");
-    assert!(second.next(old_end).unwrap().is_none(), "the tail is still the old one");
-    assert!(second.next(end).is_err(), "nothing of the new epoch has arrived");
+    assert!(second.receive(old_end).unwrap().is_none(), "the tail is still the old one");
+    assert!(second.receive(end).is_err(), "nothing of the new epoch has arrived");
     ship(&log, &ro, start, end);
-    assert!(matches!(second.next(end).unwrap().unwrap().record, Record::EpochStart(..)));
-    assert_eq!(changes(&[second.next(end).unwrap().unwrap()]), [1]);
+    assert!(matches!(second.receive(end).unwrap().unwrap().record, AnyRecord::V1(Record::EpochStart(..))));
+    assert_eq!(changes(&[second.receive(end).unwrap().unwrap()]), [1]);
 
     // The same bytes under a history that differs in one word are refused.
-    let what = |history: History, chain| receiver(&ro, history, old_end, chain).next(end).unwrap_err().what;
+    let what =
+        |history: History, chain| receiver(&ro, history, old_end, chain).receive(end).unwrap_err().what;
     let with = |edit: fn(&mut headwater_protocol::EpochStart)| {
         let mut history = log.wal.history().clone();
         edit(history.0.last_mut().unwrap());
@@ -162,5 +163,5 @@ fn the_jump_to_the_next_epoch_is_followed_and_its_start_believed_only_if_the_his
     // One that does not know of the new epoch finds no record of the old one there.
     let old = History(log.wal.history().0[..1].to_vec());
     ship(&log, &ro, start, end);
-    assert!(receiver(&ro, old, old_end, chain).next(end).is_err());
+    assert!(receiver(&ro, old, old_end, chain).receive(end).is_err());
 }

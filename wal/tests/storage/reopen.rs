@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::support::*;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_wal::{
-    AppendError, DataDir, Kind, LogIdentity, OpenError, Prepared, ReadError, Record, ReignOptions, Wal, check,
+    AnyRecord, AppendError, DataDir, Kind, LogIdentity, OpenError, Prepared, ReadError, Record, ReignOptions,
+    Wal, check_log,
 };
 
 #[test]
@@ -103,7 +104,7 @@ fn lsns_are_never_used_twice_over_many_epochs() {
             log.close();
         }
     }
-    let report = check(dir.path(), &mut |_, _, _, _| ()).unwrap();
+    let report = check_log(dir.path(), |_, _, _, _| ()).unwrap();
     assert_eq!(report.history.0.len(), 12);
     assert!(report.history.0.windows(2).all(|pair| pair[0].epoch.next() == pair[1].epoch));
 }
@@ -120,15 +121,15 @@ fn a_closed_log_takes_nothing_more_and_says_so_afterwards() {
     assert_eq!(log.appender.append(&Prepared::new(&change(4, 10))), Err(AppendError::Closed));
     drop(log);
     let mut kinds = Vec::new();
-    let report = check(dir.path(), &mut |_, _, info, record| {
+    let report = check_log(dir.path(), |_, _, info, record| {
         kinds.push(info.kind);
-        if *record == Record::Close {
+        if *record == AnyRecord::V1(Record::Close) {
             assert!(info.start <= flushed, "everything before it was flushed");
             assert_eq!(info.flushed, published, "it tells what was visible");
         }
     })
     .unwrap();
-    assert_eq!(kinds, [Kind::EpochStart, Kind::Append, Kind::Append, Kind::Append, Kind::Close]);
+    assert_eq!(kinds, [Kind::EpochStart, Kind::Append, Kind::Append, Kind::Append, Kind::Close].map(Some));
     assert_eq!((report.closed, report.end, report.records, report.torn), (true, end, 5, None));
 }
 
@@ -206,7 +207,7 @@ fn a_log_has_one_owner_one_name_and_one_segment_size() {
 #[test]
 fn an_unwritable_place_and_an_empty_one_are_told_apart() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(matches!(check(dir.path(), &mut |_, _, _, _| ()), Err(OpenError::NoLog(_))));
+    assert!(matches!(check_log(dir.path(), |_, _, _, _| ()), Err(OpenError::NoLog(_))));
     let file = dir.path().join("file");
     fs::write(&file, b"").unwrap();
     assert!(matches!(Log::open(&file.join("log")), Err(OpenError::Unwritable { .. })));
@@ -221,7 +222,7 @@ fn what_the_state_machine_refuses_is_not_opened() {
     log.append_and_flush(&change(2, 10));
     drop(log);
     let opened = headwater_wal::DataDir::open(dir.path()).unwrap();
-    let refused = opened.recover("test", None, &mut |_, _| Err("no".into()));
+    let refused = opened.recover_log("test", None, &mut reject_changes);
     assert!(matches!(refused, Err(OpenError::Replay { lsn: at, what }) if at == lsn && what == "no"));
 }
 
@@ -241,13 +242,16 @@ fn flushed_bytes_are_read_back_from_disk() {
     log.wal.read(start, &mut from_disk).unwrap();
     assert_eq!(from_ring, from_disk);
 
-    let info = log.wal.record_at(start).unwrap();
-    assert_eq!((info.kind, info.start, info.end, info.epoch), (Kind::Append, start, end, Epoch::new(2)));
-    assert_eq!(log.wal.record_at(Lsn::ZERO).unwrap().kind, Kind::EpochStart);
-    assert!(matches!(log.wal.record_at(start.advance(8)), Err(ReadError::NotARecord { .. })));
+    let info = log.wal.record_info(start).unwrap();
+    assert_eq!(
+        (info.kind, info.start, info.end, info.epoch),
+        (Some(Kind::Append), start, end, Epoch::new(2))
+    );
+    assert_eq!(log.wal.record_info(Lsn::ZERO).unwrap().kind, Some(Kind::EpochStart));
+    assert!(matches!(log.wal.record_info(start.advance(8)), Err(ReadError::NotARecord { .. })));
     // Past the flushed end, past the old epoch's end, not on a word, and absurd.
     for from in [end, end.advance(8), old_end, start.advance(4), Lsn::new(u64::MAX - 7)] {
-        assert!(matches!(log.wal.record_at(from), Err(ReadError::OutOfRange { .. })), "{from}");
+        assert!(matches!(log.wal.record_info(from), Err(ReadError::OutOfRange { .. })), "{from}");
     }
     log.append(&change(2, 10));
 }
@@ -257,7 +261,7 @@ fn with_identity(
     change: impl FnOnce(&mut LogIdentity),
 ) -> Result<(Arc<Wal>, Lsn), OpenError> {
     let dir = Arc::new(DataDir::open(dir)?);
-    let recovered = dir.recover("test", None, &mut |_, _| Ok(()))?.expect("there is a log");
+    let recovered = dir.recover_log("test", None, &mut |_, _| Ok(()))?.expect("there is a log");
     let mut identity = recovered.identity;
     change(&mut identity);
     let reign = ReignOptions::new(Duration::ZERO, dir.locked());

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use headwater_protocol::{LastRecord, Lsn, Seqno, ShardName};
 use headwater_shard_log::Change;
 use headwater_wal::{
-    Appender, DataDir, Flusher, LogIdentity, OpenError, Prepared, Record, ReignOptions, Wal, Words,
-    spawn_flusher,
+    AnyRecord, Appender, DataDir, Flusher, LogIdentity, OpenError, Prepared, Record, ReignOptions, Wal,
+    Words, spawn_flusher,
 };
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
@@ -61,6 +61,11 @@ pub(crate) fn number(change: &Change) -> u64 {
     }
 }
 
+/// A replay callback that fails at the first change.
+pub(crate) fn reject_changes(record: AnyRecord, _: Lsn) -> Result<(), String> {
+    if matches!(record, AnyRecord::V1(Record::Change(_))) { Err("no".into()) } else { Ok(()) }
+}
+
 /// An open log, with what it replayed.
 pub(crate) struct Log {
     pub(crate) wal: Arc<Wal>,
@@ -80,8 +85,10 @@ impl Log {
         let words = memory(ring_bytes);
         let mut replayed = Vec::new();
         let dir = Arc::new(DataDir::open(&options.dir)?);
-        let recovered = dir.recover(&options.cluster, None, &mut |change, lsn| {
-            replayed.push((change, lsn));
+        let recovered = dir.recover_log(&options.cluster, None, &mut |record, lsn| {
+            if let AnyRecord::V1(Record::Change(change)) = record {
+                replayed.push((change, lsn));
+            }
             Ok(())
         })?;
         let reign = ReignOptions::new(options.lease, dir.locked());
@@ -89,7 +96,7 @@ impl Log {
             Some(recovered) => {
                 recovered.fits(ring_bytes)?;
                 for received in recovered.tail {
-                    if let Record::Change(change) = received.record {
+                    if let AnyRecord::V1(Record::Change(change)) = received.record {
                         replayed.push((change, received.end));
                     }
                 }

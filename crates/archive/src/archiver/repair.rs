@@ -9,12 +9,12 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tracing::warn;
 
-use super::Keeper;
+use super::Archiver;
 use crate::contents::Contents;
 use crate::names::{EpochDir, ObjectName};
 use crate::{ArchiveError, Log};
 
-impl Keeper {
+impl Archiver {
     /// Fills the gaps before `end`, which defaults to the end of the archived log, and returns that end.
     pub(super) async fn repair(&self, end: Option<Lsn>) -> Result<Lsn, ArchiveError> {
         let _exclusive = self.repairing.lock().await;

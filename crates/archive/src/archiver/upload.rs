@@ -13,7 +13,7 @@ use object_store::{ObjectStoreExt, WriteMultipart};
 use tracing::{info, warn};
 
 use super::health::Task;
-use super::{Keeper, OBJECT_BYTES};
+use super::{Archiver, OBJECT_BYTES};
 use crate::names::{EpochDir, ObjectName};
 use crate::{ArchiveError, blocking};
 
@@ -21,7 +21,7 @@ use crate::{ArchiveError, blocking};
 const PARTS_MAX: u64 = 9000;
 const CONCURRENT_PARTS: usize = 2;
 
-impl Keeper {
+impl Archiver {
     /// Uploads one object from the start of `range`, or skips log that this node has deleted. Returns where to continue.
     pub(super) async fn upload_log(&self, range: Range<Lsn>) -> Result<Lsn, ArchiveError> {
         let (from, epoch) = self.place(range.start);

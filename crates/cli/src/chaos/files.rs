@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use headwater_wal::{OpenError, check_v2};
+use headwater_wal::{OpenError, check_log};
 
 /// Bytes of a segment file before its log (`docs/formats.md`).
 const SEGMENT_HEADER_BYTES: u64 = 4096;
@@ -16,7 +16,7 @@ const GARBAGE_BYTES_MAX: usize = 400;
 /// Writes something that is no record after the last record of a log, as a write that was cut short would have. Says what.
 pub(super) fn tear_tail(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     let mut last = None;
-    let checked = check_v2(dir, |file, offset, info, _| {
+    let checked = check_log(dir, |file, offset, info, _| {
         last = Some((file.to_owned(), offset, info.end.get() - info.start.get()));
     });
     match checked {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Peer, probe};
+use headwater_attach::{AttachError, Peer, probe_with_tos};
 use headwater_harness::bench::machine::quantiles;
 use headwater_protocol::Epoch;
 use headwater_protocol::regions::{BELL_WORDS, region};
@@ -140,7 +140,7 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
 }
 
 fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, AttachError> {
-    let link = probe(peer, transport)?;
+    let link = probe_with_tos(peer, transport, None)?;
     let began = Instant::now();
     let mut times = Vec::with_capacity(FETCHES);
     while times.is_empty() || times.len() < FETCHES && began.elapsed() < FETCHING_MAX {

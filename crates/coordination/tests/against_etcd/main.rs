@@ -25,7 +25,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(8);
 
 pub(crate) async fn coordinator(endpoints: &[&str], ttl: Duration) -> Coordinator {
     let endpoints: Vec<String> = endpoints.iter().map(|&endpoint| endpoint.into()).collect();
-    Coordinator::connect(&endpoints, "test", ttl).await.expect("these can be used")
+    Coordinator::connect_with(&endpoints, "test", ttl, Default::default()).await.expect("these can be used")
 }
 
 /// A candidate of that name, always the same.

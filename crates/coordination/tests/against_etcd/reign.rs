@@ -143,10 +143,13 @@ async fn arguments_that_cannot_be_used() {
         (&etcd, "test", Duration::from_millis(999)),
         (&etcd, "test", Duration::from_secs(301)),
     ] {
-        let connected = Coordinator::connect(endpoints, cluster, ttl).await;
+        let connected = Coordinator::connect_with(endpoints, cluster, ttl, Default::default()).await;
         assert!(matches!(connected, Err(Error::Invalid(_))), "{endpoints:?} {cluster} {ttl:?}");
     }
-    assert!(Coordinator::connect(&etcd, "test", SHORT).await.is_ok(), "nobody is asked yet");
+    assert!(
+        Coordinator::connect_with(&etcd, "test", SHORT, Default::default()).await.is_ok(),
+        "nobody is asked yet"
+    );
 }
 
 /// Nobody would keep it any more, so it is not held until its time either.

@@ -183,7 +183,7 @@ fn s1_what_is_below_the_tail_is_there() {
             move || {
                 let mut receiver = Receiver::new(memory, 0, RING_BYTES, history, Lsn::ZERO, 0);
                 let tail = Lsn::new(tail[0].load(Ordering::Acquire));
-                let received = receiver.next(tail).unwrap();
+                let received = receiver.receive(tail).unwrap();
                 assert_eq!(received.is_some(), tail > Lsn::ZERO);
             }
         });

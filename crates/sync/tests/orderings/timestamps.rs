@@ -1,30 +1,17 @@
 //! Timestamps and positions in every order that a few threads can take their steps in: `scripts/loom`.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::Pin;
+use std::future::Pending;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Waker};
 
 use headwater_protocol::{Epoch, Lsn, Seqno};
 use headwater_sync::atomic::{AtomicU64, Ordering};
 use headwater_sync::thread;
-use headwater_timestamp::{Lamport, Layout, Nanos, Position, Table};
+use headwater_timestamp::{Lamport, Layout, Nanos, Position, Stamp, Table};
 use loom::future::block_on;
 
-type Fetch = Pin<Box<dyn Future<Output = Result<u64, Infallible>> + Send>>;
-
-/// Polls until it is ready. Who waits for a fetch is woken by a library that loom does not know, and may not stop inside its locks: wakers are none of
-/// loom's here.
-fn carry_on<F: Future>(future: F) -> F::Output {
-    let mut future = std::pin::pin!(future);
-    loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return output;
-        }
-        loom::thread::yield_now();
-    }
-}
+type Word = Lamport<Pending<()>>;
 
 const LAYOUT: Layout = Layout { shard_slots: 1, page_slots: 1, page_entries: 1 };
 
@@ -148,31 +135,21 @@ fn r5_who_finds_the_epoch_finds_what_was_recovered() {
     });
 }
 
-/// Reads that share fetches of one word, while it grows. What a read has seen stamped when it arrives is in its timestamp.
+/// Two reads share loads of a word while it grows. Each timestamp covers what its read had seen on arrival.
 #[test]
-fn r1_r2_a_shared_fetch_is_as_new_as_each_read_that_it_serves() {
+fn r1_a_shared_load_is_as_new_as_each_read_that_it_serves() {
     loom::model(|| {
-        let lamport = Arc::new(Lamport::new());
+        let lamport = Arc::new(Word::new());
         let clock = Arc::new(AtomicU64::new(1));
         let word = Arc::new(AtomicU64::new(0));
-        let in_flight = Arc::new(AtomicU64::new(0));
         let read = {
             let word = word.clone();
             move || {
                 let visible = word.load(Ordering::Acquire);
                 let now = || Nanos(clock.fetch_add(1, Ordering::AcqRel));
-                let arrival = now();
-                let (word, in_flight) = (word.clone(), in_flight.clone());
-                let fetch = || -> Fetch {
-                    Box::pin(async move {
-                        assert_eq!(in_flight.fetch_add(1, Ordering::AcqRel), 0, "two fetches at a time");
-                        let value = word.load(Ordering::Acquire);
-                        in_flight.fetch_sub(1, Ordering::AcqRel);
-                        Ok(value)
-                    })
-                };
-                let Ok((stamp, _)) = carry_on(lamport.get(arrival, now, fetch));
-                assert!(stamp.lsn.get() >= visible, "{stamp:?} does for a read that knows of {visible}");
+                let load = || Ok::<_, Infallible>(word.load(Ordering::Acquire));
+                let Ok((stamp, _)) = lamport.load(now(), now, load);
+                assert!(stamp.lsn.get() >= visible, "{stamp:?} serves a read that has seen {visible}");
             }
         };
         let reader = thread::spawn(read.clone());
@@ -183,31 +160,21 @@ fn r1_r2_a_shared_fetch_is_as_new_as_each_read_that_it_serves() {
     });
 }
 
-/// The read that leads gives up at any moment: the others carry its fetch on.
+/// Two fetches complete in either order. A read sees a value only with its own send time, and the later fetch stays.
 #[test]
-fn r2_a_leader_that_leaves_leaves_nobody_waiting() {
-    // Its answer comes a moment after it was sent.
-    let fetch = || -> Fetch {
-        let mut is_sent = false;
-        Box::pin(poll_fn(move |context| {
-            if std::mem::replace(&mut is_sent, true) {
-                return Poll::Ready(Ok(10));
-            }
-            context.waker().wake_by_ref();
-            Poll::Pending
-        }))
-    };
-    loom::model(move || {
-        let lamport = Arc::new(Lamport::new());
-        let leaver = thread::spawn({
+fn r2_concurrent_fetches_are_published_atomically_and_the_later_one_stays() {
+    loom::model(|| {
+        let lamport = Arc::new(Word::new());
+        let [early, late] = [1, 2].map(|n| Stamp { lsn: Lsn::new(10 * n), sent_at: Nanos(n) });
+        let fetchers = [early, late].map(|stamp| {
             let lamport = lamport.clone();
-            move || {
-                let read = lamport.get(Nanos(1), || Nanos(1), fetch);
-                let _ = std::pin::pin!(read).poll(&mut Context::from_waker(Waker::noop()));
-            }
+            thread::spawn(move || lamport.publish(stamp))
         });
-        let Ok((stamp, _)) = carry_on(lamport.get(Nanos(1), || Nanos(1), fetch));
-        assert_eq!(stamp.lsn, Lsn::new(10));
-        leaver.join().unwrap();
+        let served = lamport.cached_since(late.sent_at);
+        assert!(served.is_none_or(|stamp| stamp == late), "{served:?}");
+        for fetcher in fetchers {
+            fetcher.join().unwrap();
+        }
+        assert_eq!(lamport.cached(), Some(late));
     });
 }

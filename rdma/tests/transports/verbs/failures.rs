@@ -28,10 +28,13 @@ fn forged(table: Export, forge: fn(&mut [u64])) -> (Arc<dyn Link>, Arc<dyn Link>
     });
     let owner = thread::spawn(move || {
         let request = listener.accept().unwrap().unwrap();
-        verbs::link(Side::Accepting(request), owner_end, vec![table], DEADLINE).unwrap()
+        verbs::link_with_lease(Side::Accepting(request), owner_end, vec![table], DEADLINE, Duration::ZERO)
+            .unwrap()
     });
-    let route = verbs::route(address, Some(near), DEADLINE).unwrap();
-    let peer = verbs::link(Side::Connecting(route, TOKEN), peer_end, vec![], DEADLINE).unwrap();
+    let route = verbs::route_with_tos(address, Some(near), None, DEADLINE).unwrap();
+    let peer =
+        verbs::link_with_lease(Side::Connecting(route, TOKEN), peer_end, vec![], DEADLINE, Duration::ZERO)
+            .unwrap();
     std::mem::forget(between.join().unwrap());
     (owner.join().unwrap(), peer)
 }

@@ -7,9 +7,9 @@ fn link(exports: Vec<Export>) -> Result<Arc<dyn Link>, LinkError> {
     let addresses = std::env::var(PEER).expect("only for a process that a test here has started");
     let (control, device) = addresses.split_once(' ').unwrap();
     let [near, _] = verbs_addresses();
-    let route = verbs::route(device.parse().unwrap(), Some(near), DEADLINE).unwrap();
+    let route = verbs::route_with_tos(device.parse().unwrap(), Some(near), None, DEADLINE).unwrap();
     let stream = TcpStream::connect(control).unwrap();
-    verbs::link(Side::Connecting(route, TOKEN), stream, exports, DEADLINE)
+    verbs::link_with_lease(Side::Connecting(route, TOKEN), stream, exports, DEADLINE, Duration::ZERO)
 }
 
 #[test]

@@ -19,7 +19,14 @@ impl Peer {
             .unwrap();
         let request = thread::spawn(move || listener.accept().unwrap().unwrap());
         let (stream, _) = control.accept().unwrap();
-        let link = verbs::link(Side::Accepting(request.join().unwrap()), stream, exports, DEADLINE).unwrap();
+        let link = verbs::link_with_lease(
+            Side::Accepting(request.join().unwrap()),
+            stream,
+            exports,
+            DEADLINE,
+            Duration::ZERO,
+        )
+        .unwrap();
         Peer(child, link)
     }
 

@@ -1,7 +1,7 @@
 use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Epoch, History, Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog};
-use headwater_wal::{Received, Record, RecordV2};
+use headwater_wal::{AnyRecord, Received, Record};
 use uuid::Uuid;
 
 use super::*;
@@ -11,12 +11,12 @@ use crate::replication::seeds::SeedAddresses;
 const EPOCH: Epoch = Epoch::new(1);
 
 /// The record that appends `seqno` to the shard `s`.
-fn record(seqno: u64) -> Received<RecordV2> {
+fn record(seqno: u64) -> Received<AnyRecord> {
     let (shard, data) = (ShardName::new("s").unwrap(), "entry".into());
     let change = Change::Append { shard, seqno: Seqno::new(seqno).unwrap(), data };
     let (start, end) = (Lsn::new(80 * seqno), Lsn::new(80 * (seqno + 1)));
     Received {
-        record: RecordV2::V1(Record::Change(change)),
+        record: AnyRecord::V1(Record::Change(change)),
         start,
         end,
         epoch: EPOCH,

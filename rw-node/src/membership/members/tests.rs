@@ -57,7 +57,9 @@ impl Life {
 
     fn keep(&mut self, node: usize, list: &List) {
         if list.version() > self.lists[node].version() {
-            self.dirs[node].set_members(list).unwrap();
+            self.dirs[node]
+                .set_members_with_formats(&WithFormats::new(list.clone(), Default::default()))
+                .unwrap();
             self.lists[node].clone_from(list);
         }
     }

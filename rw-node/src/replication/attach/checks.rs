@@ -69,7 +69,7 @@ impl Attacher {
                 self.wal.appended()
             )));
         }
-        Ok(match self.wal.record_at_v2(applied.start) {
+        Ok(match self.wal.record_info(applied.start) {
             // It says nothing about the history, and must not make either side give up its log.
             Err(ReadError::Io(error)) if applied.start >= self.wal.oldest() => {
                 return Err(io::Error::other(error));

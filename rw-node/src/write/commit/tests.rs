@@ -274,7 +274,7 @@ async fn a_record_tells_what_was_visible_and_not_what_was_flushed() {
     for n in 0..3 {
         let (start, before) = (test.wal.appended(), test.wal.published());
         drop(test.write(u64::checked_sub(n, 1), None, LONG).await);
-        published.push((test.wal.record_at(start).unwrap().flushed, before));
+        published.push((test.wal.record_info(start).unwrap().flushed, before));
         if n == 1 {
             ro.reports(progress::RECEIVED, test.wal.appended());
         }
