@@ -7,21 +7,23 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use axum::response::sse::{Event, Sse};
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
+use axum::{Extension, Router};
 use futures_util::stream::{self, Stream, StreamExt};
 use headwater_node::Stop;
 use uuid::Uuid;
 
 use crate::lookout::Lookout;
+use crate::visitors::Login;
 
 pub(crate) fn routes(lookout: Arc<Lookout>, stop: Stop) -> Router {
-    Router::new()
-        .route("/", get(page))
-        .route("/events", get(async move || Sse::new(events(&lookout, stop.clone()))))
+    let events = async move |login: Option<Extension<Login>>| {
+        Sse::new(events(&lookout, login.map(|login| login.0), stop.clone()))
+    };
+    Router::new().route("/", get(page)).route("/events", get(events))
 }
 
 /// Runs what is written in it and nothing else, and asks nobody but this node.
@@ -40,14 +42,23 @@ async fn page() -> impl IntoResponse {
     (headers, Html(include_str!("page.html").replace("NONCE", &nonce)))
 }
 
-/// What the lookout sees, until the client leaves or the node stops.
-fn events(lookout: &Lookout, stop: Stop) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
-    let seen = stream::unfold(lookout.watch(), async |mut seen| {
+/// The cluster's status, until the client leaves, its credentials are revoked or the node stops.
+fn events(
+    lookout: &Lookout,
+    login: Option<Login>,
+    stop: Stop,
+) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
+    let seen = stream::unfold((lookout.watch(), login), async |(mut seen, mut login)| {
         loop {
             seen.changed().await.ok()?;
+            if let Some(login) = &mut login
+                && !login.is_valid().await
+            {
+                return None;
+            }
             let json = seen.borrow_and_update().clone();
             if !json.is_empty() {
-                return Some((Ok(Event::default().data(&*json)), seen));
+                return Some((Ok(Event::default().data(&*json)), (seen, login)));
             }
         }
     });

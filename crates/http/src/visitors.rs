@@ -62,13 +62,41 @@ impl Visitors {
     }
 }
 
-/// Lets a request pass whose sender says who he is.
-pub(crate) async fn check(State(visitors): State<Arc<Visitors>>, request: Request, next: Next) -> Response {
-    let said = request.headers().get(AUTHORIZATION).and_then(|value| credentials(value.to_str().ok()?));
-    if let Some((name, secret)) = said
-        && visitors.admits(name, secret).await
-    {
-        return next.run(request).await;
+/// The credentials of an authenticated request. A response that stays open checks them before each part.
+#[derive(Clone)]
+pub(crate) struct Login {
+    visitors: Arc<Visitors>,
+    name: String,
+    secret: String,
+    /// The [`Users::generation`] before the last successful check.
+    generation: Option<u64>,
+}
+
+impl Login {
+    /// Whether the node accepts the credentials now. Every role may use every route.
+    pub(crate) async fn is_valid(&mut self) -> bool {
+        let generation = Some(self.visitors.users.generation());
+        if self.generation != generation && self.visitors.admits(self.name.clone(), self.secret.clone()).await
+        {
+            self.generation = generation;
+        }
+        self.generation == generation
+    }
+}
+
+/// Rejects a request without valid credentials, and adds a [`Login`] to any other.
+pub(crate) async fn check(
+    State(visitors): State<Arc<Visitors>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let given = request.headers().get(AUTHORIZATION).and_then(|value| credentials(value.to_str().ok()?));
+    if let Some((name, secret)) = given {
+        let mut login = Login { visitors, name, secret, generation: None };
+        if login.is_valid().await {
+            request.extensions_mut().insert(login);
+            return next.run(request).await;
+        }
     }
     let ask = [(WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#), LEAVE];
     (StatusCode::UNAUTHORIZED, ask, "authentication required: send a user name and secret\n").into_response()

@@ -5,6 +5,7 @@ mod listing;
 mod page;
 mod rotation;
 mod slow_path;
+mod streams;
 mod tls;
 mod user_command;
 
