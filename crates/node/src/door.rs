@@ -1,5 +1,9 @@
 //! The PostgreSQL and HTTP listeners, which stay open across role changes, and the accept loop of all listeners.
 
+mod refusal;
+
+pub use refusal::{Admission, Refusal, accept_or_refuse};
+
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -129,12 +133,43 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 ) {
     let kept = Arc::new(Semaphore::new(kept));
     let mut sessions = JoinSet::new();
-    // Those that can be made to leave.
+    // The sessions that can be evicted.
     let mut oldest = VecDeque::new();
+    while let Some((stream, peer)) = next_connection(&listener, &mut sessions, stop, &counted).await {
+        oldest.retain(|(_, session): &(_, AbortHandle)| !session.is_finished());
+        let mut place = places.take(&kept).filter(|_| most.is_none_or(|most| sessions.len() < most));
+        if place.is_none()
+            && let Some((peer, session)) = oldest.pop_front()
+        {
+            places.turn_away(peer);
+            session.abort();
+            sessions.join_next().await;
+            place = places.take(&kept);
+        }
+        let Some(place) = place else {
+            places.turn_away(peer);
+            continue;
+        };
+        let session = sessions.spawn(Sliced::new(serve(stream, peer, place)));
+        if most.is_some() {
+            oldest.push_back((peer, session));
+        }
+        counted(sessions.len());
+    }
+    drain(listener, sessions).await;
+}
+
+/// Waits for a connection, and meanwhile removes finished sessions. Returns `None` after `stop`.
+async fn next_connection(
+    listener: &TcpListener,
+    sessions: &mut JoinSet<()>,
+    stop: &Stop,
+    counted: impl Fn(usize),
+) -> Option<(TcpStream, SocketAddr)> {
     loop {
         let accepted = tokio::select! {
             biased;
-            () = stop.stopped() => break,
+            () = stop.stopped() => return None,
             Some(_) = sessions.join_next(), if !sessions.is_empty() => {
                 counted(sessions.len());
                 continue;
@@ -143,28 +178,10 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
         };
         match accepted {
             Ok((stream, peer)) => {
-                oldest.retain(|(_, session): &(_, AbortHandle)| !session.is_finished());
-                let mut place = places.take(&kept).filter(|_| most.is_none_or(|most| sessions.len() < most));
-                if place.is_none()
-                    && let Some((peer, session)) = oldest.pop_front()
-                {
-                    places.turn_away(peer);
-                    session.abort();
-                    sessions.join_next().await;
-                    place = places.take(&kept);
-                }
-                let Some(place) = place else {
-                    places.turn_away(peer);
-                    continue;
-                };
                 if let Err(error) = enable_keepalive(&stream) {
                     debug!(%peer, %error, "cannot enable TCP keepalive");
                 }
-                let session = sessions.spawn(Sliced::new(serve(stream, peer, place)));
-                if most.is_some() {
-                    oldest.push_back((peer, session));
-                }
-                counted(sessions.len());
+                return Some((stream, peer));
             }
             Err(error) => {
                 warn!(%error, "cannot accept a connection; check the open file limit");
@@ -172,6 +189,9 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             }
         }
     }
+}
+
+async fn drain(listener: TcpListener, mut sessions: JoinSet<()>) {
     drop(listener);
     if !sessions.is_empty() {
         info!(sessions = sessions.len(), "waiting for sessions to finish");

@@ -42,13 +42,14 @@ mod lease_clock;
 mod stop;
 mod limits;
 pub mod memory;
+pub mod reserved;
 mod fault;
 mod pace;
 mod compat;
 
 pub use counters::{Counters, Timer};
 pub use current::Current;
-pub use door::{Door, Doors, accept};
+pub use door::{Admission, Door, Doors, Refusal, accept, accept_or_refuse};
 pub use fault::{EXIT_DISK_FAILED, EXIT_FAULT, exit_on_panic};
 pub use health::HealthProbe;
 pub use histogram::Histogram;

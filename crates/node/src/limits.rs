@@ -32,10 +32,14 @@ impl Places {
         Places { free: Arc::new(Semaphore::new(places)), current }
     }
 
-    /// One of them, or of those that a door has kept; none if all are taken.
+    /// A shared permit, if one is free.
+    pub(crate) fn take_shared(&self) -> Option<Place> {
+        self.free.clone().try_acquire_owned().ok()
+    }
+
+    /// A shared permit, or else one of those that are reserved for a listener.
     pub(crate) fn take(&self, kept: &Arc<Semaphore>) -> Option<Place> {
-        let free = self.free.clone().try_acquire_owned();
-        free.or_else(|_| kept.clone().try_acquire_owned()).ok()
+        self.take_shared().or_else(|| kept.clone().try_acquire_owned().ok())
     }
 
     /// Whether it is one of these, and not one that a door has kept.
@@ -43,7 +47,7 @@ impl Places {
         Arc::ptr_eq(place.semaphore(), &self.free)
     }
 
-    /// Counts somebody for whom there is none.
+    /// Logs and counts a rejected connection.
     pub(crate) fn turn_away(&self, peer: SocketAddr) {
         warn!(%peer, "too many connections; connection rejected");
         self.current.turned_away();

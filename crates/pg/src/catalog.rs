@@ -1,30 +1,40 @@
 //! The databases, schemas and tables. The catalog is the head of a shard, so it is replicated and exported with
 //! the data, and changes in the same commits.
+//!
+//! Its maps are persistent: a copy takes constant time, and a change copies only the path to the changed object.
 
 pub(crate) mod format;
+mod replay;
+mod shared;
 
-use std::collections::BTreeMap;
+pub(crate) use replay::Replay;
+pub(crate) use shared::{SharedCatalog, Version};
+
 use std::sync::{Arc, LazyLock};
 
+use headwater_node::reserved;
 use headwater_protocol::ShardName;
+use rpds::RedBlackTreeMapSync as Map;
 
 use crate::error::{SqlError, sqlstate};
 use crate::table::{CONSENSUS, PUBLIC, Table, TableName};
 
 pub(crate) static SHARD: LazyLock<ShardName> =
-    LazyLock::new(|| ShardName::new("@pg/tables").expect("the catalog's shard name is valid"));
+    LazyLock::new(|| ShardName::new(reserved::CATALOG).expect("the catalog's shard name is valid"));
 
 /// The database of every session whose database name was not created with `CREATE DATABASE`.
 pub(crate) const SHARED: &str = "";
 
 /// A schema's tables, by name.
-pub(crate) type Schema = BTreeMap<String, Arc<Table>>;
+pub(crate) type Schema = Map<String, Arc<Table>>;
 /// A database's schemas, by name.
-pub(crate) type Database = BTreeMap<String, Schema>;
+pub(crate) type Database = Map<String, Schema>;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Catalog {
-    pub(crate) databases: BTreeMap<String, Database>,
+    pub(crate) databases: Map<String, Database>,
+    /// The number of databases, schemas and tables.
+    objects: u64,
 }
 
 /// A table with its full name.
@@ -64,12 +74,39 @@ pub(crate) enum Change {
 
 impl Default for Catalog {
     fn default() -> Catalog {
-        let public = Schema::from([(CONSENSUS.into(), Arc::new(Table::standard(PUBLIC, CONSENSUS)))]);
-        Catalog { databases: [(SHARED.into(), Database::from([(PUBLIC.into(), public)]))].into() }
+        let mut catalog = Catalog::empty();
+        catalog.add(&[SHARED, PUBLIC, CONSENSUS], None);
+        catalog
     }
 }
 
 impl Catalog {
+    fn empty() -> Catalog {
+        Catalog { databases: Map::new_sync(), objects: 0 }
+    }
+
+    /// Adds the database, schema or table with this path, and its missing parents. The default is a standard table.
+    fn add(&mut self, path: &[&str], table: Option<Arc<Table>>) {
+        fn child<'a, T: Clone + Default>(
+            map: &'a mut Map<String, T>,
+            name: &str,
+            objects: &mut u64,
+        ) -> &'a mut T {
+            if !map.contains_key(name) {
+                map.insert_mut(name.into(), T::default());
+                *objects += 1;
+            }
+            map.get_mut(name).expect("the map has the name")
+        }
+        let database = child(&mut self.databases, path[0], &mut self.objects);
+        let Some(schema) = path.get(1) else { return };
+        let tables = child(database, schema, &mut self.objects);
+        let Some(&name) = path.get(2) else { return };
+        let before = tables.size();
+        tables.insert_mut(name.into(), table.unwrap_or_else(|| Arc::new(Table::standard(schema, name))));
+        self.objects += (tables.size() - before) as u64;
+    }
+
     pub(crate) fn database(&self, name: &str) -> Result<&Database, SqlError> {
         self.databases.get(name).ok_or_else(|| no_database(name))
     }
@@ -98,38 +135,54 @@ impl Catalog {
         Ok(Located { database, schema, name, table: table.clone() })
     }
 
-    /// Applies a change. Returns `None`, and leaves an unspecified state, if the change does not fit.
+    /// Applies a change. Returns `None` if it does not fit.
     pub(crate) fn apply(self: &mut Arc<Catalog>, change: &Change) -> Option<()> {
-        if let Change::Use(at) = change {
-            let table = self.databases.get(&at.database)?.get(&at.schema)?.get(&at.name)?;
-            return (*table == at.table).then_some(());
-        }
-        let databases = &mut Arc::make_mut(self).databases;
-        let fits = match change {
+        let require = |holds: bool| holds.then_some(());
+        match change {
             Change::CreateDatabase(name) => {
-                databases.insert(name.clone(), [(PUBLIC.into(), Schema::new())].into()).is_none()
+                require(!self.databases.contains_key(name))?;
+                Arc::make_mut(self).add(&[name, PUBLIC], None);
             }
-            Change::DropDatabase(name) => databases.remove(name)?.values().all(Schema::is_empty),
+            Change::DropDatabase(name) => {
+                let schemas = self.databases.get(name)?;
+                require(schemas.values().all(Schema::is_empty))?;
+                let objects = 1 + schemas.size() as u64;
+                let catalog = Arc::make_mut(self);
+                catalog.databases.remove_mut(name);
+                catalog.objects -= objects;
+            }
             Change::CreateSchema { database, name, if_not_exists } => {
-                let database = databases.get_mut(database)?;
-                let is_new = !database.contains_key(name);
-                database.entry(name.clone()).or_default();
-                is_new || *if_not_exists
+                if self.databases.get(database)?.contains_key(name) {
+                    return require(*if_not_exists);
+                }
+                Arc::make_mut(self).add(&[database, name], None);
             }
-            Change::DropSchema { database, name } => databases.get_mut(database)?.remove(name)?.is_empty(),
+            Change::DropSchema { database, name } => {
+                require(self.databases.get(database)?.get(name)?.is_empty())?;
+                let catalog = Arc::make_mut(self);
+                catalog.databases.get_mut(database)?.remove_mut(name);
+                catalog.objects -= 1;
+            }
             Change::CreateTable { at, if_not_exists } => {
-                let schema = databases.get_mut(&at.database)?.get_mut(&at.schema)?;
-                let is_new = !schema.contains_key(&at.name);
                 // If another transaction's table stays, any use of this one no longer fits.
-                schema.entry(at.name.clone()).or_insert_with(|| at.table.clone());
-                is_new || *if_not_exists
+                if self.schema_of(at)?.contains_key(&at.name) {
+                    return require(*if_not_exists);
+                }
+                Arc::make_mut(self).add(&[&at.database, &at.schema, &at.name], Some(at.table.clone()));
             }
             Change::DropTable(at) => {
-                databases.get_mut(&at.database)?.get_mut(&at.schema)?.remove(&at.name)? == at.table
+                require(*self.schema_of(at)?.get(&at.name)? == at.table)?;
+                let catalog = Arc::make_mut(self);
+                catalog.databases.get_mut(&at.database)?.get_mut(&at.schema)?.remove_mut(&at.name);
+                catalog.objects -= 1;
             }
-            Change::Use(_) => true,
-        };
-        fits.then_some(())
+            Change::Use(at) => require(*self.schema_of(at)?.get(&at.name)? == at.table)?,
+        }
+        Some(())
+    }
+
+    fn schema_of(&self, table: &Located) -> Option<&Schema> {
+        self.databases.get(&table.database)?.get(&table.schema)
     }
 }
 

@@ -3,8 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_node::memory::Memory;
-use headwater_node::{Host, accept};
+use headwater_node::{Admission, Host, accept_or_refuse};
 use headwater_security::is_of_this_host;
 use parking_lot::Mutex;
 use pgwire::tokio::TlsAcceptor;
@@ -14,6 +13,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::cancel::CancelRegistry;
+use crate::catalog::SharedCatalog;
 use crate::connection;
 use crate::node::{Shared, UpdateQueues};
 use crate::startup::{Arrival, StartupContext, welcome};
@@ -30,7 +30,6 @@ const STATEMENT_BYTES: usize = 1 << 20;
 struct Endpoint {
     startup: StartupContext,
     acceptor: Option<TlsAcceptor>,
-    memory: Memory,
 }
 
 /// Serves PostgreSQL clients, across role changes, until the process shuts down. Each session then ends after
@@ -42,7 +41,7 @@ pub fn serve(
     host: &Host,
     entry_bytes_max: usize,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let (stop, places) = (host.stop.clone(), host.places.clone());
+    let (stop, places, memory) = (host.stop.clone(), host.places.clone(), host.memory().clone());
     let shared = Arc::new(Shared {
         current: host.current.clone(),
         stop: stop.clone(),
@@ -51,7 +50,7 @@ pub fn serve(
         entry_bytes_max,
         rw: Mutex::default(),
         updates: UpdateQueues::default(),
-        catalog_changes: 0.into(),
+        catalog: SharedCatalog::new(host.memory().clone()),
     });
     let startup = StartupContext {
         shared,
@@ -62,22 +61,26 @@ pub fn serve(
     };
     let endpoint = Arc::new(Endpoint {
         startup,
-        memory: host.memory().clone(),
         acceptor: host.guard.certificate.as_ref().map(|certificate| certificate.acceptor(&["postgresql"])),
     });
-    let session = move |stream, peer, place| {
+    let session = move |stream, peer, admission| {
         let endpoint = endpoint.clone();
         async move {
-            if let Err(error) = converse(stream, peer, &endpoint).await {
+            if let Err(error) = converse(stream, peer, admission, &endpoint).await {
                 debug!(%peer, %error, "PostgreSQL connection failed");
             }
-            drop(place);
         }
     };
-    async move { accept(listener, &places, None, 0, &stop, |_| {}, session).await }
+    async move { accept_or_refuse(listener, &places, &memory, &stop, session).await }
 }
 
-async fn converse(stream: TcpStream, peer: SocketAddr, endpoint: &Endpoint) -> io::Result<()> {
+async fn converse(
+    stream: TcpStream,
+    peer: SocketAddr,
+    admission: Admission,
+    endpoint: &Endpoint,
+) -> io::Result<()> {
+    let Admission { account, refusal, .. } = admission;
     let is_of_this_host = is_of_this_host(&stream, peer);
     let greeting = async {
         // Its codec is not used beyond this; the type is that of statements that it would keep.
@@ -90,9 +93,9 @@ async fn converse(stream: TcpStream, peer: SocketAddr, endpoint: &Endpoint) -> i
             parts.read_buf,
             GREETING_BYTES_MAX,
             endpoint.startup.shared.stop.clone(),
-            endpoint.memory.reserved_account(),
+            account,
         );
-        let welcomed = welcome(&mut wire, is_of_this_host, &endpoint.startup).await?;
+        let welcomed = welcome(&mut wire, is_of_this_host, refusal, &endpoint.startup).await?;
         Ok::<_, io::Error>(Some((wire, welcomed)))
     };
     let greeted = tokio::select! {
@@ -102,6 +105,6 @@ async fn converse(stream: TcpStream, peer: SocketAddr, endpoint: &Endpoint) -> i
     match greeted {
         Some((wire, Ok(Arrival::Session(session, _cancellable)))) => connection::run(wire, *session).await,
         Some((wire, Err(why))) => wire.end(why, FAREWELL_MAX).await,
-        Some((_, Ok(Arrival::Nobody))) | None => Ok(()),
+        Some((_, Ok(Arrival::Closed))) | None => Ok(()),
     }
 }

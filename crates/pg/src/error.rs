@@ -52,6 +52,7 @@ pub(crate) mod sqlstate {
     pub(crate) const BAD_COLUMN_REFERENCE: &str = "42P10";
     pub(crate) const DISK_FULL: &str = "53100";
     pub(crate) const OUT_OF_MEMORY: &str = "53200";
+    pub(crate) const TOO_MANY_CONNECTIONS: &str = "53300";
     pub(crate) const LIMIT_EXCEEDED: &str = "54000";
     pub(crate) const TOO_COMPLEX: &str = "54001";
     pub(crate) const TOO_MANY_COLUMNS: &str = "54011";

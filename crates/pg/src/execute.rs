@@ -48,7 +48,7 @@ pub(crate) struct Executor<'a> {
 impl Executor<'_> {
     /// The newest catalog, with the transaction's changes.
     pub(crate) async fn catalog(&mut self) -> Result<Arc<Catalog>, SqlError> {
-        self.transaction.catalog(self.node.load_catalog(self.consistency).await?)
+        self.transaction.catalog(self.node.load_catalog(self.consistency).await?).await
     }
 
     fn edit(&mut self, view: &mut View, edit: Edit) -> Result<(), SqlError> {

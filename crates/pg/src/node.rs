@@ -8,7 +8,6 @@ pub(crate) use requests::{State, number_of, seqno_of};
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
@@ -21,6 +20,7 @@ use headwater_security::{Identity, Principal, Role};
 use parking_lot::Mutex;
 
 use crate::cancel::{Cancel, cancelled};
+use crate::catalog::SharedCatalog;
 use crate::error::{Cause, SqlError, sqlstate};
 use crate::settings::{Settings, SynchronousCommit};
 
@@ -40,8 +40,7 @@ pub(crate) struct Shared {
     /// The RW's native and PostgreSQL addresses, as last seen.
     pub(crate) rw: Mutex<Option<(String, String)>>,
     pub(crate) updates: UpdateQueues,
-    /// Counts this node's commits with DDL. Each is counted before its client gets the response.
-    pub(crate) catalog_changes: AtomicU64,
+    pub(crate) catalog: SharedCatalog,
 }
 
 /// Queues autocommit updates of the same row, so that none starves in retries. Correctness does not depend on it.
@@ -230,7 +229,7 @@ mod tests {
             entry_bytes_max: 0,
             rw: Mutex::default(),
             updates: UpdateQueues::default(),
-            catalog_changes: AtomicU64::new(0),
+            catalog: SharedCatalog::default(),
         };
         let mut node = Node::new(
             Arc::new(shared),

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use headwater_node::Refusal;
 use headwater_protocol::Consistency;
 use headwater_security::{Guard, Principal};
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
@@ -31,30 +32,37 @@ pub(crate) struct StartupContext {
 
 const SCRAM: &str = "SCRAM-SHA-256";
 
-/// Who has come.
+/// The result of a successful handshake.
 pub(crate) enum Arrival {
-    /// Somebody who has a session now. It can be cancelled as long as the second is there.
+    /// A session, whose statements can be cancelled until the second field is dropped.
     Session(Box<Session>, Cancellable),
-    /// Somebody who wanted a session's statement cancelled, or has left.
-    Nobody,
+    /// The client sent a `CancelRequest`, or has left.
+    Closed,
 }
 
-/// Lets a client in. An inner error is what he is told instead.
+/// Runs the handshake. The caller sends an inner error to the client, and closes the connection.
+///
+/// A connection with a `refusal` can only cancel a statement.
 pub(crate) async fn welcome(
     wire: &mut Wire,
     is_of_this_host: bool,
+    refusal: Option<Refusal>,
     context: &StartupContext,
 ) -> io::Result<Result<Arrival, SqlError>> {
     let startup = match wire.next().await? {
         Some(Incoming::Message(PgWireFrontendMessage::Startup(startup), _)) => startup,
         Some(Incoming::Message(PgWireFrontendMessage::CancelRequest(cancel), _)) => {
             context.sessions.cancel(cancel.pid, &cancel.secret_key);
-            return Ok(Ok(Arrival::Nobody));
+            return Ok(Ok(Arrival::Closed));
         }
         Some(Incoming::Garbled(why)) => return Ok(Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))),
-        _ => return Ok(Ok(Arrival::Nobody)),
+        _ => return Ok(Ok(Arrival::Closed)),
     };
     wire.has_started();
+    if let Some(refusal) = refusal {
+        let why = SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
+        return Ok(Err(why.detail(refusal.report()).hint("Close idle connections, or retry later.")));
+    }
     if context.guard.certificate.is_some() && !wire.is_encrypted() && !is_of_this_host {
         let why = SqlError::new(sqlstate::NOT_AUTHORIZED, "connections from other hosts must be encrypted");
         return Ok(Err(why.hint("Connect with sslmode=require.")));
@@ -72,7 +80,7 @@ pub(crate) async fn welcome(
     };
     let principal = match authenticate(wire, &context.guard, &user).await? {
         Ok(Some(principal)) => principal,
-        Ok(None) => return Ok(Ok(Arrival::Nobody)),
+        Ok(None) => return Ok(Ok(Arrival::Closed)),
         Err(error) => return Ok(Err(error)),
     };
     wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));

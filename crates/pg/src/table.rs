@@ -17,18 +17,19 @@
 use std::fmt;
 
 use bytes::Bytes;
+use headwater_node::reserved;
 use headwater_protocol::ShardName;
 use headwater_protocol::text::Name;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::decimal;
 use crate::error::{SqlError, sqlstate};
 use crate::value::{Kind, Value};
 
 /// The prefix of all shards that only this endpoint uses.
-pub(crate) const RESERVED: &str = "@pg/";
+pub(crate) const RESERVED: &str = reserved::PREFIX;
 /// A shard has a marker row if the shard with this prefix before its name exists.
-pub(crate) const MARKERS: &str = "@pg/.markers/";
+pub(crate) const MARKERS: &str = reserved::MARKERS;
 /// The seqno of the row by which PostgreSQL's clients mark a shard as written.
 pub(crate) const MARKER: i64 = -1;
 
@@ -37,7 +38,9 @@ pub(crate) const PUBLIC: &str = "public";
 pub(crate) const CONSENSUS: &str = "consensus";
 
 /// PostgreSQL's limit on an identifier.
-pub(crate) const NAME_BYTES_MAX: usize = 63;
+pub(crate) const NAME_BYTES_MAX: usize = reserved::catalog::NAME_BYTES_MAX;
+
+const STANDARD_COLUMNS: [&str; 3] = ["shard", "sequence_number", "data"];
 
 /// The index of the column that names the shard.
 pub(crate) const KEY: usize = 0;
@@ -55,7 +58,7 @@ pub(crate) struct TableName {
     pub(crate) name: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Shape {
     /// `(text, bigint, bytea)`: one row per entry.
@@ -64,8 +67,7 @@ pub(crate) enum Shape {
     Oracle,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(crate) struct Table {
     pub(crate) shape: Shape,
     pub(crate) columns: [String; 3],
@@ -121,9 +123,17 @@ impl Table {
         let is_native = (schema, name) == (PUBLIC, CONSENSUS);
         Table {
             shape: Shape::Log,
-            columns: ["shard", "sequence_number", "data"].map(String::from),
+            columns: STANDARD_COLUMNS.map(String::from),
             prefix: if is_native { String::new() } else { format!("{RESERVED}{schema}.{name}/") },
         }
+    }
+
+    /// Whether it equals [`Table::standard`]. It does not allocate.
+    pub(crate) fn is_standard(&self, schema: &str, name: &str) -> bool {
+        let parts: &[&str] =
+            if (schema, name) == (PUBLIC, CONSENSUS) { &[] } else { &[RESERVED, schema, ".", name, "/"] };
+        let rest = parts.iter().try_fold(self.prefix.as_str(), |rest, part| rest.strip_prefix(part));
+        rest == Some("") && self.shape == Shape::Log && self.columns == STANDARD_COLUMNS
     }
 
     pub(crate) fn column(&self, name: &str) -> Option<usize> {

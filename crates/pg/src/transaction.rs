@@ -20,7 +20,7 @@ use headwater_protocol::commit::ITEM_BYTES;
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Lsn, ShardName};
 
-use crate::catalog::{Catalog, Change, Located};
+use crate::catalog::{Catalog, Change, Located, Replay};
 use crate::error::{SqlError, sqlstate};
 use crate::node::State;
 use crate::rows::Held;
@@ -53,6 +53,7 @@ pub(crate) struct Transaction {
     /// The size of `edits`.
     bytes: usize,
     changes: Vec<Change>,
+    replay: Replay,
     /// The prefixes of dropped tables, and the LSN at which their shards were listed.
     dropped: Vec<(String, Lsn)>,
 }
@@ -132,9 +133,9 @@ impl Transaction {
     }
 
     /// The catalog as this transaction sees it, given the newest committed one.
-    pub(crate) fn catalog(&self, mut catalog: Arc<Catalog>) -> Result<Arc<Catalog>, SqlError> {
-        let applied = self.changes.iter().try_for_each(|change| catalog.apply(change));
-        applied.map(|()| catalog).ok_or_else(|| SqlError::conflict("a table or schema that it uses"))
+    pub(crate) async fn catalog(&mut self, newest: Arc<Catalog>) -> Result<Arc<Catalog>, SqlError> {
+        let catalog = self.replay.on(newest, &self.changes).await;
+        catalog.ok_or_else(|| SqlError::conflict("a table or schema that it uses"))
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -143,6 +144,7 @@ impl Transaction {
 
     pub(crate) fn roll_back_to(&mut self, mark: Mark) {
         self.changes.truncate(mark.changes);
+        self.replay.truncate(mark.changes);
         self.dropped.truncate(mark.dropped);
         if mark.edits < self.edits.len() {
             let edits = std::mem::take(&mut self.edits);

@@ -266,3 +266,13 @@ async fn who_takes_what_is_old_needs_no_other_node() {
     assert_eq!(values(&client, read).await, [""; 0]);
     assert_eq!(values(&client, "SELECT name FROM headwater_tables").await, ["consensus", "t"]);
 }
+
+#[tokio::test]
+async fn a_corrupt_catalog_is_reported_with_its_remedy() {
+    let client = connect(&start(Role::Rw, log_of("@pg/tables", 0, 1, &"{".into()))).await;
+    let error = client.simple_query("SELECT DISTINCT shard FROM consensus").await.unwrap_err();
+    let error = error.as_db_error().unwrap();
+    assert_eq!(error.code(), &SqlState::DATA_CORRUPTED);
+    assert!(error.hint().unwrap().contains("headwater append @pg/tables"), "{error}");
+    assert_eq!(values(&client, "SELECT 1").await, ["1"]);
+}

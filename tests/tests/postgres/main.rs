@@ -14,6 +14,8 @@ mod clients;
 mod script;
 mod transactions;
 mod tables;
+mod catalog;
+mod excess;
 mod settings;
 mod copy;
 mod materialize;

@@ -16,7 +16,7 @@ use super::{IN_FLIGHT_MAX, Session};
 use crate::codec::{self, Message, Size};
 use crate::operation::Kind;
 use crate::service::{traced, unsupported};
-use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, slice_is_over};
+use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, reserved, slice_is_over};
 
 /// Watches on one connection.
 const WATCHES_MAX: usize = 65_536;
@@ -111,6 +111,16 @@ impl<S: Service> Session<S> {
         if let Err(error) = operation.authorize(&self.principal).and_then(|()| self.admit(started)) {
             self.reject(id, error);
             return Ok(());
+        }
+        if let Operation::Write(write, _) = &operation
+            && reserved::is_affected(write)
+        {
+            self.service.settle(false);
+            if let Err(error) = Box::pin(reserved::check(write, self.limits.memory.plan())).await {
+                self.release(started);
+                self.reject(id, error);
+                return Ok(());
+            }
         }
         let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
         let mut handled = traced(kind, || self.service.handle(operation, origin));

@@ -1,84 +1,88 @@
 //! The catalog's JSON, written in format 1 whenever that can express it.
 //!
-//! - Format 1 has `schemas` (names) and `tables` (pairs of schema and name). All its tables are standard.
-//! - Format 2 has `format` (2) and `databases`: objects nested by database, schema and table name. The shared
-//!   database's name is empty. A table has `shape` (`log` or `oracle`), `columns` (three names) and `prefix`
-//!   (of its shards). Writing it needs log format 2: see `transaction::commit`.
+//! [`headwater_node::reserved::catalog`] describes and reads both formats. Writing format 2 needs log format 2: see
+//! `Node::write_catalog`.
 //!
 //! Release 0.1.0 ignores unknown fields and drops them when it writes. Format 2 therefore has none of the fields
 //! that 0.1.0 requires: it fails to read such a catalog instead of misreading it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use headwater_node::reserved::catalog::{self as stored, Definition, Unreadable};
+use serde::Serialize;
 
-use super::{Catalog, Database, SHARD, SHARED};
+use super::{Catalog, Database, Map, SHARD, SHARED};
 use crate::error::{SqlError, sqlstate};
-use crate::table::{CONSENSUS, PUBLIC, Table};
+use crate::table::{CONSENSUS, PUBLIC, Shape, Table};
 
-/// Standard tables in the shared database. `public` and `public.consensus` are implied.
-#[derive(Default, Serialize, Deserialize)]
-struct Format1 {
-    schemas: BTreeSet<String>,
+/// The catalog that was never written.
+pub(crate) const INITIAL: &str = r#"{"schemas":[],"tables":[]}"#;
+
+#[derive(Default, Serialize)]
+struct Format1<'a> {
+    schemas: Vec<&'a str>,
     /// Schema and name.
-    tables: BTreeSet<(String, String)>,
+    tables: Vec<(&'a str, &'a str)>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Format2 {
+#[derive(Serialize)]
+struct Format2<'a> {
     format: u32,
-    databases: BTreeMap<String, Database>,
+    databases: &'a Map<String, Database>,
 }
 
-#[derive(Deserialize)]
-struct Header {
-    format: Option<u32>,
-}
-
-impl Format1 {
-    fn catalog(&self) -> Catalog {
-        let mut catalog = Catalog::default();
-        let shared = catalog.databases.entry(SHARED.into()).or_default();
-        for schema in &self.schemas {
-            shared.entry(schema.clone()).or_default();
-        }
-        for (schema, name) in &self.tables {
-            let table = Arc::new(Table::standard(schema, name));
-            shared.entry(schema.clone()).or_default().insert(name.clone(), table);
-        }
-        catalog
-    }
-
+impl Format1<'_> {
     /// Returns `None` if format 1 would lose anything.
-    fn of(catalog: &Catalog) -> Option<Format1> {
+    fn of(catalog: &Catalog) -> Option<Format1<'_>> {
+        let shared = catalog.databases.get(SHARED).filter(|_| catalog.databases.size() == 1)?;
+        shared.get(PUBLIC)?.get(CONSENSUS)?;
         let mut old = Format1::default();
-        for (schema, tables) in catalog.databases.get(SHARED)? {
-            old.schemas.insert(schema.clone());
-            old.tables.extend(tables.keys().map(|name| (schema.clone(), name.clone())));
+        for (schema, tables) in shared {
+            old.schemas.extend((schema != PUBLIC).then_some(schema.as_str()));
+            for (name, table) in tables {
+                if !table.is_standard(schema, name) {
+                    return None;
+                }
+                old.tables.extend((!table.prefix.is_empty()).then_some((schema.as_str(), name.as_str())));
+            }
         }
-        old.schemas.remove(PUBLIC);
-        old.tables.remove(&(PUBLIC.into(), CONSENSUS.into()));
-        (old.catalog() == *catalog).then_some(old)
+        Some(old)
     }
 }
 
-pub(crate) fn decode(json: &[u8]) -> Result<Catalog, SqlError> {
-    let corrupt = |error| {
-        SqlError::new(sqlstate::CORRUPT, format!("corrupt table catalog in shard {}: {error}", *SHARD))
-    };
-    match serde_json::from_slice::<Header>(json).map_err(corrupt)?.format {
-        None => Ok(serde_json::from_slice::<Format1>(json).map_err(corrupt)?.catalog()),
-        Some(2) => {
-            Ok(Catalog { databases: serde_json::from_slice::<Format2>(json).map_err(corrupt)?.databases })
-        }
-        Some(format) => Err(SqlError::new(
+pub(crate) fn decode(json: &[u8], objects_max: u64) -> Result<Catalog, SqlError> {
+    let mut catalog = Catalog::empty();
+    let read = stored::read(json, objects_max, |path, definition| {
+        let table = definition.map(|Definition { shape, columns, prefix, .. }| {
+            let shape = if shape == stored::Shape::Oracle { Shape::Oracle } else { Shape::Log };
+            Arc::new(Table { shape, columns, prefix })
+        });
+        catalog.add(path, table);
+        Ok(())
+    });
+    read.map(|()| catalog).map_err(unreadable)
+}
+
+pub(super) fn unreadable(why: Unreadable) -> SqlError {
+    match why {
+        Unreadable::Format(format) => SqlError::new(
             sqlstate::WRONG_STATE,
             format!("the table catalog has format {format}; upgrade this node to read it"),
-        )),
+        ),
+        Unreadable::TooLarge(_) => {
+            SqlError::new(sqlstate::LIMIT_EXCEEDED, format!("the table catalog is too large: {why}"))
+                .hint("Drop tables, or give the node more memory.")
+        }
+        _ => corrupt(why, "append"),
     }
+}
+
+/// `command` is the one that can write to the shard.
+pub(crate) fn corrupt(why: impl std::fmt::Display, command: &str) -> SqlError {
+    SqlError::new(sqlstate::CORRUPT, format!("corrupt table catalog in shard {}: {why}", *SHARD)).hint(
+        format!("Write the last valid catalog with `headwater {command} {}`; see docs/postgres.md.", *SHARD),
+    )
 }
 
 /// Encodes in the oldest format that can hold the catalog. Also returns whether that is format 2.
@@ -86,9 +90,9 @@ pub(crate) fn encode(catalog: &Catalog) -> (Bytes, bool) {
     let old = Format1::of(catalog);
     let json = match &old {
         Some(old) => serde_json::to_vec(old),
-        None => serde_json::to_vec(&Format2 { format: 2, databases: catalog.databases.clone() }),
+        None => serde_json::to_vec(&Format2 { format: 2, databases: &catalog.databases }),
     };
-    (json.expect("the catalog serializes to JSON").into(), old.is_none())
+    (json.expect("the catalog serializes to JSON").into_boxed_slice().into(), old.is_none())
 }
 
 #[cfg(test)]
@@ -98,17 +102,21 @@ mod tests {
     #[test]
     fn format_1_is_read_and_written_unchanged() {
         let json = r#"{"schemas":["s"],"tables":[["public","other"],["s","t"]]}"#;
-        let catalog = decode(json.as_bytes()).unwrap();
+        let catalog = decode(json.as_bytes(), 10).unwrap();
         assert_eq!(catalog.databases[SHARED]["s"]["t"].prefix, "@pg/s.t/");
         assert_eq!(catalog.databases[SHARED][PUBLIC][CONSENSUS].prefix, "");
         assert_eq!(encode(&catalog), (json.into(), false));
+        assert_eq!(catalog.objects, 6);
+        assert_eq!(decode(json.as_bytes(), 2).unwrap_err().code, sqlstate::LIMIT_EXCEEDED);
+        assert_eq!(encode(&Catalog::default()), (INITIAL.into(), false));
     }
 
     #[test]
     fn format_2_cannot_be_read_as_format_1() {
         let json = r#"{"format":2,"databases":{"":{"s":{"t":{"shape":"log","columns":["a","b","c"],"prefix":"@pg/s.t.1f/"}}},"d":{}}}"#;
-        assert_eq!(encode(&decode(json.as_bytes()).unwrap()), (json.into(), true));
-        assert!(serde_json::from_str::<Format1>(json).is_err());
-        assert_eq!(decode(br#"{"format":3}"#).unwrap_err().code, sqlstate::WRONG_STATE);
+        assert_eq!(encode(&decode(json.as_bytes(), 10).unwrap()), (json.into(), true));
+        let fields: serde_json::Value = serde_json::from_str(json).unwrap();
+        assert!(fields.get("schemas").is_none() && fields.get("tables").is_none());
+        assert_eq!(decode(br#"{"format":3}"#, 10).unwrap_err().code, sqlstate::WRONG_STATE);
     }
 }

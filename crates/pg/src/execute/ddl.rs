@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use headwater_node::pace;
+use headwater_node::reserved::catalog::is_valid_name;
 use headwater_protocol::text::Name;
 use headwater_security::Role;
 use uuid::Uuid;
@@ -131,6 +133,7 @@ impl Executor<'_> {
     async fn change(&mut self, change: Change) -> Result<(), SqlError> {
         self.node.permit(Role::Writer, catalog::SHARD.as_str())?;
         self.node.check_writable().await?;
+        pace().await;
         self.transaction.change(change)
     }
 
@@ -176,9 +179,8 @@ impl Executor<'_> {
     }
 }
 
-/// Dots and slashes separate the parts of a table's prefix.
 fn check_name(name: &str) -> Result<(), SqlError> {
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(['.', '/']) {
+    if !is_valid_name(name) {
         return Err(SqlError::unsupported(format!(
             "invalid database, schema or table name \"{}\"",
             Name(name)

@@ -217,7 +217,10 @@ impl Direct<'_> {
             outcome = unless_unfit(self.node.commit(commit).await)?;
         }
         let Some(Committed::Committed { effects, .. }) = outcome else { return Ok(None) };
-        let removed = effects.iter().map(|effect| if let Effect::Removed(rows) = effect { *rows } else { 0 });
+        // The marker is one row, even if an import has given it several entries.
+        let removed = effects.iter().zip([u64::MAX, 1]);
+        let removed = removed
+            .map(|(effect, most)| if let Effect::Removed(rows) = effect { most.min(*rows) } else { 0 });
         Ok(Some(Outcome::Done(format!("DELETE {}", removed.sum::<u64>()))))
     }
 }

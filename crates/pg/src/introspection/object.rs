@@ -43,7 +43,7 @@ impl Inventory {
     pub(super) async fn size(&self) -> usize {
         let mut size = self.databases.len();
         for tables in self.database.values() {
-            size += 1 + tables.len();
+            size += 1 + tables.size();
             pace().await;
         }
         size

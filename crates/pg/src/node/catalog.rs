@@ -1,25 +1,27 @@
-//! The newest catalog that a session has read, and the database that it uses.
+//! How a session reads and writes the catalog, and the database that it uses.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use headwater_protocol::commit::Condition;
-use headwater_protocol::{Consistency, Entry, Seqno};
+use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
+use headwater_protocol::{Consistency, Seqno};
+use tokio::sync::MutexGuard;
+use tracing::debug;
 
-use super::Node;
-use crate::catalog::{self, Catalog, SHARED, format};
-use crate::error::SqlError;
+use super::{Node, State, timed_out};
+use crate::catalog::{self, Catalog, SHARED, SharedCatalog, Version, format};
+use crate::error::{SqlError, sqlstate};
 
 /// How long a session on an RO trusts that `public.consensus` still exists, while it finds live shards there.
 const TRUSTED: Duration = Duration::from_secs(1);
 
 pub(crate) struct CatalogCache {
-    /// `None` before the first read.
-    pub(crate) newest: Option<Arc<Catalog>>,
-    /// The entry that it was decoded from.
-    entry: Option<Entry>,
-    /// When the read began, and `Shared::catalog_changes` at that time.
+    /// What the session read last. It is gone once the node has read a later version.
+    newest: Weak<Version>,
+    /// Its seqno.
+    version: Option<Seqno>,
+    /// When the read began, and `SharedCatalog::changes` at that time.
     read: Option<(Instant, u64)>,
     /// The database name in the startup message.
     pub(crate) requested: String,
@@ -30,7 +32,7 @@ pub(crate) struct CatalogCache {
 
 impl CatalogCache {
     pub(super) fn new(requested: String) -> CatalogCache {
-        CatalogCache { newest: None, entry: None, read: None, requested, is_own: None }
+        CatalogCache { newest: Weak::new(), version: None, read: None, requested, is_own: None }
     }
 
     /// The session's database in the catalog.
@@ -43,7 +45,12 @@ impl CatalogCache {
     }
 
     pub(crate) fn version(&self) -> Option<Seqno> {
-        self.entry.as_ref().map(|entry| entry.seqno)
+        self.version
+    }
+
+    /// What the session read last, unless that is known to be outdated.
+    pub(crate) fn newest(&self) -> Option<Arc<Version>> {
+        self.newest.upgrade()
     }
 
     /// Holds while the cached catalog is the newest.
@@ -61,28 +68,105 @@ impl Node {
     }
 
     fn catalog_changes(&self) -> u64 {
-        self.shared.catalog_changes.load(Ordering::Acquire)
+        self.shared.catalog.changes.load(Ordering::Acquire)
     }
 
-    pub(crate) fn count_catalog_change(&self) {
-        self.shared.catalog_changes.fetch_add(1, Ordering::Release);
-    }
-
-    /// Reads the catalog, and decodes it if it has changed.
+    /// Reads the catalog, and decodes it unless another session has.
     pub(crate) async fn load_catalog(&mut self, consistency: Consistency) -> Result<Arc<Catalog>, SqlError> {
+        Ok(self.load_version(consistency).await?.catalog.clone())
+    }
+
+    async fn load_version(&mut self, consistency: Consistency) -> Result<Arc<Version>, SqlError> {
         let read = Some((Instant::now(), self.catalog_changes()));
-        let entry = self.head(&catalog::SHARD, consistency).await?;
-        let cache = &mut self.catalog;
-        let catalog = match (&cache.newest, &entry) {
-            (Some(catalog), _) if cache.entry == entry => catalog.clone(),
-            (_, Some(entry)) => Arc::new(format::decode(&entry.data)?),
-            (_, None) => Arc::default(),
+        let mut is_repeated = false;
+        let version = loop {
+            let entry = self.head(&catalog::SHARD, consistency).await?;
+            if let Some(version) = self.shared.catalog.get(entry.as_ref()) {
+                break version;
+            }
+            if entry.is_none() {
+                Box::pin(self.check_catalog_not_deleted()).await?;
+            }
+            // If the cache is ahead, either another session overtook this read, or a failover lost that version.
+            match Box::pin(self.shared.catalog.load(entry, is_repeated)).await? {
+                Some(version) => break version,
+                None => is_repeated = true,
+            }
         };
-        (cache.newest, cache.entry, cache.read) = (Some(catalog.clone()), entry, read);
+        let cache = &mut self.catalog;
+        (cache.newest, cache.version, cache.read) = (Arc::downgrade(&version), version.seqno(), read);
         if cache.is_own.is_none() {
-            let is_own = catalog.databases.contains_key(&cache.requested);
+            let is_own = version.catalog.databases.contains_key(&cache.requested);
             cache.is_own = (is_own || self.is_rw || consistency == Consistency::Strong).then_some(is_own);
         }
-        Ok(catalog)
+        Ok(version)
+    }
+
+    /// An earlier release let native clients delete the catalog. No commit's condition on it can hold then.
+    async fn check_catalog_not_deleted(&mut self) -> Result<(), SqlError> {
+        match self.states(std::slice::from_ref(&*catalog::SHARD), Consistency::Eventual).await?.0[0] {
+            State::Deleted { .. } => Err(format::corrupt("the shard is deleted", "recreate")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until no other session of this node commits DDL.
+    pub(crate) async fn lock_catalog<'a>(
+        &self,
+        shared: &'a SharedCatalog,
+    ) -> Result<MutexGuard<'a, ()>, SqlError> {
+        let lock = tokio::time::timeout_at(self.deadline(Instant::now()).into(), shared.committing.lock());
+        self.wait(lock, false).await?.map_err(|_| timed_out())
+    }
+
+    /// The version on which a commit is built, and which [`CatalogCache::condition`] then requires.
+    pub(crate) async fn catalog_for_commit(&mut self, has_ddl: bool) -> Result<Arc<Version>, SqlError> {
+        match self.catalog.newest() {
+            Some(version) if !has_ddl => Ok(version),
+            // The RW's own state is current.
+            _ => self.load_version(Consistency::Eventual).await,
+        }
+    }
+
+    /// Adds the operations that replace `stored` with `catalog`. Returns the new seqno if the commit leaves older
+    /// entries behind.
+    pub(crate) async fn write_catalog(
+        &self,
+        stored: &Version,
+        catalog: Arc<Catalog>,
+        commit: &mut Commit,
+    ) -> Result<Option<Seqno>, SqlError> {
+        let (data, is_format_2) = self.shared.catalog.propose(stored, catalog).await?;
+        if data == stored.entry.as_ref().map_or(format::INITIAL.as_bytes(), |entry| &entry.data) {
+            return Ok(None);
+        }
+        let (shard, next) = (&*catalog::SHARD, stored.seqno().and_then(Seqno::next));
+        // Format 2 is written with a truncate that removes something. Such a commit needs log format 2, so the RW
+        // rejects it while any member could not read the catalog. Format 1 must not need it, and is truncated later.
+        if is_format_2 && next.is_none() {
+            commit.operations.push(Operation::Append { shard: shard.clone(), data: format::INITIAL.into() });
+        }
+        commit.operations.push(Operation::Append { shard: shard.clone(), data });
+        if let Some(cut) = next.or(Seqno::ZERO.next()).filter(|_| is_format_2) {
+            commit.operations.push(Operation::Truncate { shard: shard.clone(), cut });
+        }
+        Ok(next.filter(|_| !is_format_2))
+    }
+
+    /// Follows every commit with DDL, and removes old versions. `written` is the result of [`Node::write_catalog`].
+    pub(crate) async fn finish_ddl(&mut self, written: Option<Seqno>, result: Result<&Outcome, &SqlError>) {
+        self.shared.catalog.changes.fetch_add(1, Ordering::Release);
+        let cut = match result {
+            Ok(Outcome::Committed { .. }) => written,
+            // The versions that an earlier release kept may be what fills the quota.
+            Err(error) if error.code == sqlstate::OUT_OF_MEMORY => self.catalog.version,
+            _ => None,
+        };
+        // A failure does not affect the statement, and the next DDL makes up for it.
+        if let Some(cut) = cut
+            && let Err(error) = self.commit(Commit::new().truncate(&catalog::SHARD, cut)).await
+        {
+            debug!(error = error.message, "cannot truncate the SQL catalog");
+        }
     }
 }

@@ -41,7 +41,7 @@ impl Session {
     /// The catalog as the session's transaction sees it. The shared database is listed under the cluster's name.
     pub(super) async fn inventory(&mut self) -> Result<Inventory, SqlError> {
         let catalog =
-            self.block.transaction.catalog(self.node.load_catalog(self.settings.consistency).await?)?;
+            self.block.transaction.catalog(self.node.load_catalog(self.settings.consistency).await?).await?;
         let database = catalog.database(self.node.catalog.database())?.clone();
         let mut databases: Vec<_> =
             catalog.databases.keys().filter(|name| *name != SHARED).cloned().collect();

@@ -83,14 +83,15 @@ impl Session {
     }
 
     async fn table(&mut self, name: &TableName, level: Consistency) -> Result<Arc<Table>, SqlError> {
-        let catalog = self.block.transaction.catalog(self.node.load_catalog(level).await?)?;
+        let catalog = self.block.transaction.catalog(self.node.load_catalog(level).await?).await?;
         Ok(catalog.locate(self.node.catalog.database(), name, &self.settings.search_path)?.table)
     }
 
     /// The table in the cached catalog, if a name can mean no other for as long as that table exists.
     pub(super) fn cached_table(&self, name: &TableName) -> Option<Arc<Table>> {
         let (cache, path) = (&self.node.catalog, &self.settings.search_path);
-        let (schema, table) = cache.newest.as_ref()?.find(cache.database(), name, path)?;
+        let newest = cache.newest()?;
+        let (schema, table) = newest.catalog.find(cache.database(), name, path)?;
         let is_trusted = !table.prefix.is_empty() || self.node.has_recent_catalog();
         (cache.knows_database() && is_trusted && name.schemas(path).first() == Some(schema))
             .then(|| table.clone())

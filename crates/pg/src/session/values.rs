@@ -17,7 +17,7 @@ impl Session {
     /// The schemas and tables of the session's database, as its transaction sees them.
     pub(crate) async fn database(&mut self) -> Result<Database, SqlError> {
         let catalog =
-            self.block.transaction.catalog(self.node.load_catalog(self.settings.consistency).await?)?;
+            self.block.transaction.catalog(self.node.load_catalog(self.settings.consistency).await?).await?;
         catalog.database(self.node.catalog.database()).cloned()
     }
 

@@ -1,15 +1,14 @@
 //! Turns a transaction into one atomic commit.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
 use headwater_protocol::limits::{COMMIT_PREFIXES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::text::Name;
-use headwater_protocol::{Consistency, Lsn, Seqno};
+use headwater_protocol::{Consistency, Lsn};
 
 use super::{Transaction, too_large};
-use crate::catalog::{self, Change, format};
+use crate::catalog::Change;
 use crate::error::{Cause, SqlError};
 use crate::node::Node;
 use crate::table::MARKERS;
@@ -25,11 +24,21 @@ impl Transaction {
         if self.pending.is_empty() && !has_ddl && !self.has_locks {
             return Ok(None);
         }
+        let shared = has_ddl.then(|| node.shared.clone());
+        let _ddl_lock = match &shared {
+            Some(shared) => Some(node.lock_catalog(&shared.catalog).await?),
+            None => None,
+        };
         let mut warning = None;
         for _ in 0..ATTEMPTS_MAX {
+            let stored = node.catalog_for_commit(has_ddl).await?;
+            let catalog = self.catalog(stored.catalog.clone()).await?;
             let mut commit = self.read_conditions();
             let strict = commit.conditions.len();
-            self.add_writes(&mut commit, node, warning.is_none())?;
+            self.add_writes(&mut commit, warning.is_none());
+            commit.conditions.push(node.catalog.condition());
+            let written =
+                if has_ddl { node.write_catalog(&stored, catalog, &mut commit).await? } else { None };
             let can_omit_marker = is_first_write_with_marker(&commit);
             let bytes_max = node.shared.entry_bytes_max;
             let result = match commit.check(bytes_max) {
@@ -37,7 +46,7 @@ impl Transaction {
                 Err(_) => Err(too_large(bytes_max).cause(Cause::Unwritable)),
             };
             if has_ddl {
-                node.count_catalog_change();
+                node.finish_ddl(written, result.as_ref()).await;
             }
             match result {
                 Ok(Outcome::Committed { .. }) => return Ok(warning),
@@ -96,7 +105,7 @@ impl Transaction {
         commit
     }
 
-    fn add_writes(&self, commit: &mut Commit, node: &Node, with_markers: bool) -> Result<(), SqlError> {
+    fn add_writes(&self, commit: &mut Commit, with_markers: bool) {
         for (shard, pending) in &self.pending {
             if !self.validates() || !self.seen.contains_key(shard) {
                 commit.conditions.push(pending.condition(shard));
@@ -105,31 +114,11 @@ impl Transaction {
                 pending.operations(shard, &mut commit.operations);
             }
         }
-        let stored = node.catalog.newest.clone().unwrap_or_default();
-        let catalog = self.catalog(Arc::clone(&stored))?;
-        commit.conditions.push(node.catalog.condition());
-        if Arc::ptr_eq(&catalog, &stored) || catalog == stored {
-            return Ok(());
-        }
-        let (data, is_format_2) = format::encode(&catalog);
-        let (shard, next) = (&*catalog::SHARD, node.catalog.version().and_then(Seqno::next));
-        // Format 2 is written with a truncate that removes something. Such a commit needs log format 2, so the RW
-        // rejects it while any member could not read the catalog.
-        if is_format_2 && next.is_none() {
-            commit
-                .operations
-                .push(Operation::Append { shard: shard.clone(), data: format::encode(&stored).0 });
-        }
-        commit.operations.push(Operation::Append { shard: shard.clone(), data });
-        if let Some(cut) = next.or(Seqno::ZERO.next()).filter(|_| is_format_2) {
-            commit.operations.push(Operation::Truncate { shard: shard.clone(), cut });
-        }
-        Ok(())
     }
 
     /// Rereads the catalog and the written shards. Fails if the writes no longer fit.
     async fn rebase(&mut self, node: &mut Node, level: Consistency) -> Result<(), SqlError> {
-        self.catalog(node.load_catalog(level).await?)?;
+        self.catalog(node.load_catalog(level).await?).await?;
         let shards: Vec<_> = self.pending.keys().cloned().collect();
         let (states, _) = node.states(&shards, level).await?;
         for ((shard, pending), state) in self.pending.iter_mut().zip(states) {

@@ -1,0 +1,89 @@
+//! The accept loop of a protocol that can tell a client why it is refused only after a handshake.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::{drain, next_connection};
+use crate::memory::{Account, Memory};
+use crate::pace::Sliced;
+use crate::{Places, Stop};
+
+/// The number of connections that are being refused at once. Further ones wait in the kernel's accept queue.
+const REFUSALS_MAX: usize = 32;
+/// After this time, a connection that is being refused is closed if another one waits.
+const REFUSAL_GRACE: Duration = Duration::from_millis(500);
+
+/// The terms on which a connection is served.
+#[non_exhaustive]
+pub struct Admission {
+    /// The connection's memory.
+    pub account: Account,
+    /// If set, the connection must end after its handshake.
+    pub refusal: Option<Refusal>,
+}
+
+/// Why a connection gets no session.
+pub struct Refusal {
+    why: &'static str,
+    places: Places,
+    peer: SocketAddr,
+}
+
+impl Refusal {
+    /// Logs and counts the refusal, and returns a sentence for the client.
+    pub fn report(self) -> &'static str {
+        self.places.turn_away(self.peer);
+        self.why
+    }
+}
+
+/// Like [`accept`](super::accept), but also serves a few connections for which there is no permit or no memory, so
+/// that they can be refused with an error. `serve` must limit the time of its handshake.
+pub async fn accept_or_refuse<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    places: &Places,
+    memory: &Memory,
+    stop: &Stop,
+    serve: impl Fn(TcpStream, SocketAddr, Admission) -> F,
+) {
+    let admit = || {
+        let place =
+            places.take_shared().ok_or("The node has reached connections_max or its open file limit.")?;
+        Ok((place, memory.account().map_err(|_| "The node has no memory for another connection.")?))
+    };
+    let mut sessions = JoinSet::new();
+    // The connections that are being refused, oldest first.
+    let mut refused = VecDeque::new();
+    'accept: while let Some((stream, peer)) = next_connection(&listener, &mut sessions, stop, |_| {}).await {
+        let why = loop {
+            let why = match admit() {
+                Ok((place, account)) => {
+                    let session = serve(stream, peer, Admission { account, refusal: None });
+                    sessions.spawn(Sliced::new(async move {
+                        session.await;
+                        drop(place);
+                    }));
+                    continue 'accept;
+                }
+                Err(why) => why,
+            };
+            refused.retain(|(_, task): &(Instant, tokio::task::AbortHandle)| !task.is_finished());
+            let Some((since, oldest)) = refused.front().filter(|_| refused.len() >= REFUSALS_MAX) else {
+                break why;
+            };
+            if timeout_at(*since + REFUSAL_GRACE, sessions.join_next()).await.is_err() {
+                oldest.abort();
+                sessions.join_next().await;
+            }
+        };
+        let refusal = Some(Refusal { why, places: places.clone(), peer });
+        let task = serve(stream, peer, Admission { account: memory.reserved_account(), refusal });
+        refused.push_back((Instant::now(), sessions.spawn(Sliced::new(task))));
+    }
+    drain(listener, sessions).await;
+}

@@ -1,0 +1,101 @@
+//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state.
+//!
+//! The names are not forbidden, because `headwater import` writes them like any other, and an operator repairs
+//! a catalog by appending to it. Instead, a write must leave a state that SQL statements could have left.
+//!
+//! The check does not depend on stored data. An import writes a catalog's versions and its tables' shards in any
+//! order, so nothing may relate the two.
+
+pub mod catalog;
+
+use bytes::Bytes;
+use headwater_protocol::commit::Operation;
+use headwater_protocol::{Error, Seqno, ShardName};
+
+use crate::memory::Plan;
+use crate::{Write, offload};
+
+/// The prefix of all shards that only the SQL endpoint uses.
+pub const PREFIX: &str = "@pg/";
+/// The shard whose head is the catalog.
+pub const CATALOG: &str = "@pg/tables";
+/// A shard has a marker row if the shard with this prefix before its name exists.
+pub const MARKERS: &str = "@pg/.markers/";
+
+/// The largest first seqno of a catalog or marker. It leaves enough seqnos for all later changes.
+const FIRST_SEQNO_MAX: u64 = 1 << 62;
+/// Checking a larger catalog would delay other sessions.
+const INLINE_BYTES_MAX: usize = 32 << 10;
+
+/// Whether a native write needs a [`check`].
+#[inline]
+pub(crate) fn is_affected(write: &Write) -> bool {
+    match write {
+        Write::CompareAndSet { shard, .. } | Write::Begin { shard, .. } => is_protected(shard),
+        // It keeps the head, and SQL reads nothing else.
+        Write::Truncate { .. } => false,
+        Write::Commit(commit) => commit.operations.iter().any(|operation| is_protected(operation.shard())),
+    }
+}
+
+#[inline]
+fn is_protected(shard: &ShardName) -> bool {
+    let name = shard.as_str();
+    name.starts_with(PREFIX) && (name == CATALOG || name.starts_with(MARKERS))
+}
+
+/// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan can use.
+pub(crate) async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
+    let Some(json) = new_catalog(write)? else { return Ok(()) };
+    let validate = || catalog::validate(json, catalog::objects_max(plan));
+    let result = if json.len() > INLINE_BYTES_MAX { offload(validate).await } else { validate() };
+    result.map_err(|why| rejected(format_args!("the head of {CATALOG} must be a valid catalog ({why})")))
+}
+
+/// Checks everything but the catalog's contents. Returns the catalog's head after the write, if that changes.
+fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
+    let operations = match write {
+        Write::CompareAndSet { shard, data, .. } => return new_entry(shard, Seqno::ZERO, data),
+        Write::Begin { shard, seqno, data } => return new_entry(shard, *seqno, data),
+        Write::Truncate { .. } => return Ok(None),
+        Write::Commit(commit) => &commit.operations,
+    };
+    let (mut head, mut is_deleted) = (None, false);
+    for operation in operations.iter().filter(|operation| is_protected(operation.shard())) {
+        let written = match operation {
+            Operation::Append { shard, data } => new_entry(shard, Seqno::ZERO, data)?,
+            Operation::Begin { shard, seqno, data } | Operation::Recreate { shard, seqno, data } => {
+                new_entry(shard, *seqno, data)?
+            }
+            Operation::Delete { shard } => {
+                is_deleted |= shard.as_str() == CATALOG;
+                None
+            }
+            Operation::Truncate { .. } => None,
+            _ => return Err(rejected("this operation is not allowed on it")),
+        };
+        if written.is_some() {
+            (head, is_deleted) = (written, false);
+        }
+    }
+    if is_deleted { Err(rejected(format_args!("{CATALOG} cannot be deleted"))) } else { Ok(head) }
+}
+
+/// Checks an entry of a protected shard, and returns it if it is a catalog. `first` is its seqno if it starts the shard.
+fn new_entry<'a>(shard: &ShardName, first: Seqno, data: &'a Bytes) -> Result<Option<&'a Bytes>, Error> {
+    if first.get() > FIRST_SEQNO_MAX {
+        Err(rejected(format_args!("its first seqno must not exceed {FIRST_SEQNO_MAX}")))
+    } else if shard.as_str() == CATALOG {
+        Ok(Some(data))
+    } else if data.is_empty() {
+        Ok(None)
+    } else {
+        Err(rejected(format_args!("the entries under {MARKERS} must be empty")))
+    }
+}
+
+fn rejected(why: impl std::fmt::Display) -> Error {
+    Error::InvalidArgument(format!(
+        "the shard is reserved for the SQL endpoint: {why}. Nothing was written; use SQL to change tables"
+    ))
+}

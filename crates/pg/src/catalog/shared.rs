@@ -1,0 +1,136 @@
+//! The decoded catalog, of which a node keeps one copy for all its sessions.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use headwater_node::memory::{BufferCharge, Memory};
+use headwater_node::offload;
+use headwater_node::reserved::catalog::{OBJECT_BYTES, Unreadable, objects_max};
+use headwater_protocol::{Entry, Seqno};
+use parking_lot::Mutex;
+
+use super::{Catalog, format};
+use crate::error::SqlError;
+
+/// Decoding or dropping a catalog with more JSON would delay other sessions.
+const DECODED_BYTES_MAX: usize = 8 << 10;
+/// So would encoding one with more objects.
+const ENCODED_OBJECTS_MAX: u64 = 2_000;
+/// A smaller catalog is not worth an account.
+const UNCHARGED_BYTES: u64 = 64 << 10;
+
+/// One committed state of the catalog.
+pub(crate) struct Version {
+    /// `None` if the catalog was never written.
+    pub(crate) entry: Option<Entry>,
+    pub(crate) catalog: Arc<Catalog>,
+    _charge: Option<BufferCharge>,
+}
+
+impl Version {
+    pub(crate) fn seqno(&self) -> Option<Seqno> {
+        self.entry.as_ref().map(|entry| entry.seqno)
+    }
+
+    /// Takes constant time: reads share the stored bytes, whose address cannot be reused while `self` has them.
+    fn is(&self, entry: Option<&Entry>) -> bool {
+        let identity = |entry: &Entry| (entry.seqno, entry.data.as_ptr(), entry.data.len());
+        self.entry.as_ref().map(identity) == entry.map(identity)
+    }
+}
+
+/// Invariant: sessions hold a [`Version`] only during a statement, so idle ones keep no old catalog in memory.
+#[derive(Default)]
+pub(crate) struct SharedCatalog {
+    memory: Memory,
+    newest: Mutex<Option<Arc<Version>>>,
+    /// What this node encoded last. If that commits, it needs no decoding.
+    proposed: Mutex<Option<(Bytes, Arc<Catalog>)>>,
+    /// Held while `newest` is replaced, so that each version is decoded once.
+    decoding: tokio::sync::Mutex<()>,
+    /// Held during a commit with DDL. Otherwise concurrent ones would conflict, and all but one would encode again.
+    pub(crate) committing: tokio::sync::Mutex<()>,
+    /// Counts this node's commits with DDL. Each is counted before its client gets the response.
+    pub(crate) changes: AtomicU64,
+}
+
+impl SharedCatalog {
+    pub(crate) fn new(memory: Memory) -> SharedCatalog {
+        SharedCatalog { memory, ..SharedCatalog::default() }
+    }
+
+    /// The version with this head, if it is the cached one.
+    pub(crate) fn get(&self, entry: Option<&Entry>) -> Option<Arc<Version>> {
+        self.newest.lock().as_ref().filter(|newest| newest.is(entry)).cloned()
+    }
+
+    /// Decodes and caches the version with this head. Returns `None` if a later seqno is cached, unless `forced`.
+    pub(crate) async fn load(
+        &self,
+        entry: Option<Entry>,
+        forced: bool,
+    ) -> Result<Option<Arc<Version>>, SqlError> {
+        let _decoding = self.decoding.lock().await;
+        let previous = self.newest.lock().clone();
+        match &previous {
+            Some(previous) if previous.is(entry.as_ref()) => return Ok(Some(previous.clone())),
+            Some(previous) if previous.seqno() > entry.as_ref().map(|entry| entry.seqno) && !forced => {
+                return Ok(None);
+            }
+            _ => {}
+        }
+        let is_proposed =
+            |(json, _): &mut (Bytes, _)| entry.as_ref().is_some_and(|entry| entry.data == *json);
+        let proposed = self.proposed.lock().take_if(is_proposed);
+        let bytes = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.data.len());
+        let (old_bytes, new_bytes) = (previous.as_ref().map_or(0, |old| bytes(&old.entry)), bytes(&entry));
+        // A proposed catalog shares its tables with the previous one, except for those that it has dropped.
+        let work =
+            if proposed.is_some() { old_bytes.saturating_sub(new_bytes) } else { old_bytes.max(new_bytes) };
+        let replace = move || {
+            let catalog = match (proposed, &entry) {
+                (Some((_, catalog)), _) => catalog,
+                (None, Some(entry)) => {
+                    Arc::new(format::decode(&entry.data, objects_max(self.memory.plan()))?)
+                }
+                (None, None) => Arc::default(),
+            };
+            let version = Arc::new(Version { _charge: self.charge(&catalog), entry, catalog });
+            *self.newest.lock() = Some(version.clone());
+            drop(previous);
+            Ok(Some(version))
+        };
+        if work > DECODED_BYTES_MAX { offload(replace).await } else { replace() }
+    }
+
+    /// Encodes a catalog that is about to be committed. Also returns whether it has format 2.
+    pub(crate) async fn propose(
+        &self,
+        stored: &Version,
+        catalog: Arc<Catalog>,
+    ) -> Result<(Bytes, bool), SqlError> {
+        // The other half is left to requests, and to a replica with less memory.
+        let objects_max = objects_max(self.memory.plan()) / 2;
+        if catalog.objects > objects_max.max(stored.catalog.objects) {
+            return Err(format::unreadable(Unreadable::TooLarge(objects_max)));
+        }
+        let is_large = catalog.objects > ENCODED_OBJECTS_MAX;
+        let encode = || {
+            let (json, is_format_2) = format::encode(&catalog);
+            let _failed = self.proposed.lock().replace((json.clone(), catalog));
+            (json, is_format_2)
+        };
+        Ok(if is_large { offload(encode).await } else { encode() })
+    }
+
+    /// Every session needs the catalog, so the charge cannot be refused. [`objects_max`] bounds it.
+    fn charge(&self, catalog: &Catalog) -> Option<BufferCharge> {
+        let bytes = catalog.objects * OBJECT_BYTES;
+        (bytes > UNCHARGED_BYTES).then(|| {
+            let mut charge = self.memory.reserved_account().charge();
+            charge.set(bytes);
+            charge
+        })
+    }
+}
