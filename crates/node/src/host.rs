@@ -249,7 +249,7 @@ impl Host {
         entry_bytes_max: usize,
         ended: &Stop,
     ) -> Result<(), ServerError> {
-        self.runtime.block_on(async {
+        self.listener.block_on(async {
             let listener = self.listen(server, ended).await?;
             if let Some(path) = &self.common.ready_file {
                 write_ready_file(path, &self.address)?;
@@ -263,7 +263,9 @@ impl Host {
             let (places, guard) = (self.places.clone(), self.guard.clone());
             let limits =
                 Limits { memory: self.memory.clone(), ..Limits::new(entry_bytes_max, self.common.deadline) };
-            listener.run_within(service, limits, places, guard, ended.clone()).await;
+            listener
+                .run_within(service, limits, places, guard, self.runtime.handle().clone(), ended.clone())
+                .await;
             self.current.end();
             Ok(())
         })

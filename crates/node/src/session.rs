@@ -5,6 +5,7 @@
 
 mod in_flight;
 mod input;
+mod lane;
 mod output;
 mod requests;
 
@@ -24,6 +25,7 @@ use crate::memory::{Account, BufferCharge, Memory};
 use crate::{Service, Stop, pace};
 use in_flight::InFlight;
 use input::Input;
+pub(crate) use lane::Lane;
 use output::Output;
 use requests::Pending;
 
@@ -58,7 +60,8 @@ impl Limits {
     }
 }
 
-struct Session<S> {
+pub(crate) struct Session<S> {
+    lane: Lane,
     principal: Principal,
     service: Arc<S>,
     limits: Arc<Limits>,
@@ -78,31 +81,15 @@ struct Session<S> {
     stopping: bool,
 }
 
-/// Serves one client until it leaves or misbehaves, or the node stops. The handshake is complete.
-pub(crate) async fn run<S: Service>(
-    stream: Stream<TcpStream>,
-    principal: Principal,
-    account: Account,
-    service: Arc<S>,
-    limits: Arc<Limits>,
-    stop: Stop,
-) -> io::Result<()> {
-    let mut session = Session::new(principal, account, service, limits);
-    match stream {
-        Stream::Plain(mut stream) => {
-            let (reader, writer) = stream.split();
-            session.serve(reader, writer, false, stop).await
-        }
-        Stream::Encrypted(stream) => {
-            let (reader, writer) = tokio::io::split(stream);
-            session.serve(reader, writer, true, stop).await
-        }
-    }
-}
-
 impl<S: Service> Session<S> {
-    fn new(principal: Principal, account: Account, service: Arc<S>, limits: Arc<Limits>) -> Session<S> {
+    pub(crate) fn new(
+        principal: Principal,
+        account: Account,
+        service: Arc<S>,
+        limits: Arc<Limits>,
+    ) -> Session<S> {
         Session {
+            lane: Lane::Data,
             principal,
             service,
             limits,
@@ -118,6 +105,31 @@ impl<S: Service> Session<S> {
         }
     }
 
+    /// Serves the client until it leaves or misbehaves, the node stops, or the session [pauses](Session::is_paused).
+    pub(crate) async fn run(
+        &mut self,
+        stream: &mut Stream<TcpStream>,
+        lane: Lane,
+        stop: &Stop,
+    ) -> io::Result<()> {
+        self.lane = lane;
+        match stream {
+            Stream::Plain(stream) => {
+                let (reader, writer) = stream.split();
+                self.serve(reader, writer, false, stop.clone()).await
+            }
+            Stream::Encrypted(stream) => {
+                let (reader, writer) = tokio::io::split(stream);
+                self.serve(reader, writer, true, stop.clone()).await
+            }
+        }
+    }
+
+    /// Whether the next request belongs to another lane. [`Session::run`] resumes with it.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.input.has_put_back()
+    }
+
     /// With `buffers`, the writer may hold data back until it is flushed.
     async fn serve(
         &mut self,
@@ -126,9 +138,11 @@ impl<S: Service> Session<S> {
         buffers: bool,
         stop: Stop,
     ) -> io::Result<()> {
-        let mut held_back = false;
-        let (mut stall_max, mut stall_at) = (STALL_MAX, Instant::now() + STALL_MAX);
-        let (mut quiet_at, mut leave_at) = (Instant::now(), Instant::now());
+        // A session that resumes may have unflushed responses, or be stopping already.
+        let mut held_back = buffers;
+        let mut stall_max = if self.stopping { FAREWELL_MAX } else { STALL_MAX };
+        let mut stall_at = Instant::now() + stall_max;
+        let (mut quiet_at, mut leave_at) = (Instant::now() + QUIET, Instant::now() + FAREWELL_MAX);
         // In a set of its own, it is polled only once it is ready.
         let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
 
@@ -136,8 +150,14 @@ impl<S: Service> Session<S> {
             let taken = self.take().await;
             // A response that is ready must not wait for another request's flush.
             let unsent = !self.output.is_empty() || held_back;
-            self.service.settle(self.pending.len() <= 1 && !unsent);
+            // Only this lane writes, and the listener thread must not flush for others.
+            if self.lane == Lane::Data {
+                self.service.settle(self.pending.len() <= 1 && !unsent);
+            }
             let has_more = taken?;
+            if self.is_paused() {
+                return Ok(());
+            }
             let holds_memory = self.input.is_large() || self.output.is_large() || self.pending.len() > 1;
             if has_more || holds_memory {
                 pace().await;
@@ -154,7 +174,7 @@ impl<S: Service> Session<S> {
             tokio::select! {
                 biased;
                 // First, because the other branches may always be ready.
-                Some(()) = stopped.next(), if !self.stopping => {
+                () = unless_expired(stopped.next(), self.lane.expiry(arrival)), if !self.stopping => {
                     self.stop();
                     (quiet_at, leave_at) = (Instant::now() + QUIET, Instant::now() + FAREWELL_MAX);
                     (stall_max, stall_at) = (FAREWELL_MAX, stall_at.min(leave_at));
@@ -210,6 +230,14 @@ impl<S: Service> Session<S> {
 /// Like `sleep_until`, but it costs nothing unless it is polled.
 async fn until(at: Instant) {
     tokio::time::sleep_until(at.into()).await;
+}
+
+/// Waits for `event`, but not past `expiry`.
+async fn unless_expired(event: impl Future, expiry: Option<Instant>) {
+    match expiry {
+        None => drop(event.await),
+        Some(at) => drop(tokio::time::timeout_at(at.into(), event).await),
+    }
 }
 
 fn timed_out(why: &str) -> io::Error {

@@ -1,8 +1,10 @@
 use bytes::BytesMut;
-use headwater_protocol::frame::opening;
+use headwater_protocol::frame::{CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::{Consistency, Error, ShardName};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::*;
 use crate::Current;
@@ -39,28 +41,8 @@ async fn who_sees_to_a_node_is_answered_while_clients_have_all_places() {
     let refused = ask(&mut client, &mut answers, head()).await;
     assert!(matches!(refused, Response::Error(Error::Overloaded(_))), "{refused:?}");
     assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
-}
 
-#[tokio::test]
-async fn only_an_admin_is_answered_then() {
-    for (is_admin, request, is_answered) in [
-        (true, Operation::Status, true),
-        (false, Operation::Status, false),
-        (true, Operation::WatchPrefix { prefix: String::new() }, false),
-    ] {
-        let leave = Stop::default();
-        let attendance = Arc::new(Attendance {
-            service: Arc::new(Node::default()),
-            is_admin,
-            calls: AtomicUsize::new(0),
-            leave,
-        });
-        let now = std::time::Instant::now();
-        let answer = attendance
-            .handle(request, Origin::new(now, now, &crate::memory::Account::unbounded()))
-            .reply()
-            .await;
-        assert_eq!(matches!(answer, crate::Reply::Status(_)), is_answered, "{answer:?}");
-        assert_eq!(attendance.leave.is_stopped(), !is_answered);
-    }
+    let mut idle = TcpStream::connect(address).await.unwrap();
+    idle.write_all(&opening(CLIENT)).await.unwrap();
+    assert_eq!(idle.read_to_end(&mut Vec::new()).await.unwrap(), OPENING_BYTES, "it is closed");
 }

@@ -26,6 +26,8 @@ pub(super) struct Input {
     /// Whether the buffer's allocation exceeds [`KEPT_BYTES`].
     has_grown: bool,
     charge: BufferCharge,
+    /// A frame that precedes `bytes`.
+    put_back: Option<Frame>,
 }
 
 /// The start of the input.
@@ -44,6 +46,7 @@ impl Input {
             skipped: 0,
             has_grown: false,
             charge: account.charge(),
+            put_back: None,
         }
     }
 
@@ -59,6 +62,15 @@ impl Input {
         self.has_grown
     }
 
+    /// Makes `frame` the next frame again.
+    pub(super) fn put_back(&mut self, frame: Frame) {
+        self.put_back = Some(frame);
+    }
+
+    pub(super) fn has_put_back(&self) -> bool {
+        self.put_back.is_some()
+    }
+
     pub(super) async fn read_some(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         // The rest of a small frame does not double the buffer.
         self.bytes.reserve(if self.bytes.is_empty() { READ_BYTES } else { READ_BYTES / 2 });
@@ -71,6 +83,9 @@ impl Input {
     /// Takes the next frame. The previous one must have been dropped, because its charge may end now.
     #[inline]
     pub(super) fn next(&mut self, frame_bytes_max: usize) -> Result<Next, Malformed> {
+        if let Some(frame) = self.put_back.take() {
+            return Ok(Next::Frame(frame));
+        }
         let skipped = self.skipped.min(self.bytes.len());
         self.bytes.advance(skipped);
         self.skipped -= skipped;

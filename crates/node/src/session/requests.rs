@@ -69,6 +69,10 @@ impl<S: Service> Session<S> {
     pub(super) async fn take(&mut self) -> io::Result<bool> {
         while self.takes_requests() {
             match self.input.next(self.limits.frame_bytes_max).map_err(|malformed| garbled(&malformed))? {
+                Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, &self.principal) => {
+                    self.input.put_back(frame);
+                    break;
+                }
                 Next::Frame(frame) => self.start(frame).await?,
                 Next::Rejected(id, error) => self.reject(id, error),
                 Next::Incomplete => break,
@@ -149,7 +153,7 @@ impl<S: Service> Session<S> {
     #[inline]
     fn admit(&mut self, Started { id, kind, bytes, .. }: Started) -> Result<(), Error> {
         if self.stopping {
-            return Err(Error::Stopping);
+            return Err(self.lane.closing_error());
         }
         if self.is_saturated() {
             return Err(Error::Overloaded(format!(
@@ -233,7 +237,7 @@ impl<S: Service> Session<S> {
     }
 
     /// Starts the shutdown: watches end, waiting reads are rejected, and writes continue to their replies.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.stopping = true;
         self.watches.values().for_each(AbortHandle::abort);
         for pending in self.pending.take_all() {

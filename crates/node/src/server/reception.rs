@@ -1,0 +1,178 @@
+//! A native connection, from its handshake to the thread that serves it.
+//!
+//! It starts on the listener thread, so that peers and operators wait for no client. An RO's connection then goes to
+//! replication. A client's moves to the session threads at its first request other than a status request or a control
+//! command, and stays there.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use headwater_protocol::frame::{
+    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
+};
+use headwater_security::{Guard, Principal, Stream, into_wire, take};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+
+use crate::pace::Sliced;
+use crate::session::{Lane, Limits, Session};
+use crate::{Place, Places, Service, Stop};
+
+/// The timeout of the connection handshake, including TLS and authentication.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+/// The permits for [`Lane::Reserved`], so that a node at `connections_max` can still take part in a promotion.
+const ADMIN_PERMITS: usize = 32;
+
+/// What a listener's connections have in common.
+pub(super) struct Reception<S> {
+    service: Arc<S>,
+    guard: Guard,
+    tls: Option<TlsAcceptor>,
+    places: Places,
+    admin_permits: Arc<Semaphore>,
+    limits: Arc<Limits>,
+    sessions: Handle,
+    stop: Stop,
+}
+
+/// The connection, its protocol and its user.
+type Greeted = (Stream<TcpStream>, [u8; 8], Principal);
+
+impl<S: Service> Reception<S> {
+    pub(super) fn new(
+        service: Arc<S>,
+        limits: Limits,
+        places: Places,
+        guard: Guard,
+        sessions: Handle,
+        stop: Stop,
+    ) -> Reception<S> {
+        Reception {
+            service,
+            tls: guard.certificate.as_ref().map(|certificate| certificate.acceptor(&[])),
+            guard,
+            places,
+            admin_permits: Arc::new(Semaphore::new(ADMIN_PERMITS)),
+            limits: Arc::new(limits),
+            sessions,
+            stop,
+        }
+    }
+
+    /// Holds the connection's permit until its session has ended, on whichever thread.
+    pub(super) async fn receive(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        mut place: Place,
+    ) -> io::Result<()> {
+        // Boxed, so that its memory is freed when the session moves.
+        match Box::pin(self.serve_on_listener(stream, peer, &mut place)).await? {
+            Some(moved) => moved.await?,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the session's task if it continues on a session thread.
+    async fn serve_on_listener(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        place: &mut Place,
+    ) -> io::Result<Option<JoinHandle<io::Result<()>>>> {
+        stream.set_nodelay(true)?;
+        let greeted = tokio::select! {
+            greeted = tokio::time::timeout(HANDSHAKE_MAX, self.greet(stream, peer, place)) => greeted??,
+            () = self.stop.stopped() => None,
+        };
+        let Some((mut stream, protocol, principal)) = greeted else { return Ok(None) };
+        if protocol != CLIENT {
+            self.service.attach(into_wire(stream)?);
+            return Ok(None);
+        }
+        let (memory, stop) = (&self.limits.memory, self.stop.clone());
+        let (account, lane) = match self.places.include(place).then(|| memory.account()) {
+            Some(Ok(account)) => (account, Lane::Control),
+            _ => (memory.reserved_account(), Lane::Reserved { since: Instant::now() }),
+        };
+        let mut session = Session::new(principal, account, self.service.clone(), self.limits.clone());
+        session.run(&mut stream, lane, &stop).await?;
+        if !session.is_paused() {
+            return Ok(None);
+        }
+        if lane != Lane::Control {
+            self.places.turn_away(peer);
+            session.stop();
+            return session.run(&mut stream, lane, &stop).await.map(|()| None);
+        }
+        let moved = async move { session.run(&mut reregister(stream)?, Lane::Data, &stop).await };
+        Ok(Some(self.sessions.spawn(Sliced::new(moved))))
+    }
+
+    /// Runs the connection handshake. Returns `None` if there is no permit for the client.
+    async fn greet(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        place: &mut Place,
+    ) -> io::Result<Option<Greeted>> {
+        let mut stream = take(stream, self.tls.as_ref()).await?;
+        let mut bytes = [0; OPENING_BYTES];
+        stream.read_exact(&mut bytes).await?;
+        let (protocol, theirs) = read_opening(&bytes);
+        if protocol != CLIENT && protocol != REPLICATION {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown protocol preamble"));
+        }
+        // An RO keeps its permit, however many clients there are.
+        if protocol == CLIENT && !self.places.include(place) {
+            let Some(other) = self.places.take(&self.admin_permits) else {
+                self.places.turn_away(peer);
+                return Ok(None);
+            };
+            *place = other;
+        }
+        // Also sent if the versions do not match, so that the peer can report them.
+        let mut ours = opening_for(protocol, theirs);
+        let (flags, admitted) = self.guard.flags(&stream, peer, &bytes);
+        ours[FLAGS_AT] = flags;
+        stream.write_all(&ours).await?;
+        stream.flush().await?;
+        let refused = match VERSIONS.common(theirs) {
+            None => Some(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
+            Some(_) => admitted.err().map(str::to_owned),
+        };
+        if let Some(why) = refused {
+            stream.shutdown().await?;
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let principal = self.guard.authenticate(&mut stream).await?;
+        if protocol == REPLICATION && !principal.may_attach() {
+            let why = format!(
+                "{} may not replicate: that needs the cluster secret or an admin of all shards",
+                principal.name
+            );
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        }
+        Ok(Some((stream, protocol, principal)))
+    }
+}
+
+/// Makes the current runtime drive the socket. Otherwise the listener thread would relay every request's wake-up.
+fn reregister(mut stream: Stream<TcpStream>) -> io::Result<Stream<TcpStream>> {
+    match stream {
+        Stream::Plain(socket) => return TcpStream::from_std(socket.into_std()?).map(Stream::Plain),
+        Stream::Encrypted(ref mut tls) => {
+            // A TLS stream cannot be rebuilt from its parts, so a duplicate replaces its socket.
+            let socket = tls.get_mut().0;
+            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        }
+    }
+    Ok(stream)
+}
