@@ -143,7 +143,10 @@ impl ShardLog {
         self.remove_tombstone(&name, &mut names);
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
-            None => self.insert(&name, shard, hash, &mut map, &mut names),
+            None => {
+                self.insert(&name, shard, hash, &mut map);
+                names.live.insert(name.clone());
+            }
         }
         map.changed_at(lsn);
         let watched = self.watches.note(&name);
@@ -330,18 +333,18 @@ impl ShardLog {
             return Err(Violation::NotNext { shard: name.clone(), seqno, head });
         }
         let mut map = self.map(hash).write();
-        self.insert(name, shard, hash, &mut map, &mut names);
+        self.insert(name, shard, hash, &mut map);
+        names.live.insert(name.clone());
         self.pins.save(name, || None);
         map.changed_at(lsn);
         Ok(self.watches.note(name))
     }
 
-    /// Adds a shard. The caller holds both locks, so no reader finds the shard without its name, or the reverse.
-    fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
+    /// Adds a shard. The caller also holds the lock of `names`, and adds the name before it releases that.
+    fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
         map.insert(hash, name.clone(), shard);
         self.names_memory.fetch_add(shard_memory(name), Ordering::Relaxed);
-        names.live.insert(name.clone());
     }
 
     fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {

@@ -54,6 +54,12 @@ impl Map {
         self.places.insert_unique(hash, place, |place| hash_of(self.shards[*place as usize].0.as_str()));
     }
 
+    /// Makes room for `more` shards.
+    pub(crate) fn reserve(&mut self, more: usize) {
+        self.shards.reserve(more);
+        self.places.reserve(more, |place| hash_of(self.shards[*place as usize].0.as_str()));
+    }
+
     /// Removes a shard. The last one takes its index.
     pub(crate) fn remove(&mut self, hash: u64, name: &str) -> Option<Shard> {
         let Map { shards, places, .. } = self;

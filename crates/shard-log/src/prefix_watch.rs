@@ -155,7 +155,7 @@ mod tests {
                 (_, Ok(name)) => {
                     watches.note(&name);
                     let matching = open.iter_mut().filter(|(_, prefix, ..)| text.starts_with(prefix));
-                    matching.for_each(|(.., changed)| drop(changed.insert(name.clone())));
+                    matching.for_each(|(.., changed)| changed.extend([name.clone()]));
                 }
                 _ => {}
             }

@@ -6,12 +6,15 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use super::{ShardLog, free, image, map_index};
+use super::{MAPS, ShardLog, free, image, map_index};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::shard::{Shard, Violation};
 use crate::step::{Step, StepKind};
+
+/// The names to add to the index (true) and to remove from it, in order.
+type NameChanges = Vec<(ShardName, bool)>;
 
 impl ShardLog {
     /// Applies the steps of a commit whose record ends at `lsn`, in order. Call it like [`ShardLog::apply`].
@@ -23,7 +26,10 @@ impl ShardLog {
         let mut indexes: Vec<usize> = hashes.iter().copied().map(map_index).collect();
         indexes.sort_unstable();
         indexes.dedup();
-        let (mut removed, mut watched) = (Vec::new(), Vec::new());
+        if steps.len() > MAPS {
+            self.make_room(&steps, &hashes);
+        }
+        let (mut removed, mut watched, mut indexed) = (Vec::new(), Vec::new(), NameChanges::new());
         {
             // Every lock is taken before the first change and released after the last. A reader that has seen
             // one change therefore finds all the others.
@@ -35,12 +41,37 @@ impl ShardLog {
                 }
                 let map = &mut maps[indexes.partition_point(|index| *index < map_index(hash))];
                 map.changed_at(lsn);
-                removed.extend(self.apply_step(step, lsn, hash, map, &mut names)?);
+                removed.extend(self.apply_step(step, lsn, hash, map, &mut names, &mut indexed)?);
+            }
+            // Reads of single shards need not wait for the index.
+            drop(maps);
+            for (name, is_live) in indexed {
+                if is_live {
+                    names.live.insert(name)
+                } else {
+                    names.live.remove(&name)
+                };
             }
         }
         watched.iter().for_each(|shard| self.watches.wake(shard));
         free(removed.iter().map(VecDeque::len).sum(), removed);
         Ok(())
+    }
+
+    /// Grows the maps one at a time. They fill evenly, so a large commit could otherwise grow most of them while it
+    /// holds all their locks.
+    fn make_room(&self, steps: &[Step], hashes: &[u64]) {
+        let (mut created, mut previous) = ([0; MAPS], None);
+        for (step, &hash) in steps.iter().zip(hashes) {
+            let is_new = previous.replace(hash) != Some(hash)
+                && self.map(hash).read().get(hash, step.shard.as_str()).is_none();
+            created[map_index(hash)] += usize::from(is_new);
+        }
+        self.maps
+            .iter()
+            .zip(created)
+            .filter(|(_, count)| *count > 0)
+            .for_each(|(map, count)| map.write().reserve(count));
     }
 
     /// Like [`ShardLog::apply_commit`], for a state loaded from a checkpoint. Skips the steps of the shards
@@ -59,6 +90,7 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut names, mut map) = (self.names.write(), self.map(hash).write());
         let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
+        names.live.remove(&name);
         map.changed_at(lsn);
         self.watches.note(&name);
         drop((map, names));
@@ -74,6 +106,7 @@ impl ShardLog {
         hash: u64,
         map: &mut Map,
         names: &mut Names,
+        indexed: &mut NameChanges,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
         let Step { kind, shard: name, first: seqno, last, data } = step;
         self.pins.save(&name, || image(&name, map.get(hash, name.as_str()), names.deleted.get(&name)));
@@ -99,7 +132,8 @@ impl ShardLog {
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
                 }
                 self.remove_tombstone(&name, names);
-                self.insert(&name, Shard::new(seqno, data, lsn), hash, map, names);
+                self.insert(&name, Shard::new(seqno, data, lsn), hash, map);
+                indexed.push((name, true));
             }
             (StepKind::Truncate | StepKind::Delete, None) => {
                 return Err(Violation::NeverWritten { shard: name });
@@ -109,6 +143,7 @@ impl ShardLog {
                 let misfit = || Violation::PastHead { shard: name.clone(), cut: last, head };
                 return match last.next() {
                     _ if kind == StepKind::Delete && last == head => {
+                        indexed.push((name.clone(), false));
                         Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
                     }
                     Some(cut) if kind == StepKind::Truncate => {
@@ -125,7 +160,8 @@ impl ShardLog {
         Ok(None)
     }
 
-    /// Replaces a shard, if it exists, with its tombstone. Returns the entries below its head.
+    /// Replaces a shard, if it exists, with its tombstone. Returns the entries below its head. The caller
+    /// removes the name from the index.
     fn delete(
         &self,
         name: &ShardName,
@@ -139,10 +175,8 @@ impl ShardLog {
         if names.deleted.insert(name.clone(), tombstone).is_none() {
             self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
         }
-        if names.live.remove(name) {
-            self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
-        }
         let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
+        self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
         self.uncount(shard.size());
         shard.into_older()
     }

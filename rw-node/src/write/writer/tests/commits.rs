@@ -152,8 +152,12 @@ fn a_prefix_condition_from_the_future_is_an_error() {
 #[test]
 fn a_prefix_check_in_steps_sees_a_change_behind_it() {
     for (changed, holds) in [("q", true), ("p/0", false)] {
-        let test = unflushed(2000, 1 << 20);
-        let since = (0..1200).map(|n| test.cas(&format!("p/{n}"), None).after).max().unwrap();
+        let test = unflushed(100, 64 << 10);
+        for first in (0..600).step_by(100) {
+            let create = |commit: Commit, n| commit.append(&name(&format!("p/{n}")), "");
+            assert!(test.commit((first..first + 100).fold(Commit::new(), create)).0.is_ok());
+        }
+        let since = test.wal.appended();
         test.cas("q", None);
         test.make_visible();
         let mut commit = Commit::new();
