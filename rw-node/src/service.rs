@@ -163,12 +163,12 @@ impl Rw {
         Error::ReplicaBehind { applied: self.commit.visible().get(), why }.into()
     }
 
-    /// The answer, if it was the newest so long ago; looked at once the state is read (E3).
+    /// Executes the lookup, and then checks that the state was the newest at most `age` ago (E3).
     fn newest(&self, lookup: &Lookup, age: Duration) -> Reply {
         let applied = self.commit.visible().get();
         let (response, _) = lookup.execute(&self.commit.log, applied, Served::Rw);
         if self.stop.is_stopped() {
-            // From then on another node may reign, and write.
+            // Another node may already be the RW.
             return Reply::Error(Error::Stopping);
         }
         match self.commit.quorum_lease.lacks(age) {

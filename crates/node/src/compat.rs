@@ -145,12 +145,23 @@ pub(crate) fn handle_with_calls<S: Service + ?Sized>(
     origin: Origin<'_>,
 ) -> Handled {
     let Origin { arrival, deadline, .. } = origin;
-    match request(operation) {
+    let handled = match request(operation) {
         v2::Request::V1(request) => {
             let may_stream = matches!(request, Request::Watch { .. });
             service.call(Call { request, arrival, deadline }).handled(may_stream)
         }
         request => service.call_v2(request, arrival, deadline).handled(),
+    };
+    match (handled, service.clone()) {
+        // Such a service may complete reads in `settle`, which `Current` calls only after writes.
+        (Handled::Later(reply), service) => Handled::Later(
+            async move {
+                service.settle(false);
+                reply.await
+            }
+            .boxed(),
+        ),
+        (handled, _) => handled,
     }
 }
 

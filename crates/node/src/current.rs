@@ -61,13 +61,11 @@ impl Current {
     /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`].
     pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
         let kind = operation.kind();
-        let (mut handled, role) = match &*self.role.read() {
+        let (handled, role) = match &*self.role.read() {
             Some(role) => (traced(kind, || role.handle(operation, origin)), role.clone()),
             None => return Error::Stopping.into(),
         };
-        while let Handled::Preparing(prepared) = handled {
-            handled = prepared.await;
-        }
+        let handled = handled.prepared().await;
         if kind == Kind::Write {
             // Without the lock, because this may take as long as the disk does.
             role.settle();

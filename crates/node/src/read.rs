@@ -40,6 +40,8 @@ pub enum Lookup {
     },
     /// Reads nothing, and is served only from a state that is current for this shard, or else for all.
     Barrier(Option<ShardName>),
+    /// Like a barrier, for the set of names.
+    NamesBarrier,
 }
 
 impl Lookup {
@@ -48,7 +50,7 @@ impl Lookup {
         match self {
             Lookup::Head(shard) | Lookup::Scan { shard, .. } => Some(shard),
             Lookup::Barrier(shard) => shard.as_ref(),
-            Lookup::Names { .. } => None,
+            Lookup::Names { .. } | Lookup::NamesBarrier => None,
         }
     }
 
@@ -78,7 +80,9 @@ impl Lookup {
                 let reflects = Reflects { lsn: position.max(log.created()), served };
                 (Reply::Names { names, more, reflects }, None)
             }
-            Lookup::Barrier(_) => (Reply::Passed(Reflects { lsn: position, served }), None),
+            Lookup::Barrier(_) | Lookup::NamesBarrier => {
+                (Reply::Passed(Reflects { lsn: position, served }), None)
+            }
         }
     }
 }
@@ -117,12 +121,14 @@ impl Read {
         account: &Account,
         serve: impl FnOnce(Lookup) -> Handled,
     ) -> Handled {
-        // Only a read of one shard stays valid while a checkpoint is loaded (R7).
-        let (shard, loads) = match &self {
-            Read::Scan { shard, .. } => (Some(shard.clone()), None),
-            _ => (None, Some(log.loads())),
+        // A checkpoint's shards are at different LSNs. Only entries and names without atomic commits allow that (R7).
+        let (barrier, needs_one_lsn) = match &self {
+            Read::Scan { shard, .. } => (Lookup::Barrier(Some(shard.clone())), false),
+            Read::Names { .. } => (Lookup::NamesBarrier, false),
+            _ => (Lookup::Barrier(None), true),
         };
-        let (passed, log, account) = (serve(Lookup::Barrier(shard)), log.clone(), account.clone());
+        let loads = log.loads();
+        let (passed, log, account) = (serve(barrier), log.clone(), account.clone());
         let has_passed = matches!(passed, Handled::Now(_));
         let mut reply = async move {
             let barrier = match passed.reply().await {
@@ -130,7 +136,8 @@ impl Read {
                 failed => return failed,
             };
             let reply = self.read(&log, barrier, &account).await;
-            if loads.is_none_or(|loads| loads == log.loads()) { reply } else { loading(barrier.lsn).into() }
+            let is_valid = loads == log.loads() || !(needs_one_lsn || log.format() > 1);
+            if is_valid { reply } else { loading(barrier.lsn).into() }
         }
         .boxed();
         has_passed

@@ -53,15 +53,21 @@ impl Handled {
     }
 
     /// Waits for the reply; for a stream, the first one.
-    pub async fn reply(mut self) -> Reply {
-        loop {
-            self = match self {
-                Handled::Now(reply) => return reply,
-                Handled::Later(reply) => return reply.await,
-                Handled::Stream(mut replies) => return replies.next().await.unwrap_or(Reply::WatchEnded),
-                Handled::Preparing(prepared) => prepared.await,
-            }
+    pub async fn reply(self) -> Reply {
+        match self.prepared().await {
+            Handled::Now(reply) => reply,
+            Handled::Later(reply) => reply.await,
+            Handled::Stream(mut replies) => replies.next().await.unwrap_or(Reply::WatchEnded),
+            Handled::Preparing(_) => unreachable!("it is prepared"),
         }
+    }
+
+    /// Waits until the request is no longer [`Handled::Preparing`].
+    pub(crate) async fn prepared(mut self) -> Handled {
+        while let Handled::Preparing(prepared) = self {
+            self = prepared.await;
+        }
+        self
     }
 
     fn within(self, span: Span) -> Handled {

@@ -20,14 +20,15 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_security::{Principal, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use crate::memory::{Account, BufferCharge, Memory};
-use crate::{Service, Stop, pace};
+use crate::{Handled, Service, Stop, pace};
 use in_flight::InFlight;
 use input::Input;
 pub(crate) use lane::Lane;
 use output::Output;
-use requests::Pending;
+use requests::{Pending, Started};
 
 /// Requests in flight on one connection, without its watches. More stay in the socket until some have ended.
 const IN_FLIGHT_MAX: usize = 4096;
@@ -71,6 +72,8 @@ pub(crate) struct Session<S> {
     /// Invariant: it has one item for each of `watches`.
     pending: InFlight<Pending>,
     watches: HashMap<u64, AbortHandle>,
+    /// At most one request that the following ones wait for. On its own task, it runs whatever the session awaits.
+    preparing: JoinSet<(Started, Handled)>,
     /// The memory of `pending`, which `pending_charge` covers unless it is small.
     pending_bytes: usize,
     pending_charge: BufferCharge,
@@ -97,6 +100,7 @@ impl<S: Service> Session<S> {
             output: Output::new(&account),
             pending: InFlight::default(),
             watches: HashMap::new(),
+            preparing: JoinSet::new(),
             pending_bytes: 0,
             pending_charge: account.charge(),
             account,
@@ -162,7 +166,7 @@ impl<S: Service> Session<S> {
             if has_more || holds_memory {
                 pace().await;
             }
-            if self.stopping && self.pending.len() > 0 {
+            if self.stopping && !self.is_idle() {
                 leave_at = Instant::now() + FAREWELL_MAX;
             } else if self.stopping && Instant::now() >= leave_at {
                 // Checked here, because a client can keep the socket ready forever.
@@ -170,7 +174,9 @@ impl<S: Service> Session<S> {
             }
             let (room, takes) = (self.output.has_room(), self.takes_requests());
             let (is_partial, arrival) = (self.input.is_large(), self.input.arrival());
-            let is_served = self.pending.len() == 0 && !unsent;
+            // A large request that is being prepared waits for the node, not for its client.
+            let is_evictable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
+            let is_served = self.is_idle() && !unsent;
             tokio::select! {
                 biased;
                 // First, because the other branches may always be ready.
@@ -187,6 +193,10 @@ impl<S: Service> Session<S> {
                 }
                 // What is in flight at shutdown has short responses.
                 Some(done) = self.pending.next(), if room || self.stopping => self.finish_ready(done).await,
+                Some(prepared) = self.preparing.join_next(), if !self.preparing.is_empty() => {
+                    let (started, handled) = prepared?;
+                    self.track(started, handled).await;
+                }
                 () = std::future::ready(()), if has_more => {}
                 read = self.input.read_some(&mut reader), if takes => {
                     if read? == 0 {
@@ -198,14 +208,14 @@ impl<S: Service> Session<S> {
                     return Err(timed_out("the client stalled within a large request"));
                 }
                 // Requests with the default deadline have ended by then.
-                () = async { until(Instant::now() + self.limits.deadline + QUIET).await }, if room && !takes => {
+                () = async { until(Instant::now() + self.limits.deadline + QUIET).await }, if room && !takes && self.is_saturated() => {
                     self.sheds = true;
                 }
                 () = until(quiet_at), if self.stopping && is_served => return writer.shutdown().await,
                 () = until(stall_at), if unsent => {
                     return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
                 }
-                error = self.account.evicted(), if holds_memory || !self.watches.is_empty() => {
+                error = self.account.evicted(), if is_evictable => {
                     if !self.give_up_memory(&error) {
                         let _ = self.output.write_some(&mut writer).now_or_never();
                         return Err(io::Error::other(error));
@@ -218,12 +228,16 @@ impl<S: Service> Session<S> {
         }
     }
 
+    fn is_idle(&self) -> bool {
+        self.pending.len() == 0 && self.preparing.is_empty()
+    }
+
     fn is_saturated(&self) -> bool {
         self.pending.len() - self.watches.len() >= IN_FLIGHT_MAX
     }
 
     fn takes_requests(&self) -> bool {
-        self.output.has_room() && (self.sheds || !self.is_saturated())
+        self.output.has_room() && self.preparing.is_empty() && (self.sheds || !self.is_saturated())
     }
 }
 

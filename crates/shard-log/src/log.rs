@@ -275,10 +275,15 @@ impl ShardLog {
         prefix: &str,
         reserve: impl FnMut(u64) -> bool + Send + 'static,
     ) -> PrefixWatch {
-        PrefixWatch::new(self.watches.clone(), prefix, Box::new(reserve))
+        PrefixWatch::new(self.watches.clone(), prefix, Some(Box::new(reserve)))
     }
 
-    /// The number of prefix subscriptions.
+    /// A subscription that only tells whether a shard with the prefix [has changed](PrefixWatch::is_quiet).
+    pub fn flag_prefix(&self, prefix: &str) -> PrefixWatch {
+        PrefixWatch::new(self.watches.clone(), prefix, None)
+    }
+
+    /// The number of prefix subscriptions, without [flags](ShardLog::flag_prefix).
     pub fn prefix_watches(&self) -> usize {
         self.watches.prefixes()
     }

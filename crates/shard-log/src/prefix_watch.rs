@@ -29,6 +29,8 @@ struct Group {
 pub(crate) struct Prefixes {
     groups: BTreeMap<Box<[u8]>, Arc<Group>>,
     pub(crate) subscriptions: usize,
+    /// The subscriptions that remember no names.
+    pub(crate) flags: usize,
 }
 
 impl Prefixes {
@@ -57,6 +59,7 @@ pub struct PrefixWatch {
     prefix: Box<[u8]>,
     group: Arc<Group>,
     id: u64,
+    is_flag: bool,
     watches: Arc<Watches>,
 }
 
@@ -64,6 +67,7 @@ impl Drop for PrefixWatch {
     fn drop(&mut self) {
         self.watches.change_prefixes(|prefixes| {
             prefixes.subscriptions -= 1;
+            prefixes.flags -= usize::from(self.is_flag);
             if self.group.backlog.lock().unsubscribe(self.id) {
                 prefixes.groups.remove(&self.prefix);
             }
@@ -72,14 +76,17 @@ impl Drop for PrefixWatch {
 }
 
 impl PrefixWatch {
-    pub(crate) fn new(watches: Arc<Watches>, prefix: &str, reserve: Reserve) -> PrefixWatch {
+    /// Without `reserve`, it overflows instead of remembering a name.
+    pub(crate) fn new(watches: Arc<Watches>, prefix: &str, reserve: Option<Reserve>) -> PrefixWatch {
+        let (is_flag, reserve) = (reserve.is_none(), reserve.unwrap_or_else(|| Box::new(|bytes| bytes == 0)));
         let prefix: Box<[u8]> = prefix.as_bytes().into();
         let (id, group) = watches.change_prefixes(|prefixes| {
             prefixes.subscriptions += 1;
+            prefixes.flags += usize::from(is_flag);
             let group = prefixes.groups.entry(prefix.clone()).or_default();
             (group.backlog.lock().subscribe(reserve), group.clone())
         });
-        PrefixWatch { prefix, group, id, watches }
+        PrefixWatch { prefix, group, id, is_flag, watches }
     }
 
     /// Whether no change is waiting to be taken.
@@ -136,7 +143,7 @@ mod tests {
                     let watch = PrefixWatch::new(
                         watches.clone(),
                         &text,
-                        Box::new(move |bytes| has_memory || bytes == 0),
+                        has_memory.then(|| Box::new(|_| true) as Reserve),
                     );
                     open.push((watch, text, has_memory, BTreeSet::new()));
                 }

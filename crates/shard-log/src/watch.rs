@@ -53,7 +53,8 @@ impl Watches {
     }
 
     pub(crate) fn prefixes(&self) -> usize {
-        self.prefixes.lock().subscriptions
+        let prefixes = self.prefixes.lock();
+        prefixes.subscriptions - prefixes.flags
     }
 
     /// Tells the prefix watches that `shard` changes, and returns [`Watches::any`]. Call it under the shard's

@@ -50,7 +50,7 @@ impl ReceivedTable {
 
     /// The timestamp that `query` needs from `word` of the layout.
     pub(crate) fn timestamp(&self, query: &Lookup, word: usize) -> Lsn {
-        let lists_names = matches!(query, Lookup::Names { .. });
+        let lists_names = matches!(query, Lookup::Names { .. } | Lookup::NamesBarrier);
         let slot = if lists_names { &self.created } else { &self.words[word] };
         Lsn::new(slot.load(Ordering::Acquire))
     }

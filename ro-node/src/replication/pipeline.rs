@@ -20,6 +20,9 @@ use crate::replication::apply::{Applier, ApplyError, Held};
 /// RW's disk.
 const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress::PERSISTED);
 
+/// The most unapplied log for which a reader runs a step.
+const HELPED_BYTES_MAX: u64 = 64 << 10;
+
 /// The RO's own region on one link, and what reads it.
 ///
 /// - What a step finds is applied under the lock, so that records enter the state in order whoever takes the step.
@@ -81,10 +84,12 @@ impl ApplyPipeline {
         stepped
     }
 
-    /// A step by a reader, unless somebody is at it already.
+    /// A step by a reader, unless one is in progress, or so much is waiting that it would delay other clients (C3).
     pub(crate) fn help(&self, shards: &ShardLog, positions: &Positions) {
         let Some(mut inner) = self.inner.try_lock() else { return };
+        let waiting = self.word(log::TAIL).saturating_sub(inner.applier.applied().lsn.get());
         if !inner.closed
+            && waiting <= HELPED_BYTES_MAX
             && inner.failed.is_none()
             && let Err(error) = self.locked_step(&mut inner, shards, positions)
         {

@@ -1,7 +1,7 @@
 //! Starts a client's write without occupying the session thread for long.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_node::{Handled, Write, offload, pace, slice_is_over};
@@ -15,6 +15,8 @@ use crate::write::writer::{Decided, PrefixChecks, Writer};
 /// A write with more data, or with more conditions and operations, is offloaded.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 const INLINE_ITEMS_MAX: usize = 1000;
+/// How often a write checks a busy writer lock.
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
 
 impl Rw {
     /// Executes a write. Its reply waits for the commit.
@@ -36,9 +38,9 @@ impl Rw {
                     writer.begin(shard, seqno, data, condition)
                 })
             }
-            Write::Truncate { shard, cut } => {
-                self.decide(mode, deadline, |writer, condition| writer.truncate(shard, cut, condition))
-            }
+            Write::Truncate { shard, cut } => self.sized(false, mode, deadline, move |writer, condition| {
+                writer.truncate(shard, cut, condition)
+            }),
             _ => Handled::unsupported(),
         }
     }
@@ -93,26 +95,37 @@ impl Rw {
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
-        if !is_large {
-            return self.decide(mode, deadline, decide);
+        if is_large || self.commit.writer.is_busy() {
+            return Handled::Preparing(self.clone().decide_later(is_large, mode, deadline, decide).boxed());
         }
-        let rw = self.clone();
-        Handled::Preparing(
-            offload(move || {
-                // Its client has given up while it waited for a thread.
-                if Instant::now() >= deadline {
-                    return Error::Overloaded(
-                        "timed out behind other large requests; nothing was written".into(),
-                    )
+        self.decide(mode, deadline, decide)
+    }
+
+    /// Offloads a large write, and lets a small one wait for the writer lock without blocking its thread.
+    async fn decide_later(
+        self: Arc<Self>,
+        is_large: bool,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send,
+    ) -> Handled {
+        let decide = || {
+            if Instant::now() >= deadline {
+                return Error::Overloaded("timed out behind large requests; nothing was written".into())
                     .into();
-                }
-                let handled = rw.decide(mode, deadline, decide);
-                // The task may be dropped before it ends its batch.
-                rw.wal.wake_flusher();
-                handled
-            })
-            .boxed(),
-        )
+            }
+            let handled = self.decide(mode, deadline, decide);
+            // The task may be dropped before it ends its batch.
+            self.wal.wake_flusher();
+            handled
+        };
+        if is_large {
+            return offload(decide).await;
+        }
+        while self.commit.writer.is_busy() && Instant::now() < deadline {
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+        decide()
     }
 
     fn decide(

@@ -9,6 +9,7 @@ mod quota;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_node::Reply;
@@ -190,6 +191,12 @@ impl Writer {
             memory: Memory::default(),
             state: Mutex::new(state),
         }
+    }
+
+    /// Whether the writer lock is held for long, as it is for a large write.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        self.state.is_locked() && self.state.try_lock_for(Duration::from_micros(200)).is_none()
     }
 
     /// Appends `data` iff `expected` is the head.

@@ -6,9 +6,10 @@
 
 mod ledger;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
@@ -22,11 +23,19 @@ use ledger::{CONNECTION_BYTES, Ledger, Use};
 
 /// After this much is released at once, the allocator may hold memory that is worth returning.
 const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
-/// How long an account may hold more than [`CONNECTION_BYTES`] before it can be evicted.
+/// How long an account may be large before it can be evicted.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The accounts that wait for their clients and can be evicted, by size and address.
-pub(super) type Evictable = Mutex<BTreeMap<(u64, usize), Arc<Notify>>>;
+/// The large accounts that wait for their clients, by address.
+pub(super) type Evictable = Mutex<BTreeMap<usize, Arc<Candidate>>>;
+
+/// What other connections see of an account.
+#[derive(Default)]
+pub(super) struct Candidate {
+    /// A copy of [`Balance::billed`], valid while the account is large.
+    billed: AtomicU64,
+    evicted: Notify,
+}
 
 /// The memory of one connection. Clones refer to the same account.
 #[derive(Clone)]
@@ -36,7 +45,7 @@ pub struct Account(Arc<Shared>);
 struct Shared {
     memory: Memory,
     balance: Mutex<Balance>,
-    eviction: Arc<Notify>,
+    candidate: Arc<Candidate>,
     exclusive: tokio::sync::Mutex<()>,
 }
 
@@ -44,7 +53,7 @@ struct Shared {
 struct Balance {
     /// The sum of the account's charges.
     bytes: u64,
-    /// Since when it has been billed more than [`CONNECTION_BYTES`].
+    /// Since when it has been [large](Use::Large).
     large_since: Option<Instant>,
 }
 
@@ -82,7 +91,7 @@ impl Memory {
         Account(Arc::new(Shared {
             memory: self.clone(),
             balance: Mutex::default(),
-            eviction: Arc::default(),
+            candidate: Arc::default(),
             exclusive: Default::default(),
         }))
     }
@@ -98,8 +107,8 @@ impl Memory {
         let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else { return Ok(()) };
         if total > limit {
             return Err(Error::memory_quota(format_args!(
-                "this connection needs {}, but the node has {} for requests; nothing was written. \
-                 Request less at a time, or give the node more memory",
+                "this connection needs {}, but the node has {} for requests; the request had no \
+                 effect. Request less at a time, or give the node more memory",
                 ByteSize(total),
                 ByteSize(limit)
             )));
@@ -119,11 +128,13 @@ impl Memory {
     /// Evicts the largest accounts above `larger_than`, if together they free `missing` bytes.
     #[cold]
     fn evict(&self, missing: u64, larger_than: u64) {
-        let mut evictable = self.0.evictable.lock();
-        let sizes = evictable.keys().rev().map(|(bytes, _)| *bytes);
-        for _ in 0..ledger::victims(sizes, missing, larger_than) {
-            evictable.pop_last().into_iter().for_each(|(_, eviction)| eviction.notify_waiters());
-        }
+        // They stay listed until they react, so a repeated call selects the same ones.
+        let evictable = self.0.evictable.lock();
+        let sized = evictable.values().map(|candidate| (candidate.billed.load(Relaxed), candidate));
+        let mut larger = Vec::from_iter(sized.filter(|(bytes, _)| *bytes > larger_than));
+        larger.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        let count = ledger::victims(larger.iter().map(|(bytes, _)| *bytes), missing, larger_than == 0);
+        larger[..count].iter().for_each(|(_, candidate)| candidate.evicted.notify_waiters());
     }
 }
 
@@ -149,25 +160,19 @@ impl Account {
         memory.ledger().room(memory.0.buffered.load(Relaxed), balance.lock().bytes)
     }
 
-    /// Whether the account holds so little that it is never evicted.
-    pub fn is_minimal(&self) -> bool {
-        self.0.balance.lock().large_since.is_none()
-    }
-
-    /// Completes when the node needs this account's memory. Cancel-safe.
+    /// Completes when the node needs this account's memory; never for a small account. Cancel-safe.
     ///
     /// Await it wherever the connection waits for its client. Then free the memory, or send the error and close.
     pub async fn evicted(&self) -> Error {
-        let Shared { memory, balance, eviction, .. } = &*self.0;
+        let Shared { memory, balance, candidate, .. } = &*self.0;
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
         tokio::time::sleep_until((since + GRACE).into()).await;
-        let bytes = balance.lock().billed();
-        let evicted = eviction.notified();
-        let key = (bytes, Arc::as_ptr(eviction).addr());
-        memory.0.evictable.lock().insert(key, eviction.clone());
+        let (evicted, key) = (candidate.evicted.notified(), Arc::as_ptr(candidate).addr());
+        memory.0.evictable.lock().insert(key, candidate.clone());
         let _listed = Listed(&memory.0.evictable, key);
         memory.evict_overdraft();
         evicted.await;
+        let bytes = balance.lock().billed();
         warn!(bytes, "memory for clients exhausted; evicting the largest connection");
         Error::Overloaded(format!(
             "the node is short of memory for requests, and this connection held the most: {}",
@@ -192,8 +197,9 @@ impl Account {
             }
         }
         balance.bytes = bytes;
+        self.0.candidate.billed.store(after, Relaxed);
         balance.large_since =
-            (after > CONNECTION_BYTES).then(|| balance.large_since.unwrap_or_else(Instant::now));
+            (Use::of(after) == Use::Large).then(|| balance.large_since.unwrap_or_else(Instant::now));
         Ok(())
     }
 }
@@ -205,7 +211,7 @@ impl Drop for Shared {
 }
 
 /// An entry of [`Evictable`], removed when dropped.
-struct Listed<'a>(&'a Evictable, (u64, usize));
+struct Listed<'a>(&'a Evictable, usize);
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {

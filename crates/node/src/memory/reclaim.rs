@@ -165,12 +165,18 @@ impl Memory {
     /// The address space left under the rlimits, counting what is charged to clients as free.
     #[cold]
     fn headroom(&self) -> u64 {
-        self.plan().limits.headroom().unwrap_or(u64::MAX).saturating_add(self.0.buffered.load(Relaxed))
+        self.plan().limits.headroom().unwrap_or(u64::MAX).saturating_add(self.within_budget())
+    }
+
+    /// What is charged to clients. An overdraft that no eviction has removed is left out, so that it limits the data.
+    fn within_budget(&self) -> u64 {
+        let (charged, budget) = self.client_bytes();
+        charged.min(budget)
     }
 
     /// The resident heap beyond the data and what is charged to clients.
     fn waste(&self) -> Option<u64> {
         let private = Resident::read()?.private;
-        Some(private.saturating_sub(self.0.reclaimer.stored.load(Relaxed) + self.0.buffered.load(Relaxed)))
+        Some(private.saturating_sub(self.0.reclaimer.stored.load(Relaxed) + self.within_budget()))
     }
 }

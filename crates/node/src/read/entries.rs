@@ -66,7 +66,6 @@ impl Range {
         let mut progress = self.begin(log, SLICE_ENTRIES);
         if progress.as_ref().is_some_and(|progress| !progress.is_complete) {
             // Pipelined reads would otherwise all hold their entries at the same time.
-            drop(progress);
             let _exclusive = account.exclusive().await;
             progress = self.in_slices(log, account).await?;
         }
@@ -82,7 +81,7 @@ impl Range {
 
     async fn in_slices(&self, log: &ShardLog, account: &Account) -> Result<Option<Progress>, Error> {
         let Some(mut progress) = self.begin(log, 0) else { return Ok(None) };
-        let (mut charge, count) = (account.charge(), progress.left.clone().take(self.limit).size_hint().0);
+        let (mut charge, count) = (account.charge(), self.wanted(&progress));
         charge.raise_to((count * size_of::<Entry>()) as u64)?;
         progress.entries.reserve_exact(count);
         while !progress.is_complete {
@@ -97,15 +96,22 @@ impl Range {
         Ok(Some(progress))
     }
 
-    /// Reads up to `count` entries of the shard as it is now. `None` if it has no entries.
+    /// Starts to read the shard as it is now, and completes that if it takes at most `count` entries. `None` if the
+    /// shard has no entries.
     fn begin(&self, log: &ShardLog, count: usize) -> Option<Progress> {
         log.visit(self.shard.as_str(), Seqno::ZERO, |bounds, all| {
             let first = if let Start::From(from) = self.start { from.max(bounds.lo) } else { bounds.lo };
             let left = first.get()..bounds.head.get() + 1;
             let mut progress = Progress { bounds, left, entries: Vec::new(), bytes: 0, is_complete: false };
-            self.advance(&mut progress, bounds, all, count);
+            if self.wanted(&progress) <= count {
+                self.advance(&mut progress, bounds, all, count);
+            }
             progress
         })
+    }
+
+    fn wanted(&self, progress: &Progress) -> usize {
+        progress.left.clone().take(self.limit).size_hint().0
     }
 
     /// Reads up to `count` further entries from `all`, the shard's entries `now`. False if the next one is gone.

@@ -15,8 +15,9 @@ use crate::memory::{Account, BufferCharge};
 const BYTES_MAX: usize = 1 << 20;
 /// The most that one write copies.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// The memory that needs no charge, and that is kept while nothing waits.
+/// The memory that needs no charge, and the memory that is kept while nothing waits.
 const UNCHARGED_BYTES: usize = 16 << 10;
+const KEPT_BYTES: u64 = 64 << 10;
 /// A response of up to this size is never rejected.
 const SMALL_BYTES: usize = 8 << 10;
 
@@ -38,7 +39,7 @@ impl Output {
     }
 
     pub(super) fn is_large(&self) -> bool {
-        self.charge.bytes() > 0
+        self.charge.bytes() > KEPT_BYTES
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -81,7 +82,7 @@ impl Output {
         } else {
             writer.write_buf(&mut frames.take(WRITE_BYTES_MAX)).await?
         };
-        if self.is_large() && self.is_empty() {
+        if self.is_empty() && (self.is_large() || self.is_throttled) {
             (self.frames, self.is_throttled) = (Outgoing::default(), false);
             self.charge.release();
         }

@@ -15,11 +15,12 @@ use super::input::Next;
 use super::{IN_FLIGHT_MAX, Session};
 use crate::codec::{self, Message, Size};
 use crate::operation::Kind;
+use crate::pace::Sliced;
 use crate::service::{traced, unsupported};
 use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, reserved, slice_is_over};
 
 /// Watches on one connection.
-const WATCHES_MAX: usize = 65_536;
+const WATCHES_MAX: usize = 16_384;
 /// The memory of a request in flight, apart from its names.
 const PENDING_BYTES: usize = 1536;
 /// The memory of requests in flight that needs no charge.
@@ -52,6 +53,11 @@ impl Future for Pending {
     type Output = Done;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
+        // `FuturesUnordered` does not notice that Tokio's budget is used up, and would poll all others in vain.
+        if !tokio::task::coop::has_budget_remaining() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         match self.get_mut() {
             Pending::Reply(started, reply) => reply.poll_unpin(cx).map(|reply| (*started, reply, None)),
             Pending::Watch(started, next) => next.poll_unpin(cx).map(|next| match next {
@@ -127,25 +133,35 @@ impl<S: Service> Session<S> {
             }
         }
         let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
-        let mut handled = traced(kind, || self.service.handle(operation, origin));
-        loop {
-            match handled {
-                Handled::Now(reply) => self.end(started, reply).await,
-                Handled::Later(reply) => self.pending.push(Pending::Reply(started, reply)),
-                Handled::Stream(replies) => {
-                    let (handle, registration) = AbortHandle::new_pair();
-                    self.watches.insert(id, handle);
-                    let replies = Abortable::new(replies, registration).boxed();
-                    self.pending
-                        .push(Pending::Watch(Started { is_stream: true, ..started }, replies.into_future()));
-                }
-                Handled::Preparing(prepared) => {
-                    self.service.settle(false);
-                    handled = prepared.await;
-                    continue;
-                }
+        let handled = traced(kind, || self.service.handle(operation, origin));
+        self.track(started, handled).await;
+        Ok(())
+    }
+
+    /// Sends a request's reply, or keeps the request until it has one.
+    pub(super) async fn track(&mut self, started: Started, handled: Handled) {
+        match handled {
+            Handled::Now(reply) => {
+                self.send(started, reply).await;
+                self.release(started);
             }
-            return Ok(());
+            Handled::Later(reply) => self.pending.push(Pending::Reply(started, reply)),
+            Handled::Stream(replies) => {
+                let (handle, registration) = AbortHandle::new_pair();
+                self.watches.insert(started.id, handle);
+                let replies = Abortable::new(replies, registration).boxed();
+                self.pending
+                    .push(Pending::Watch(Started { is_stream: true, ..started }, replies.into_future()));
+            }
+            preparing @ Handled::Preparing(_) => {
+                let service = self.service.clone();
+                self.preparing.spawn(Sliced::new(async move {
+                    let handled = preparing.prepared().await;
+                    // The session may have ended.
+                    service.settle(false);
+                    (started, handled)
+                }));
+            }
         }
     }
 
@@ -203,11 +219,6 @@ impl<S: Service> Session<S> {
             let goes_on = self.pending.len() > 0 && self.output.has_room() && !slice_is_over();
             next = goes_on.then(|| self.pending.next().now_or_never().flatten()).flatten();
         }
-    }
-
-    async fn end(&mut self, started: Started, reply: Reply) {
-        self.send(started, reply).await;
-        self.release(started);
     }
 
     /// Queues and counts a reply. Returns false if there is no memory for it, and an error was queued instead.

@@ -56,7 +56,7 @@ impl Backlog {
     /// Returns whether it was the last subscriber.
     pub(super) fn unsubscribe(&mut self, id: u64) -> bool {
         self.set_cursor(id, None);
-        self.settle();
+        self.restore_invariants();
         self.subscribers.remove(&id);
         self.subscribers.is_empty()
     }
@@ -77,7 +77,7 @@ impl Backlog {
             }
         }
         self.next += 1;
-        self.settle();
+        self.restore_invariants();
         true
     }
 
@@ -92,7 +92,7 @@ impl Backlog {
         let names = rest.by_ref().take(limit).map(|(_, name)| name.clone()).collect();
         let next = rest.next().map_or(self.next, |(number, _)| *number);
         self.set_cursor(id, Some(next));
-        self.settle();
+        self.restore_invariants();
         cursor.map(|_| names)
     }
 
@@ -104,8 +104,8 @@ impl Backlog {
         self.cursors.extend(cursor.map(|cursor| (cursor, id)));
     }
 
-    /// Restores the invariants. A subscriber that cannot pay for its lag overflows, and no other is affected.
-    fn settle(&mut self) {
+    /// A subscriber that cannot pay for its lag overflows, and no other is affected.
+    fn restore_invariants(&mut self) {
         loop {
             let first = self.cursors.first().copied();
             self.drop_below(first.map_or(self.next, |(cursor, _)| cursor));
@@ -130,16 +130,22 @@ impl Backlog {
         is_granted
     }
 
+    /// The time that this takes grows with the smaller of the dropped and the kept part.
     fn drop_below(&mut self, cursor: u64) {
-        if cursor == self.next {
-            let all = (std::mem::take(&mut self.changes), std::mem::take(&mut self.numbers));
-            self.bytes = 0;
-            return free(4 * all.0.len(), all);
+        if self.changes.first_key_value().is_none_or(|(first, _)| *first >= cursor) {
+            return;
         }
-        while let Some(change) = self.changes.first_entry().filter(|change| *change.key() < cursor) {
-            let name = change.remove();
-            self.numbers.remove(&name);
-            self.bytes -= memory(&name);
+        let kept = self.changes.split_off(&cursor);
+        let dropped = std::mem::replace(&mut self.changes, kept);
+        if dropped.len() <= self.changes.len() {
+            for name in dropped.values() {
+                self.numbers.remove(name);
+                self.bytes -= memory(name);
+            }
+        } else {
+            let numbers = self.changes.iter().map(|(number, name)| (name.clone(), *number)).collect();
+            self.bytes = self.changes.values().map(memory).sum();
+            free(4 * dropped.len(), (dropped, std::mem::replace(&mut self.numbers, numbers)));
         }
     }
 }

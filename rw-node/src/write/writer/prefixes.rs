@@ -57,8 +57,7 @@ impl PrefixChecks {
         else {
             return Ok(());
         };
-        // Without memory for names, it overflows at the first change.
-        changes.get_or_insert_with(|| self.log.watch_prefix_within(prefix, |bytes| bytes == 0));
+        changes.get_or_insert_with(|| self.log.flag_prefix(prefix));
         let (snapshot, after) = (self.log.snapshot(), self.after.take());
         if snapshot.lsn() > *since {
             let (mut names, more) =

@@ -1,4 +1,4 @@
-//! Decides who gets the memory for clients, without I/O.
+//! Decides which connection gets the memory for clients, without I/O.
 
 use crate::memory::Plan;
 
@@ -6,7 +6,7 @@ use crate::memory::Plan;
 pub(super) const CONNECTION_BYTES: u64 = 32 << 10;
 /// Charges that a connection can always make. They do not touch the node's sum, which all threads share.
 const INCLUDED_BYTES: u64 = 8 << 10;
-/// The largest account that may use the reserve.
+/// The largest account that may use the reserve, and that is never evicted.
 const SMALL_BYTES: u64 = 256 << 10;
 
 /// What an account with charges of `bytes` is billed.
@@ -69,15 +69,14 @@ impl Ledger {
 
 /// How many accounts to evict so that `missing` bytes become free, given their `sizes` in descending order.
 ///
-/// For a request, only accounts above `larger_than` are evicted, and none if that would not suffice. For an
-/// overdraft, `larger_than` is 0, and every eviction helps.
-pub(super) fn victims(sizes: impl Iterator<Item = u64>, missing: u64, larger_than: u64) -> usize {
+/// For a request, none is evicted unless that suffices. For an overdraft, every eviction helps.
+pub(super) fn victims(sizes: impl Iterator<Item = u64>, missing: u64, is_overdraft: bool) -> usize {
     let (mut count, mut freed) = (0, 0);
-    for size in sizes.take_while(|size| *size > larger_than) {
+    for size in sizes {
         (count, freed) = (count + 1, freed + size);
         if freed >= missing {
             return count;
         }
     }
-    if larger_than == 0 { count } else { 0 }
+    if is_overdraft { count } else { 0 }
 }

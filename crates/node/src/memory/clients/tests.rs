@@ -64,8 +64,11 @@ async fn a_refused_request_evicts_only_the_largest_accounts_that_are_larger() {
     let (evicted, spared) = (evictable(&largest.0).await, evictable(&other.0).await);
     let (_, mut request) = holding(&memory, 0);
     request.raise_to(5 * MIB).unwrap_err();
-    assert_eq!(memory.0.evictable.lock().len(), 2);
-    request.raise_to(MIB).unwrap_err();
+    tokio::task::yield_now().await;
+    assert!(!evicted.is_finished());
+    for _ in 0..2 {
+        request.raise_to(MIB).unwrap_err();
+    }
     assert!(evicted.await.unwrap().to_string().contains("held the most"));
     drop(largest);
     request.raise_to(MIB).unwrap();
@@ -78,7 +81,8 @@ async fn clients_borrow_unused_memory_until_data_needs_it() {
     let (account, _charge) = holding(&memory, 15 * MIB);
     let evicted = evictable(&account).await;
     memory.observe(4 * MIB);
-    assert_eq!(memory.0.evictable.lock().len(), 1);
+    tokio::task::yield_now().await;
+    assert!(!evicted.is_finished());
     memory.observe(8 * MIB);
     evicted.await.unwrap();
 }

@@ -61,7 +61,8 @@ fn later_appends_are_left_out_and_a_truncate_is_noticed() {
     ] {
         let (log, range) = (ShardLog::new(), Range::new(shard(), start, u32::MAX, u32::MAX));
         append(&log, 0..10);
-        let mut progress = range.begin(&log, 4).unwrap();
+        let mut progress = range.begin(&log, 0).unwrap();
+        log.visit("s", Seqno::ZERO, |now, all| range.advance(&mut progress, now, all, 4));
         append(&log, 10..20);
         log.apply(Change::Truncate { shard: shard(), cut: seqno(cut) }, Lsn::new(99)).unwrap();
         let rest = log.visit("s", Seqno::ZERO, |now, all| range.advance(&mut progress, now, all, 99));
