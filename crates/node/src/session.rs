@@ -38,7 +38,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// requests would leave their outcomes unknown, and could discard responses in transit.
 const QUIET: Duration = Duration::from_millis(50);
 /// The shutdown grace period, from the last response to a request in flight.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// The longest request apart from an entry's data: the control command with a cluster's members.
 const REQUEST_BYTES_MIN: usize = 64 << 10;
 
@@ -144,9 +144,9 @@ impl<S: Service> Session<S> {
     ) -> io::Result<()> {
         // A session that resumes may have unflushed responses, or be stopping already.
         let mut held_back = buffers;
-        let mut stall_max = if self.stopping { FAREWELL_MAX } else { STALL_MAX };
+        let mut stall_max = if self.stopping { SHUTDOWN_GRACE } else { STALL_MAX };
         let mut stall_at = Instant::now() + stall_max;
-        let (mut quiet_at, mut leave_at) = (Instant::now() + QUIET, Instant::now() + FAREWELL_MAX);
+        let (mut quiet_at, mut leave_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
         // In a set of its own, it is polled only once it is ready.
         let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
 
@@ -167,7 +167,7 @@ impl<S: Service> Session<S> {
                 pace().await;
             }
             if self.stopping && !self.is_idle() {
-                leave_at = Instant::now() + FAREWELL_MAX;
+                leave_at = Instant::now() + SHUTDOWN_GRACE;
             } else if self.stopping && Instant::now() >= leave_at {
                 // Checked here, because a client can keep the socket ready forever.
                 return Err(timed_out("the shutdown grace period expired"));
@@ -182,8 +182,8 @@ impl<S: Service> Session<S> {
                 // First, because the other branches may always be ready.
                 () = unless_expired(stopped.next(), self.lane.expiry(arrival)), if !self.stopping => {
                     self.stop();
-                    (quiet_at, leave_at) = (Instant::now() + QUIET, Instant::now() + FAREWELL_MAX);
-                    (stall_max, stall_at) = (FAREWELL_MAX, stall_at.min(leave_at));
+                    (quiet_at, leave_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
+                    (stall_max, stall_at) = (SHUTDOWN_GRACE, stall_at.min(leave_at));
                 }
                 written = self.output.write_some(&mut writer), if unsent => {
                     held_back = written? && buffers;

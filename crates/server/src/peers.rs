@@ -11,6 +11,8 @@ use headwater_node::{Current, Host};
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::{Epoch, Error};
 use headwater_security::Identity;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use tracing::debug;
 
 /// How long a node may take to accept a connection, and then to send its status.
@@ -100,7 +102,10 @@ impl ControlPlane for Peers {
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
         let report = if address == self.address {
-            self.current.report(timeout).await.ok_or(Error::Stopping)?
+            // A status takes locks of the write path and reads files, which must not delay lease renewals (C2).
+            let current = self.current.clone();
+            let report = spawn_blocking(move || Handle::current().block_on(current.report(timeout)));
+            report.await.ok().flatten().ok_or(Error::Stopping)?
         } else {
             Connection::open_as(&self.identity, address, timeout).await?.report(timeout).await?
         };

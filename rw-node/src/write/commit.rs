@@ -227,15 +227,24 @@ impl Commit {
     }
 
     /// Resumes commits whenever a read lease expires (L6). A shipper cannot: it may have ended, or be blocked in
-    /// a send. Never returns.
+    /// a send. Runs until it is aborted.
     pub(crate) async fn expire_read_leases(self: Arc<Self>) {
-        let joined = self.read_leases().joined.clone();
+        let mut has_expired = false;
         loop {
-            let next = self.read_leases().next_expiry();
-            tokio::select! {
-                () = joined.notified() => {}
-                () = sleep(next.unwrap_or_default()), if next.is_some() => self.advance(),
-            }
+            // The commit lock, and the writes that waited, must not delay this thread's other tasks (C2).
+            let commit = self.clone();
+            let check = move || {
+                if has_expired {
+                    commit.advance();
+                }
+                let read_leases = commit.read_leases();
+                (read_leases.joined.clone(), read_leases.next_expiry())
+            };
+            let Ok((joined, next)) = tokio::task::spawn_blocking(check).await else { return };
+            has_expired = tokio::select! {
+                () = joined.notified() => false,
+                () = sleep(next.unwrap_or_default()), if next.is_some() => true,
+            };
         }
     }
 

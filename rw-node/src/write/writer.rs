@@ -9,6 +9,7 @@ mod quota;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -155,6 +156,8 @@ pub(crate) struct Writer {
     in_flight_max: usize,
     entry_bytes_max: usize,
     memory: Memory,
+    /// A copy of what `state` counts as uncommitted, so that a status needs no writer lock (C2).
+    uncommitted: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -189,6 +192,7 @@ impl Writer {
             in_flight_max,
             entry_bytes_max,
             memory: Memory::default(),
+            uncommitted: AtomicU64::new(0),
             state: Mutex::new(state),
         }
     }
@@ -329,6 +333,7 @@ impl Writer {
         self.memory.observe(self.log.memory_bytes());
         let mut state = self.state.lock();
         state.added.visible = state.added.taken;
+        self.uncommitted.store(state.added.uncommitted(), Relaxed);
         for (shard, lsn) in records {
             if state.tentative.get(shard).is_some_and(|tentative| tentative.lsn == *lsn) {
                 state.tentative.remove(shard);
@@ -400,6 +405,7 @@ impl State {
         let (wal, chain) = (self.appender.wal(), self.appender.chain());
         let last = LastRecord { lsn, start, chain, epoch: wal.epoch(), time_ms: wal.time_ms() };
         self.added.appended = added;
+        writer.uncommitted.store(self.added.uncommitted(), Relaxed);
         self.in_flight.push_back(InFlight { write, lsn, last, condition, added });
         Ok(lsn)
     }

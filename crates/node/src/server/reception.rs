@@ -43,7 +43,7 @@ pub(super) struct Reception<S> {
 }
 
 /// The connection, its protocol and its user.
-type Greeted = (Stream<TcpStream>, [u8; 8], Principal);
+type Handshake = (Stream<TcpStream>, [u8; 8], Principal);
 
 impl<S: Service> Reception<S> {
     pub(super) fn new(
@@ -88,19 +88,28 @@ impl<S: Service> Reception<S> {
         place: &mut Place,
     ) -> io::Result<Option<JoinHandle<io::Result<()>>>> {
         stream.set_nodelay(true)?;
-        let greeted = tokio::select! {
-            greeted = tokio::time::timeout(HANDSHAKE_MAX, self.greet(stream, peer, place)) => greeted??,
+        let handshake = tokio::select! {
+            handshake = tokio::time::timeout(HANDSHAKE_MAX, self.handshake(stream, peer, place)) => handshake??,
             () = self.stop.stopped() => None,
         };
-        let Some((mut stream, protocol, principal)) = greeted else { return Ok(None) };
+        let Some((mut stream, protocol, principal)) = handshake else { return Ok(None) };
         if protocol != CLIENT {
             self.service.attach(into_wire(stream)?);
             return Ok(None);
         }
         let (memory, stop) = (&self.limits.memory, self.stop.clone());
+        let reserved = || (memory.reserved_account(), Lane::Reserved { since: Instant::now() });
         let (account, lane) = match self.places.include(place).then(|| memory.account()) {
             Some(Ok(account)) => (account, Lane::Control),
-            _ => (memory.reserved_account(), Lane::Reserved { since: Instant::now() }),
+            Some(Err(_)) => {
+                let Ok(permit) = self.admin_permits.clone().try_acquire_owned() else {
+                    self.places.turn_away(peer);
+                    return Ok(None);
+                };
+                *place = permit;
+                reserved()
+            }
+            None => reserved(),
         };
         let mut session = Session::new(principal, account, self.service.clone(), self.limits.clone());
         session.run(&mut stream, lane, &stop).await?;
@@ -117,12 +126,12 @@ impl<S: Service> Reception<S> {
     }
 
     /// Runs the connection handshake. Returns `None` if there is no permit for the client.
-    async fn greet(
+    async fn handshake(
         &self,
         stream: TcpStream,
         peer: SocketAddr,
         place: &mut Place,
-    ) -> io::Result<Option<Greeted>> {
+    ) -> io::Result<Option<Handshake>> {
         let mut stream = take(stream, self.tls.as_ref()).await?;
         let mut bytes = [0; OPENING_BYTES];
         stream.read_exact(&mut bytes).await?;

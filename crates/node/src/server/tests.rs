@@ -16,7 +16,7 @@ fn head() -> Request {
 
 /// Else nobody could change the RW of a cluster that has too many clients.
 #[tokio::test]
-async fn who_sees_to_a_node_is_answered_while_clients_have_all_places() {
+async fn an_admin_is_served_while_clients_hold_all_permits() {
     let server = Server::bind("127.0.0.1:0").await.unwrap();
     let address = server.address();
     let serving = async move {

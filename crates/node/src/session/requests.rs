@@ -94,6 +94,9 @@ impl<S: Service> Session<S> {
         let (id, frame_bytes) = (frame.id, frame.body.len());
         let decoded = if frame_bytes <= INLINE_BYTES_MAX {
             codec::decode(frame)
+        } else if self.stopping {
+            self.reject(id, self.lane.closing_error());
+            return Ok(());
         } else {
             self.service.settle(false);
             Box::pin(offload(|| codec::decode(frame))).await

@@ -1,6 +1,7 @@
 //! Checks a write against the memory quota.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use headwater_node::memory::{Demand, Memory};
 use headwater_protocol::Error;
@@ -21,7 +22,7 @@ pub(super) struct Added {
 }
 
 impl Added {
-    fn uncommitted(&self) -> u64 {
+    pub(super) fn uncommitted(&self) -> u64 {
         self.appended - self.visible
     }
 }
@@ -33,7 +34,7 @@ impl Writer {
     }
 
     pub(crate) fn memory_status(&self) -> Option<MemoryStatus> {
-        let uncommitted = self.state.lock().added.uncommitted();
+        let uncommitted = self.uncommitted.load(Relaxed);
         self.memory.rw_status(self.log.memory_bytes(), uncommitted)
     }
 }
