@@ -39,10 +39,15 @@ impl Visitors {
 
     async fn admits(&self, name: String, secret: String) -> bool {
         let visitor = self.hasher.hash_one((self.users.generation(), &name, &secret));
-        if self.known.lock().get(&visitor).is_some_and(|until| Instant::now() < *until) {
+        let is_known = || self.known.lock().get(&visitor).is_some_and(|until| Instant::now() < *until);
+        if is_known() {
             return true;
         }
         let Ok(turn) = timeout(SILENCE_MAX, self.checking.clone().lock_owned()).await else { return false };
+        // The same user's other streams may have been ahead in the queue.
+        if is_known() {
+            return true;
+        }
         let users = self.users.clone();
         let checked = tokio::task::spawn_blocking(move || {
             // Also if whoever asked has hung up.

@@ -25,7 +25,7 @@ async fn roomy(transports: &[&str]) -> Cluster {
 }
 
 #[tokio::test]
-async fn ddl_keeps_one_version_of_the_catalog() {
+async fn ddl_keeps_few_versions_of_a_large_catalog() {
     let cluster = roomy(&["shm"]).await;
     let (client, catalog) = (cluster.client().await, shard("@pg/tables"));
     // Earlier releases kept every version. The last is too large to decode or encode on the session's thread.
@@ -41,8 +41,8 @@ async fn ddl_keeps_one_version_of_the_catalog() {
     }))
     .await;
     let kept = client.scan(&catalog, Seqno::ZERO, 100, Consistency::Strong).await.unwrap().entries;
-    assert_eq!(Vec::from_iter(kept.iter().map(|entry| entry.seqno.get())), [14]);
-    let stored: serde_json::Value = serde_json::from_slice(&kept[0].data).unwrap();
+    assert_eq!(Vec::from_iter(kept.iter().map(|entry| entry.seqno.get())), Vec::from_iter(9..=14));
+    let stored: serde_json::Value = serde_json::from_slice(&kept[5].data).unwrap();
     assert_eq!(stored["tables"].as_array().unwrap().len(), 2512, "it still has format 1");
     let reader = Raw::connect(&door(&cluster.ros[0]).await).await.unwrap();
     play(&mut [reader], "0: SELECT count(*) FROM old2499 => 0\n0: SELECT count(*) FROM t3_2 => 0").await;
@@ -101,6 +101,7 @@ async fn native_writes_cannot_corrupt_the_catalog_or_a_marker() {
         r#"{"schemas":[],"tables":[[".markers/a","t"]]}"#,
         &with_prefix(""),
         &with_prefix("@pg/"),
+        &with_prefix("@pg/public.t/").replace(r#""c""#, r#""\u0000""#),
         &with_prefix("@pg/public.other/"),
         &"[".repeat(100_000),
     ] {

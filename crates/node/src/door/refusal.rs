@@ -1,4 +1,4 @@
-//! The accept loop of a protocol that can tell a client why it is refused only after a handshake.
+//! The accept loop of a protocol that can send a client the reason it is refused only after a handshake.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

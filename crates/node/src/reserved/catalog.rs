@@ -58,9 +58,9 @@ pub enum Unreadable {
     Invalid(String),
 }
 
-/// The most objects that a catalog may have. Decoded, they fit in the memory that clients always have.
+/// The most objects to which a write may grow the catalog.
 pub fn objects_max(plan: &Plan) -> u64 {
-    plan.buffers / OBJECT_BYTES
+    plan.buffers.max(plan.lendable / 2) / OBJECT_BYTES
 }
 
 /// Calls `visit` with the path of each object: its database, schema and table name, as far as it has them.
@@ -107,6 +107,14 @@ pub(super) fn validate(json: &[u8], objects_max: u64) -> Result<(), Unreadable> 
                 if !is_own_prefix(&table.prefix, database, schema, name) =>
             {
                 Err("a table has a prefix that does not match its name".into())
+            }
+            (_, Some(table))
+                if table.columns.iter().any(|column| column.is_empty() || column.contains('\0')) =>
+            {
+                Err("invalid column name".into())
+            }
+            (_, Some(table)) if table.prefix.is_empty() && table.shape != Shape::Log => {
+                Err("public.consensus must be a log table".into())
             }
             _ => Ok(()),
         }

@@ -92,7 +92,8 @@ impl SharedCatalog {
             let catalog = match (proposed, &entry) {
                 (Some((_, catalog)), _) => catalog,
                 (None, Some(entry)) => {
-                    Arc::new(format::decode(&entry.data, objects_max(self.memory.plan()))?)
+                    // Like other stored data, it opens if the process can hold it.
+                    Arc::new(format::decode(&entry.data, self.memory.plan().startup_max / OBJECT_BYTES)?)
                 }
                 (None, None) => Arc::default(),
             };
@@ -110,8 +111,7 @@ impl SharedCatalog {
         stored: &Version,
         catalog: Arc<Catalog>,
     ) -> Result<(Bytes, bool), SqlError> {
-        // The other half is left to requests, and to a replica with less memory.
-        let objects_max = objects_max(self.memory.plan()) / 2;
+        let objects_max = objects_max(self.memory.plan());
         if catalog.objects > objects_max.max(stored.catalog.objects) {
             return Err(format::unreadable(Unreadable::TooLarge(objects_max)));
         }
@@ -124,9 +124,10 @@ impl SharedCatalog {
         Ok(if is_large { offload(encode).await } else { encode() })
     }
 
-    /// Every session needs the catalog, so the charge cannot be refused. [`objects_max`] bounds it.
+    /// Every session needs the catalog, so the charge cannot be refused. It is capped, so that it cannot lock
+    /// clients out. The rest counts toward the quota, as heap beyond the data does.
     fn charge(&self, catalog: &Catalog) -> Option<BufferCharge> {
-        let bytes = catalog.objects * OBJECT_BYTES;
+        let bytes = (catalog.objects * OBJECT_BYTES).min(self.memory.plan().buffers / 8);
         (bytes > UNCHARGED_BYTES).then(|| {
             let mut charge = self.memory.reserved_account().charge();
             charge.set(bytes);

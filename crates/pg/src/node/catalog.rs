@@ -5,16 +5,19 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
-use headwater_protocol::{Consistency, Seqno};
+use headwater_protocol::{Consistency, Error, Seqno};
 use tokio::sync::MutexGuard;
 use tracing::debug;
 
-use super::{Node, State, timed_out};
+use super::Node;
 use crate::catalog::{self, Catalog, SHARED, SharedCatalog, Version, format};
 use crate::error::{SqlError, sqlstate};
 
 /// How long a session on an RO trusts that `public.consensus` still exists, while it finds live shards there.
 const TRUSTED: Duration = Duration::from_secs(1);
+
+/// The old versions of a format 1 catalog that are kept, so that a later export continues an earlier one without a gap.
+const HISTORY_BYTES: u64 = 256 << 10;
 
 pub(crate) struct CatalogCache {
     /// What the session read last. It is gone once the node has read a later version.
@@ -84,9 +87,6 @@ impl Node {
             if let Some(version) = self.shared.catalog.get(entry.as_ref()) {
                 break version;
             }
-            if entry.is_none() {
-                Box::pin(self.check_catalog_not_deleted()).await?;
-            }
             // If the cache is ahead, either another session overtook this read, or a failover lost that version.
             match Box::pin(self.shared.catalog.load(entry, is_repeated)).await? {
                 Some(version) => break version,
@@ -102,21 +102,17 @@ impl Node {
         Ok(version)
     }
 
-    /// An earlier release let native clients delete the catalog. No commit's condition on it can hold then.
-    async fn check_catalog_not_deleted(&mut self) -> Result<(), SqlError> {
-        match self.states(std::slice::from_ref(&*catalog::SHARD), Consistency::Eventual).await?.0[0] {
-            State::Deleted { .. } => Err(format::corrupt("the shard is deleted", "recreate")),
-            _ => Ok(()),
-        }
-    }
-
     /// Waits until no other session of this node commits DDL.
     pub(crate) async fn lock_catalog<'a>(
         &self,
         shared: &'a SharedCatalog,
     ) -> Result<MutexGuard<'a, ()>, SqlError> {
         let lock = tokio::time::timeout_at(self.deadline(Instant::now()).into(), shared.committing.lock());
-        self.wait(lock, false).await?.map_err(|_| timed_out())
+        let lock = self.wait(lock, false).await?;
+        lock.or_else(|_| {
+            self.check_interrupts()?;
+            Err(Error::Overloaded("timed out waiting for other DDL; nothing was written".into()).into())
+        })
     }
 
     /// The version on which a commit is built, and which [`CatalogCache::condition`] then requires.
@@ -128,8 +124,8 @@ impl Node {
         }
     }
 
-    /// Adds the operations that replace `stored` with `catalog`. Returns the new seqno if the commit leaves older
-    /// entries behind.
+    /// Adds the operations that replace `stored` with `catalog`. Returns the seqno below which old versions are
+    /// to be removed afterwards, if any.
     pub(crate) async fn write_catalog(
         &self,
         stored: &Version,
@@ -140,6 +136,7 @@ impl Node {
         if data == stored.entry.as_ref().map_or(format::INITIAL.as_bytes(), |entry| &entry.data) {
             return Ok(None);
         }
+        let kept = HISTORY_BYTES / (data.len() as u64 + 1);
         let (shard, next) = (&*catalog::SHARD, stored.seqno().and_then(Seqno::next));
         // Format 2 is written with a truncate that removes something. Such a commit needs log format 2, so the RW
         // rejects it while any member could not read the catalog. Format 1 must not need it, and is truncated later.
@@ -150,7 +147,8 @@ impl Node {
         if let Some(cut) = next.or(Seqno::ZERO.next()).filter(|_| is_format_2) {
             commit.operations.push(Operation::Truncate { shard: shard.clone(), cut });
         }
-        Ok(next.filter(|_| !is_format_2))
+        let cut = next.filter(|_| !is_format_2).and_then(|next| next.get().checked_sub(kept));
+        Ok(cut.and_then(|cut| Seqno::new(cut).ok()))
     }
 
     /// Follows every commit with DDL, and removes old versions. `written` is the result of [`Node::write_catalog`].
@@ -162,7 +160,7 @@ impl Node {
             Err(error) if error.code == sqlstate::OUT_OF_MEMORY => self.catalog.version,
             _ => None,
         };
-        // A failure does not affect the statement, and the next DDL makes up for it.
+        // A failure does not affect the statement, and the next DDL retries the truncate.
         if let Some(cut) = cut
             && let Err(error) = self.commit(Commit::new().truncate(&catalog::SHARD, cut)).await
         {

@@ -1,5 +1,6 @@
 //! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
 
+use headwater_node::reserved::CATALOG;
 use headwater_node::{Operation, Read, Reply, Write, pace};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
@@ -133,7 +134,14 @@ impl Node {
 
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
         let mode = if commit.operations.is_empty() { None } else { self.commit_mode().await? };
+        let on_catalog = commit.conditions.iter().rposition(|condition| condition.name() == CATALOG);
         match self.ask(Operation::Write(Write::Commit(commit), mode)).await? {
+            // An earlier release let native clients delete the catalog. No condition on it can hold then.
+            Reply::Commit(Outcome::Conflict { condition, deleted: true, .. })
+                if on_catalog == Some(condition as usize) =>
+            {
+                Err(crate::catalog::format::corrupt("the shard is deleted", "recreate"))
+            }
             Reply::Commit(outcome) => Ok(outcome),
             other => unreachable!("unexpected response to a commit: {other:?}"),
         }
