@@ -54,6 +54,7 @@ mod launcher;
 mod linearizable;
 mod manual;
 mod memory;
+mod mixed_load;
 mod overload;
 mod page;
 mod prefix_watch;

@@ -24,14 +24,14 @@ const MIB: u64 = 1 << 20;
 const LARGE: usize = 256 << 10;
 
 /// Runs the node as `name` under `ulimit -FLAG`, from its next start on.
-fn limit(node: &mut Node, name: &str, flag: char, mib: u64) {
+pub(crate) fn limit(node: &mut Node, name: &str, flag: char, mib: u64) {
     node.run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/memory/limited"))
         .set_variable("PROGRAM", program(name))
         .set_variable("ULIMIT", format!("-{flag} {}", mib << 10));
 }
 
 /// Sizes for entries of up to 2 MiB.
-fn sized(mut node: Node) -> Node {
+pub(crate) fn sized(mut node: Node) -> Node {
     node.set("ring-bytes", "8MiB").set("entry-bytes-max", "2MiB").set("segment-bytes", "4MiB");
     node.set(HTTP.0, HTTP.1);
     node
@@ -48,7 +48,7 @@ fn ro(dir: &Path, rw: &Node) -> Node {
 }
 
 /// `mib` plus the stacks of the session threads, which an rlimit counts and whose number depends on the host.
-fn with_stacks(mib: u64) -> u64 {
+pub(crate) fn with_stacks(mib: u64) -> u64 {
     mib + 8 * (std::thread::available_parallelism().unwrap().get() as u64 + 1).max(3)
 }
 
