@@ -11,35 +11,26 @@ mod row;
 
 use std::io;
 
-use headwater_node::memory::BufferCharge;
+use headwater_node::pace;
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
-use crate::introspection::Introspection;
 use crate::node::stopping;
-use crate::parse::{Parsed, parse};
+use crate::parse::{Parsed, Script};
 use crate::rows::RESULT_BYTES;
 use crate::session::{Run, Session};
 use crate::statement::{Access, Statement};
 use crate::store::Store;
-use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire};
+use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire, eviction};
 use extended::Portal;
 use output::{described, tag_of};
-
-/// Parsing a longer statement would delay other sessions.
-const LONG_BYTES: usize = 64 << 10;
-
-/// The buffered writes that a session may have without a share of the memory for requests.
-const UNCHARGED_BYTES: usize = 64 << 10;
 
 struct Connection {
     wire: Wire,
     session: Session,
     portals: Store<Portal>,
-    /// Covers the writes of a large transaction until it ends.
-    writes: BufferCharge,
     /// A message of the extended protocol failed, so those up to the next `Sync` are skipped.
     skips: bool,
     /// Whether nothing has arrived since the last `ReadyForQuery`.
@@ -72,54 +63,20 @@ impl From<io::Error> for Failure {
 
 /// Serves an authenticated client until it leaves or the node stops. An open transaction is then discarded.
 pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
-    let stop = session.node.shared.stop.clone();
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
-    let mut connection = Connection {
-        writes: wire.account.charge(),
-        wire,
-        session,
-        portals,
-        skips: false,
-        is_idle: true,
-        owes_ready: false,
-        ends: None,
-    };
-    loop {
-        while let Some(incoming) = connection.wire.take() {
-            connection.is_idle = false;
-            match incoming {
-                Incoming::Message(PgWireFrontendMessage::Terminate(_), _) => return Ok(()),
-                Incoming::Message(message, bytes) => connection.answer(message, bytes).await?,
-                Incoming::Refused(kind, why) => connection.refuse(kind, why).await?,
-                Incoming::Garbled(why) => {
-                    connection.ends = Some(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))
-                }
-            }
-            if let Some(why) = connection.ends {
-                return connection.wire.end(why, FAREWELL_MAX).await;
-            }
-            // Pipelined messages are not started.
-            if stop.is_stopped() && !connection.owes_ready {
-                return connection.wire.end(stopping(), FAREWELL_MAX).await;
-            }
-            if connection.wire.out.len() > OUT_BYTES {
-                connection.wire.flush().await?;
-            }
-        }
-        connection.wire.flush().await?;
-        let goes_on = tokio::select! {
-            biased;
-            () = stop.stopped() => return connection.wire.end(stopping(), FAREWELL_MAX).await,
-            read = connection.wire.read() => read?,
-            why = idle_timeout(&connection.session), if connection.is_idle => {
-                return connection.wire.end(why, FAREWELL_MAX).await;
-            }
-        };
-        // A cancel request that arrived between statements has no effect.
-        connection.session.node.cancel.forget();
-        if !goes_on {
-            return Ok(());
-        }
+    let mut connection =
+        Connection { wire, session, portals, skips: false, is_idle: true, owes_ready: false, ends: None };
+    let ended = connection.serve().await;
+    // The session's memory is free before the connection waits for its client again.
+    connection.portals.clear().await;
+    connection.session.close().await;
+    match ended {
+        Ok(None) => Ok(()),
+        Ok(Some(why)) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
+        Err(error) => match eviction(&error).filter(|_| connection.wire.can_linger()) {
+            Some(why) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
+            None => Err(error),
+        },
     }
 }
 
@@ -143,6 +100,53 @@ fn idle_timeout(session: &Session) -> impl Future<Output = SqlError> + use<> {
 }
 
 impl Connection {
+    /// Processes messages. Returns the fatal error to send, unless the client has left.
+    async fn serve(&mut self) -> io::Result<Option<SqlError>> {
+        let stop = self.session.node.shared.stop.clone();
+        loop {
+            while let Some(incoming) = self.wire.take().await {
+                self.is_idle = false;
+                match incoming {
+                    Incoming::Message(PgWireFrontendMessage::Terminate(_), _) => return Ok(None),
+                    Incoming::Message(message, bytes) => self.answer(message, *bytes).await?,
+                    Incoming::Refused(kind, why) => Box::pin(self.refuse(kind, why)).await?,
+                    Incoming::Garbled(why) => {
+                        self.ends = Some(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))
+                    }
+                }
+                if self.ends.is_some() {
+                    return Ok(self.ends.take());
+                }
+                // Pipelined messages are not started.
+                if stop.is_stopped() && !self.owes_ready {
+                    return Ok(Some(stopping()));
+                }
+                self.pause().await?;
+            }
+            self.wire.flush().await?;
+            let goes_on = tokio::select! {
+                biased;
+                () = stop.stopped() => return Ok(Some(stopping())),
+                read = self.wire.read() => read?,
+                why = idle_timeout(&self.session), if self.is_idle => return Ok(Some(why)),
+            };
+            // A cancel request that arrived between statements has no effect.
+            self.session.node.cancel.forget();
+            if !goes_on {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Between two messages or statements, sends a full output buffer and lets other sessions run.
+    async fn pause(&mut self) -> io::Result<()> {
+        if self.wire.out.len() > OUT_BYTES {
+            self.wire.flush().await?;
+        }
+        pace().await;
+        Ok(())
+    }
+
     async fn answer(&mut self, message: PgWireFrontendMessage, bytes: usize) -> io::Result<()> {
         let answered = match message {
             PgWireFrontendMessage::Sync(_) => {
@@ -157,7 +161,7 @@ impl Connection {
                 return self.ready(answered).await;
             }
             PgWireFrontendMessage::Parse(parse) => self.parse(parse, bytes).await,
-            PgWireFrontendMessage::Bind(bind) => self.bind(bind, bytes),
+            PgWireFrontendMessage::Bind(bind) => self.bind(bind, bytes).await,
             PgWireFrontendMessage::Describe(describe) => self.describe(&describe),
             PgWireFrontendMessage::Execute(execute) => self.execute(&execute).await,
             PgWireFrontendMessage::Close(close) => {
@@ -172,16 +176,16 @@ impl Connection {
             _ => Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "unexpected message").into()),
         };
         self.skips = answered.is_err();
-        self.report(answered)
+        self.report(answered).await
     }
 
     /// After an error, fails the transaction and informs the client.
-    fn report(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
+    async fn report(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
         match answered {
             Ok(()) => {}
             Err(Failure::Io(error)) => return Err(error),
             Err(Failure::Sql(error)) => {
-                self.session.fail();
+                Box::pin(self.session.fail()).await;
                 self.put_asides();
                 if self.session.is_misplaced(&error) {
                     self.ends = Some(error);
@@ -201,28 +205,19 @@ impl Connection {
             b'Q' => self.ready(Err(why.into())).await,
             _ => {
                 self.skips = true;
-                self.report(Err(why.into()))
+                self.report(Err(why.into())).await
             }
         }
     }
 
-    /// Charges `bytes` of buffered writes to the node's memory for requests. Their commit copies them once more.
-    fn charge_writes(&mut self, bytes: usize) -> Result<(), SqlError> {
-        if bytes > UNCHARGED_BYTES {
-            self.writes.raise_to(2 * bytes as u64)?;
-        }
-        Ok(())
-    }
-
     /// Ends a simple query or a pipeline, with its result.
     async fn ready(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
-        self.report(answered)?;
+        self.report(answered).await?;
         if self.ends.is_some() {
             return Ok(());
         }
         if self.session.status == TransactionStatus::Idle {
-            self.portals.clear();
-            self.writes.release();
+            self.portals.clear().await;
         }
         self.session.report_settings();
         self.put_asides();
@@ -235,47 +230,81 @@ impl Connection {
 
     /// The simple protocol: statements in one text, results as text.
     async fn query(&mut self, sql: &str) -> Result<(), Failure> {
-        let trees = parsed(sql)?;
-        if trees.is_empty() {
+        let mut script = Script::new(sql);
+        let Some((first, others)) = self.first_statement(&mut script).await? else {
             self.session.end_implicit().await?;
             self.wire.put(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
+            return Ok(());
+        };
+        self.session.is_in_batch = others > 0;
+        self.statement(first, others == 0).await?;
+        for remaining in (0..others).rev() {
+            self.pause().await?;
+            self.session.node.cancel.check()?;
+            let parsed = script.next(&self.wire.account).await?.expect("the statements were counted");
+            self.statement(parsed, remaining == 0).await?;
         }
-        self.session.is_in_batch = trees.len() > 1;
-        for (number, tree) in (1..).zip(&trees) {
-            let prepared = self.session.prepare(tree, &[]).await?;
-            if !prepared.parameters.is_empty() {
-                return Err(SqlError::new("42P02", "there is no parameter $1").into());
-            }
-            let copied = self.copy_in(&prepared).await?;
-            // As in PostgreSQL, a query is described before it runs, and anything else only if it succeeds.
-            let mut description = prepared.columns.as_ref().map(|columns| described(columns, &[]));
-            if matches!(prepared.statement, Statement::Table(Access::Select(_))) {
-                description.take().into_iter().for_each(|message| self.wire.put(message));
-            }
-            let is_last = number == trees.len();
-            let run =
-                Run { prepared: &prepared, arguments: &[], copied: &copied, is_last, rows_max: u64::MAX };
-            let tag = match self.run(run).await? {
-                Outcome::Done(tag) => tag,
-                Outcome::Rows(mut rows, tag) => {
-                    description.into_iter().for_each(|message| self.wire.put(message));
-                    tag_of(tag, self.put_rows(&mut rows, tag, &[], u64::MAX).await?)
-                }
-            };
-            // The last statement must not report success before the commit has succeeded.
-            if is_last {
-                self.session.end_implicit().await?;
-            }
-            self.complete(tag);
+        Ok(())
+    }
+
+    /// Parses the first statement and counts the others, which stay in `script`. As in PostgreSQL, a syntax error
+    /// in any of them is found before one runs. Their trees are too large to keep, so they are parsed twice.
+    async fn first_statement<'a>(
+        &mut self,
+        script: &mut Script<'a>,
+    ) -> Result<Option<(Parsed<'a>, usize)>, SqlError> {
+        let node = &self.session.node;
+        let Some(first) = script.next(&node.account).await? else { return Ok(None) };
+        if script.is_empty() {
+            return Ok(Some((first, 0)));
         }
+        let (mut rest, mut others) = (*script, 0);
+        let error = loop {
+            match rest.next(&node.account).await {
+                Ok(Some(parsed)) => parsed.discard().await,
+                Ok(None) => return Ok(Some((first, others))),
+                Err(error) => break error,
+            }
+            others += 1;
+            if let Err(error) = node.cancel.check() {
+                break error;
+            }
+        };
+        first.discard().await;
+        Err(error)
+    }
+
+    /// Runs one statement of a simple query.
+    async fn statement(&mut self, parsed: Parsed<'_>, is_last: bool) -> Result<(), Failure> {
+        let prepared = self.session.prepare(parsed, &[]).await?;
+        if !prepared.parameters.is_empty() {
+            return Err(SqlError::new("42P02", "there is no parameter $1").into());
+        }
+        let copied = self.copy_in(&prepared).await?;
+        // As in PostgreSQL, a query is described before it runs, and anything else only if it succeeds.
+        let mut description = prepared.columns.as_ref().map(|columns| described(columns, &[]));
+        if matches!(prepared.statement, Statement::Table(Access::Select(_))) {
+            description.take().into_iter().for_each(|message| self.wire.put(message));
+        }
+        let run = Run { prepared: &prepared, arguments: &[], copied: &copied, is_last, rows_max: u64::MAX };
+        let tag = match self.run(run).await? {
+            Outcome::Done(tag) => tag,
+            Outcome::Rows(mut rows, tag) => {
+                description.into_iter().for_each(|message| self.wire.put(message));
+                tag_of(tag, self.put_rows(&mut rows, tag, &[], u64::MAX).await?)
+            }
+        };
+        // The last statement must not report success before the commit has succeeded.
+        if is_last {
+            self.session.end_implicit().await?;
+        }
+        self.complete(tag);
         Ok(())
     }
 
     /// Runs a statement, and sends the data of `COPY TO`.
     async fn run(&mut self, run: Run<'_>) -> Result<Outcome, Failure> {
         let outcome = self.session.run(run).await?;
-        // A statement that has committed leaves nothing buffered, so this cannot fail after a commit.
-        self.charge_writes(self.session.buffered_bytes())?;
         match (outcome, &run.prepared.statement) {
             (Outcome::Rows(rows, _), Statement::Table(Access::CopyOut(select))) => {
                 Box::pin(self.copy_out(rows, select.outputs.columns.len())).await
@@ -283,13 +312,4 @@ impl Connection {
             (outcome, _) => Ok(outcome),
         }
     }
-}
-
-/// Parses; a long text does not block other sessions meanwhile.
-fn parsed(sql: &str) -> Result<Vec<Parsed>, SqlError> {
-    if let Some(query) = Introspection::recognize(sql)? {
-        return Ok(vec![Parsed::Introspection(query)]);
-    }
-    let trees = if sql.len() > LONG_BYTES { tokio::task::block_in_place(|| parse(sql)) } else { parse(sql) };
-    Ok(trees?.into_iter().map(Parsed::Tree).collect())
 }

@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 
+use crate::cost::ALLOCATION_BYTES;
 use crate::error::{SqlError, sqlstate};
 use crate::table::Record;
 use crate::transaction::{SLACK_BYTES, too_large};
@@ -71,6 +72,18 @@ impl Decoder {
         self.columns.len()
     }
 
+    /// The length of the incomplete last line.
+    pub(crate) fn line_bytes(&self) -> usize {
+        self.line.len()
+    }
+
+    /// The memory that it needs until it has decoded the incomplete line, which it copies twice.
+    pub(crate) fn peak_bytes(&self) -> usize {
+        let records =
+            self.records.capacity() * size_of::<Record>() + self.records.len() * 2 * ALLOCATION_BYTES;
+        records + self.bytes + self.line.capacity() + 2 * self.line.len()
+    }
+
     pub(crate) fn push(&mut self, mut input: &[u8]) -> Result<(), SqlError> {
         while !input.is_empty() && !self.has_ended {
             let end = input.iter().position(|byte| is_separator(*byte, b'\n', &mut self.is_escaped));
@@ -86,11 +99,13 @@ impl Decoder {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> Result<Vec<Record>, SqlError> {
+    /// Returns the rows, and the memory that they take.
+    pub(crate) fn finish(mut self) -> Result<(Vec<Record>, usize), SqlError> {
         if !self.line.is_empty() {
             self.end_line()?;
         }
-        Ok(self.records)
+        let bytes = self.peak_bytes();
+        Ok((self.records, bytes))
     }
 
     fn end_line(&mut self) -> Result<(), SqlError> {
@@ -189,7 +204,7 @@ mod tests {
             }
             let mut decoder = decoder();
             text.chunks(step).for_each(|chunk| decoder.push(chunk).unwrap());
-            prop_assert_eq!(decoder.finish().unwrap(), [record, Record::default()]);
+            prop_assert_eq!(decoder.finish().unwrap().0, [record, Record::default()]);
         }
 
         #[test]
@@ -205,6 +220,6 @@ mod tests {
         let mut decoder = decoder();
         decoder.push(b"\\101\\x42\\q\\\t\t1\t\\\\x00\r\n\\.\nignored").unwrap();
         let expected = [Value::Text("ABq\t".into()), Value::Number(1), Value::Data("\0".into())].map(Some);
-        assert_eq!(decoder.finish().unwrap(), [expected]);
+        assert_eq!(decoder.finish().unwrap().0, [expected]);
     }
 }

@@ -65,6 +65,9 @@ pub(crate) mod sqlstate {
     pub(crate) const CORRUPT: &str = "XX001";
 }
 
+/// Where an error's text is cut. It may quote a value of many megabytes.
+const FIELD_CHARACTERS_MAX: usize = 8 << 10;
+
 /// Why a statement failed, where that decides what the session does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
@@ -166,7 +169,10 @@ impl SqlError {
         let more = [(b'D', detail), (b'H', hint), (b'P', position.map(|position| position.to_string()))];
         fields.extend(more.into_iter().filter_map(|(field, text)| Some((field, text?))));
         // Clients print these fields to terminals and logs. Escaping also removes NUL, which would end a field.
-        fields.iter_mut().for_each(|(_, text)| *text = Message(&*text).to_string());
+        for (_, text) in &mut fields {
+            let end = text.char_indices().nth(FIELD_CHARACTERS_MAX).map_or(text.len(), |(end, _)| end);
+            *text = Message(&text[..end]).to_string();
+        }
         fields
     }
 }

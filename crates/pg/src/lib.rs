@@ -11,6 +11,7 @@
 //! - A write that may have committed is never reported as a mismatch or as rolled back. Its error is 40003
 //!   (*statement completion unknown*), because the class of 08007 implies a broken connection.
 //! - Input takes memory only once it has arrived.
+//! - Memory that a client can make grow is charged to its connection's account.
 //!
 //! # Minor differences from PostgreSQL
 //!
@@ -33,6 +34,7 @@
 //! | Limit | Value | Error |
 //! | --- | --- | --- |
 //! | A session's portals in total | 32 MiB more than its prepared statements | 54000 |
+//! | Tokens and spaces in a statement, with those inside `E'...'` and `$$...$$` | 1,048,576 | 54001 |
 //! | Savepoints in a transaction | 10,000 | 54000 |
 //! | A message before authentication | 10,000 bytes | the connection is closed |
 //! | Time to authenticate | 5 seconds | the connection is closed |
@@ -52,6 +54,7 @@
 //! primary key appears as a btree index. `\l` lists the shared database under the cluster's name.
 
 mod error;
+mod cost;
 mod decimal;
 mod value;
 mod scalar;

@@ -1,136 +1,192 @@
-//! Parses SQL text into syntax trees, within size and depth limits.
+//! Parses SQL text into syntax trees, one statement at a time, within limits on size, depth and memory.
 
+mod scan;
+mod size;
+mod tokens;
+
+pub(crate) use tokens::Literals;
+
+use headwater_node::memory::{Account, BufferCharge};
+use headwater_node::pace;
 use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, TokenizerError};
 
+use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::introspection::Introspection;
+use crate::scalar::Scalar;
+use scan::Extent;
+use tokens::Tokens;
+
+/// The limit on a statement's [`size::depth_bound`]. Its tree is displayed and dropped by recursion.
+const DEPTH_MAX: usize = 200;
+/// The limit on [`Extent::tokens`]. Other large work waits while a statement is parsed.
+const TOKENS_MAX: usize = 1 << 20;
+/// The most tokens that can be parsed and matched in about a millisecond.
+const INLINE_TOKENS_MAX: usize = 1 << 10;
+/// A token's slot in the list and in the tokenizer's own, which grows by doubling, and its string.
+const TOKEN_BYTES: usize = 3 * size_of::<TokenWithSpan>() + ALLOCATION_BYTES;
+/// How many copies of a string can exist at once: in its token, in the tree, and in the parser's discarded attempts.
+const STRING_COPIES: usize = 4;
+/// Smaller estimates are not charged, so that a short statement needs none of the shared budget. Its tree is
+/// far below the estimate, and is dropped before the connection waits for its client.
+const UNCHARGED_BYTES: usize = 256 << 10;
 
 /// One statement, before it is prepared.
-#[expect(clippy::large_enum_variant, reason = "nearly every statement is a tree")]
-pub(crate) enum Parsed {
-    Tree(Statement),
-    Introspection(Introspection),
+pub(crate) enum Parsed<'a> {
+    Tree(Tree<'a>),
+    Introspection(Box<Introspection>),
 }
 
-/// The limit on a statement's [`depth_bound`]. Its tree is displayed and dropped by recursion.
-const TOKENS_MAX: usize = 200;
-/// Characters that can begin a word or a sign, wherever they stand, also in a literal: each may cost a hundred times its own memory.
-const BEGINNINGS_MAX: usize = 256 << 10;
-
-/// Every statement of `sql`, or what is wrong with one of them: then none may be carried out, as in PostgreSQL.
-pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
-    // The messages' decoder puts it where bytes are no UTF-8: a shard's name must not be changed silently.
-    if sql.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(SqlError::new(sqlstate::BAD_ENCODING, "the statement contains invalid UTF-8 or U+FFFD"));
-    }
-    if beginnings(sql) > BEGINNINGS_MAX {
-        return Err(too_complex().hint("Pass data as a parameter, or in hexadecimal: '\\x...'."));
-    }
-    let dialect = PostgreSqlDialect {};
-    let tokens = Tokenizer::new(&dialect, sql).tokenize_with_location().map_err(|error| {
-        SqlError::new(sqlstate::SYNTAX, format!("syntax error: {}", error.message))
-            .at(position(sql, error.location))
-    })?;
-    let tokens = without_key_locks(tokens);
-    if tokens
-        .split(|token| token.token == Token::SemiColon)
-        .any(|statement| depth_bound(statement) > TOKENS_MAX)
-    {
-        return Err(too_complex().hint(format!("Split or simplify it: the limit is {TOKENS_MAX} tokens.")));
-    }
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens);
-    parser.parse_statements().map_err(|error| {
-        if error == ParserError::RecursionLimitExceeded {
-            return too_complex().hint("Remove some levels of parentheses or subqueries.");
-        }
-        // The error's text ends with the location of the offending token, which may already be consumed.
-        let (detail, consumed) = (error.to_string(), parser.get_current_token());
-        let is_consumed = consumed.token != Token::EOF && detail.ends_with(&consumed.span.start.to_string());
-        let found = if is_consumed { consumed } else { parser.peek_token_ref() };
-        let near = match found.token {
-            Token::EOF => "at end of input".into(),
-            ref token => format!("at or near \"{token}\""),
-        };
-        SqlError::new(sqlstate::SYNTAX, format!("syntax error {near}"))
-            .detail(detail)
-            .at(position(sql, found.span.start))
-    })
+pub(crate) struct Tree<'a> {
+    pub(crate) statement: Box<Statement>,
+    pub(crate) literals: Literals<'a>,
+    /// Whether work on the whole tree must be offloaded.
+    pub(crate) is_large: bool,
+    /// An estimate of the memory of its expressions and values, once they are matched.
+    pub(crate) matched_bytes: usize,
+    _charge: BufferCharge,
 }
 
-/// An upper bound on the depth of a statement's tree: its number of tokens. The rows of a `VALUES` list are
-/// siblings, so only the longest one counts.
-fn depth_bound(tokens: &[TokenWithSpan]) -> usize {
-    let (mut bound, mut rest) = (0, tokens);
-    while let [first, after @ ..] = rest {
-        (bound, rest) = (bound + 1, after);
-        if !matches!(&first.token, Token::Word(word) if word.keyword == Keyword::VALUES) {
-            continue;
+impl Parsed<'_> {
+    /// Drops it without delaying other sessions.
+    pub(crate) async fn discard(self) {
+        offload_if(matches!(&self, Parsed::Tree(tree) if tree.is_large), || drop(self)).await;
+    }
+}
+
+/// The statements of a query that are still to be parsed.
+#[derive(Clone, Copy)]
+pub(crate) struct Script<'a> {
+    rest: &'a str,
+    /// Where `rest` starts in the query.
+    location: Location,
+    /// The number of characters before `rest`.
+    characters: u64,
+}
+
+impl<'a> Script<'a> {
+    pub(crate) fn new(sql: &'a str) -> Script<'a> {
+        Script { rest: sql, location: Location::new(1, 1), characters: 0 }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Parses the next statement that is not empty.
+    pub(crate) async fn next(&mut self, account: &Account) -> Result<Option<Parsed<'a>>, SqlError> {
+        if self.characters == 0
+            && let Some(query) = Introspection::recognize(self.rest)?
+        {
+            self.rest = "";
+            return Ok(Some(Parsed::Introspection(Box::new(query))));
         }
-        let mut longest = 0;
-        while let Some(length) = parenthesized(rest) {
-            (longest, rest) = (length.max(longest), &rest[length..]);
-            match rest {
-                [comma, after @ ..] if comma.token == Token::Comma => rest = after,
-                _ => break,
+        while !self.is_empty() {
+            if self.characters > 0 {
+                pace().await;
+            }
+            let text = self.rest.as_bytes();
+            let head = Extent::of(&text[..text.len().min(INLINE_BYTES_MAX)]);
+            let is_whole = head.is_terminated || head.bytes == text.len();
+            let is_large = !is_whole || head.tokens > INLINE_TOKENS_MAX;
+            let parse = || self.parse(if is_whole { head } else { Extent::of(text) }, is_large, account);
+            if let Some(tree) = offload_if(is_large, parse).await? {
+                return Ok(Some(Parsed::Tree(tree)));
             }
         }
-        bound += longest;
+        Ok(None)
     }
-    bound
-}
 
-/// If the tokens start with a parenthesis, their number up to the matching one, or to the end.
-fn parenthesized(tokens: &[TokenWithSpan]) -> Option<usize> {
-    tokens.first().filter(|first| first.token == Token::LParen)?;
-    let mut open = 0;
-    let end = tokens.iter().position(|token| {
-        open += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
-        open == 0
-    });
-    Some(end.map_or(tokens.len(), |end| end + 1))
+    /// Parses the next statement, which has this extent. Returns `None` if it is empty.
+    fn parse(
+        &mut self,
+        extent: Extent,
+        is_large: bool,
+        account: &Account,
+    ) -> Result<Option<Tree<'a>>, SqlError> {
+        let (text, rest) = self.rest.split_at(extent.bytes);
+        // The message decoder substitutes it for invalid UTF-8, which must not change a shard's name silently.
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(SqlError::new(
+                sqlstate::BAD_ENCODING,
+                "the statement contains invalid UTF-8 or U+FFFD",
+            ));
+        }
+        if extent.tokens > TOKENS_MAX {
+            return Err(too_complex().hint("Pass data as a parameter, or in hexadecimal: '\\x...'."));
+        }
+        let (mut charge, mut copied) = (account.charge(), 0);
+        let mut reserve = |bytes: usize| {
+            charge.raise_to(if bytes > UNCHARGED_BYTES { bytes as u64 } else { 0 }).map_err(SqlError::from)
+        };
+        reserve(extent.tokens * TOKEN_BYTES)?;
+        let copy = |bytes| {
+            copied += bytes;
+            reserve(extent.tokens * TOKEN_BYTES + copied * STRING_COPIES)
+        };
+        let invalid = |error: TokenizerError| {
+            SqlError::new(sqlstate::SYNTAX, format!("syntax error: {}", error.message))
+                .at(self.position(text, error.location))
+        };
+        let Tokens { list, literals, end } = Tokens::of(text, self.location, extent.tokens, copy, invalid)?;
+        let length = list.len() - usize::from(list.last().is_some_and(|last| last.token == Token::SemiColon));
+        if size::depth_bound(&list[..length]) > DEPTH_MAX {
+            return Err(too_complex().hint(format!("Split or simplify it: the limit is {DEPTH_MAX} tokens.")));
+        }
+        let mut tree = None;
+        if length > 0 {
+            let list_bytes = list.capacity() * size_of::<TokenWithSpan>();
+            reserve(list_bytes + size::tree_bytes(&list) + copied * STRING_COPIES)?;
+            let statement = Box::new(self.statement(text, list)?);
+            let matched_bytes = length * size_of::<Scalar>() + copied + literals.bytes();
+            tree = Some(Tree { statement, literals, is_large, matched_bytes, _charge: charge });
+        }
+        *self = Script { rest, location: end, characters: self.characters + text.chars().count() as u64 };
+        Ok(tree)
+    }
+
+    /// Builds the tree of the next statement, `text`.
+    fn statement(&self, text: &str, tokens: Vec<TokenWithSpan>) -> Result<Statement, SqlError> {
+        let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
+        let parsed = parser.parse_statement().and_then(|statement| {
+            let _ = parser.consume_token(&Token::SemiColon);
+            match parser.peek_token_ref() {
+                next if next.token == Token::EOF => Ok(statement),
+                next => parser.expected_ref("end of statement", next),
+            }
+        });
+        parsed.map_err(|error| {
+            if error == ParserError::RecursionLimitExceeded {
+                return too_complex().hint("Remove some levels of parentheses or subqueries.");
+            }
+            // The error's text ends with the location of the offending token, which may already be consumed.
+            let (detail, consumed) = (error.to_string(), parser.get_current_token());
+            let is_consumed =
+                consumed.token != Token::EOF && detail.ends_with(&consumed.span.start.to_string());
+            let found = if is_consumed { consumed } else { parser.peek_token_ref() };
+            let (near, position) = match found.token {
+                Token::EOF => ("at end of input".into(), self.characters + text.chars().count() as u64 + 1),
+                ref token => (format!("at or near \"{token}\""), self.position(text, found.span.start)),
+            };
+            SqlError::new(sqlstate::SYNTAX, format!("syntax error {near}")).detail(detail).at(position)
+        })
+    }
+
+    /// The number in the query, from 1, of a character of the next statement, `text`.
+    fn position(&self, text: &str, at: Location) -> u64 {
+        let lines = at.line.saturating_sub(self.location.line);
+        let column = if lines == 0 { at.column.saturating_sub(self.location.column) + 1 } else { at.column };
+        let before = text.split_inclusive('\n').take(lines as usize);
+        self.characters + before.map(|line| line.chars().count() as u64).sum::<u64>() + column
+    }
 }
 
 fn too_complex() -> SqlError {
     SqlError::new(sqlstate::TOO_COMPLEX, "the statement is too long or nested too deeply")
 }
 
-fn beginnings(sql: &str) -> usize {
-    let mut is_word = false;
-    let begins = |byte: &u8| {
-        let was_word = std::mem::replace(&mut is_word, byte.is_ascii_alphanumeric());
-        !is_word || !was_word
-    };
-    sql.as_bytes().iter().copied().filter(begins).count()
-}
-
-/// `FOR KEY SHARE` and `FOR NO KEY UPDATE` become `FOR SHARE` and `FOR UPDATE`, which the parser knows. All lock strengths
-/// have the same effect here.
-fn without_key_locks(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    let keyword = |token: Option<&TokenWithSpan>| match token.map(|token| &token.token) {
-        Some(Token::Word(word)) => word.keyword,
-        _ => Keyword::NoKeyword,
-    };
-    let mut kept = Vec::with_capacity(tokens.len());
-    let mut rest = tokens.into_iter().peekable();
-    while let Some(token) = rest.next() {
-        let is_for = keyword(Some(&token)) == Keyword::FOR;
-        kept.push(token);
-        if is_for {
-            while matches!(keyword(rest.peek()), Keyword::NO | Keyword::KEY) {
-                rest.next();
-            }
-        }
-    }
-    kept
-}
-
-/// Characters up to a place and the one there.
-fn position(sql: &str, at: Location) -> u64 {
-    let before = sql.split_inclusive('\n').take(at.line.saturating_sub(1) as usize);
-    before.map(|line| line.chars().count() as u64).sum::<u64>() + at.column.max(1)
-}
+#[cfg(test)]
+pub(crate) mod tests;

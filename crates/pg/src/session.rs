@@ -11,9 +11,11 @@ pub(crate) use prepare::Prepared;
 
 use std::sync::Arc;
 
+use headwater_node::memory::BufferCharge;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::TransactionStatus;
 
+use crate::cost::Charged;
 use crate::error::{Cause, SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::node::Node;
@@ -37,8 +39,10 @@ pub(crate) struct Session {
     first_settings: Arc<Settings>,
     /// The settings that the client last heard of.
     reported: Arc<Settings>,
+    /// Covers the largest settings that the session has had, in each of their copies outside savepoints.
+    settings_charge: BufferCharge,
     pub(crate) user: String,
-    pub(crate) statements: Store<Option<Arc<Prepared>>>,
+    pub(crate) statements: Store<Option<Arc<Charged<Prepared>>>>,
     /// Notices and parameter changes to send.
     pub(crate) asides: Vec<PgWireBackendMessage>,
     /// `Idle` within an implicit transaction too.
@@ -68,11 +72,14 @@ impl Session {
         node: Node,
         settings: Settings,
         user: String,
-        statements: Store<Option<Arc<Prepared>>>,
+        statements: Store<Option<Arc<Charged<Prepared>>>>,
     ) -> Session {
         let settings = Arc::new(settings);
+        let mut settings_charge = node.account.charge();
+        settings_charge.set(settings.text_bytes() as u64);
         Session {
             node,
+            settings_charge,
             block: Block::new(&settings),
             lasting: settings.clone(),
             first_settings: settings.clone(),
@@ -93,19 +100,23 @@ impl Session {
         // It is a transaction by itself, so it can commit at once, and be retried if it loses a race.
         let is_alone =
             run.is_last && self.status == TransactionStatus::Idle && self.block.transaction.is_blank();
-        match statement {
+        let outcome = match statement {
             Statement::Table(_) | Statement::Ddl(_) => self.on_tables(run, is_alone).await,
             Statement::Control(control) => Box::pin(self.control(control)).await,
             Statement::Show(name) => Box::pin(self.show(name)).await,
             Statement::Constants(_) | Statement::View { .. } | Statement::Introspection(_) => {
                 Box::pin(self.values(run, is_alone)).await
             }
-        }
+        }?;
+        // A statement that has committed leaves a blank transaction, so this cannot fail after a commit.
+        self.block.transaction.charge(&self.node.account)?;
+        Ok(outcome)
     }
 
-    /// The size of the open transaction's writes.
-    pub(crate) fn buffered_bytes(&self) -> usize {
-        self.block.transaction.bytes()
+    /// Frees the prepared statements and the open transaction.
+    pub(crate) async fn close(&mut self) {
+        self.statements.clear().await;
+        self.roll_back().await;
     }
 
     /// Checks that the transaction's state allows a statement, and starts its timeout.

@@ -8,6 +8,7 @@ use headwater_settings::{duration, keyword};
 
 mod options;
 
+use crate::cost::ALLOCATION_BYTES;
 use crate::error::{SqlError, sqlstate};
 use crate::value::ByteaOutput;
 
@@ -134,6 +135,12 @@ impl Settings {
     pub(crate) fn get(&self, name: &str) -> Option<(&'static str, &str)> {
         let (name, default) = changeable(name)?;
         Some((name, self.changed.get(name).map_or(default, |value| value)))
+    }
+
+    /// The memory of the values that the client has set.
+    pub(crate) fn text_bytes(&self) -> usize {
+        let texts = self.changed.values().chain(&self.search_path);
+        texts.map(|text| size_of::<String>() + text.len() + ALLOCATION_BYTES).sum()
     }
 
     /// Changes one, and gives its name.

@@ -22,6 +22,7 @@ use parameters::Parameters;
 use sqlparser::ast::{self, CopySource, SetExpr};
 
 use crate::error::SqlError;
+use crate::parse::Literals;
 use crate::table::{Table, TableName};
 use crate::value::Kind;
 
@@ -59,10 +60,11 @@ impl Statement {
     /// `declared` has the types that the client gives some of them.
     pub(crate) fn of(
         tree: &ast::Statement,
+        literals: &Literals,
         target: Option<Target>,
         declared: &[u32],
     ) -> Result<(Statement, Vec<Kind>), SqlError> {
-        let mut parameters = Parameters::new(declared);
+        let mut parameters = Parameters::new(declared, literals);
         let statement = match (tree, target) {
             (tree, Some(target)) => Statement::Table(on_table(tree, target, &mut parameters)?),
             (ast::Statement::Query(query), None) => constants::query(query, &mut parameters)?,

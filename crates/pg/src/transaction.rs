@@ -5,6 +5,7 @@
 
 mod commit;
 mod listing;
+mod memory;
 mod pending;
 mod reads;
 
@@ -16,6 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_node::memory::BufferCharge;
+use headwater_node::pace;
 use headwater_protocol::commit::ITEM_BYTES;
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Lsn, ShardName};
@@ -25,7 +28,7 @@ use crate::error::{SqlError, sqlstate};
 use crate::node::State;
 use crate::rows::Held;
 use crate::settings::Isolation;
-use pending::Pending;
+use pending::{Pending, Undo};
 
 /// The buffer may exceed a commit's size by this much, so that an entry of the largest size fits with its name
 /// and marker. The exact limit is checked at the commit.
@@ -46,8 +49,10 @@ pub(crate) struct Transaction {
     listed: BTreeMap<String, Lsn>,
     /// Covers `seen`, `fully_seen` and `listed`, from the first read on.
     read_charge: Option<Held>,
-    /// The writes in order, each with the state that it was based on.
-    edits: Vec<(ShardName, State, Edit)>,
+    /// The undo log: for each write, in order, its shard, its size and how to reverse it.
+    edits: Vec<(ShardName, usize, Undo)>,
+    /// Indexes the uses at the end of `changes`, by their table's prefix.
+    used: BTreeMap<String, usize>,
     /// The net effect of `edits`.
     pending: BTreeMap<ShardName, Pending>,
     /// The size of `edits`.
@@ -56,6 +61,8 @@ pub(crate) struct Transaction {
     replay: Replay,
     /// The prefixes of dropped tables, and the LSN at which their shards were listed.
     dropped: Vec<(String, Lsn)>,
+    /// Covers the transaction and its commit, so that a commit is not refused for what its statements were granted.
+    charge: Option<BufferCharge>,
 }
 
 /// A point to which the writes can be rolled back. Reads are never forgotten: the client has seen them.
@@ -85,27 +92,17 @@ impl Transaction {
         self.isolation == Isolation::Serializable || self.has_locks
     }
 
-    /// The size of the buffered writes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Buffers a write to a shard that `view` shows. `bytes_max` is the size limit of a commit.
     pub(crate) fn edit(&mut self, view: &mut View, edit: Edit, bytes_max: usize) -> Result<(), SqlError> {
-        if self.edits.len() >= COMMIT_OPERATIONS_MAX
-            || self.bytes + size(&view.shard, &edit) > bytes_max + SLACK_BYTES
-        {
+        let size = size(&view.shard, &edit);
+        if self.edits.len() >= COMMIT_OPERATIONS_MAX || self.bytes + size > bytes_max + SLACK_BYTES {
             return Err(too_large(bytes_max));
         }
-        self.record(view.shard.clone(), view.stored, edit);
-        *view = self.pending[&view.shard].view(view.shard.clone(), view.stored);
+        let pending = self.pending.entry(view.shard.clone()).or_insert_with(|| Pending::new(view.stored));
+        self.edits.push((view.shard.clone(), size, pending.apply(view.stored, edit)));
+        self.bytes += size;
+        *view = pending.view(view.shard.clone(), view.stored);
         Ok(())
-    }
-
-    fn record(&mut self, shard: ShardName, stored: State, edit: Edit) {
-        self.bytes += size(&shard, &edit);
-        self.pending.entry(shard.clone()).or_insert_with(|| Pending::new(stored)).apply(stored, &edit);
-        self.edits.push((shard, stored, edit));
     }
 
     /// The data of buffered entries, from [`View::buffered_from`] on.
@@ -118,18 +115,21 @@ impl Transaction {
             let why = format!("the transaction uses or changes more than {COMMIT_OPERATIONS_MAX} tables");
             return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
         }
+        match &change {
+            Change::Use(at) => drop(self.used.insert(at.table.prefix.clone(), self.changes.len())),
+            // The name may mean another table from now on.
+            _ => self.used.clear(),
+        }
         self.changes.push(change);
         Ok(())
     }
 
     /// Makes the transaction fail if another one drops the table.
     pub(crate) fn depend_on(&mut self, table: &Located) -> Result<(), SqlError> {
-        // Only the uses after the last DDL count: the name may have meant another table before.
-        let mut uses = self.changes.iter().rev().map_while(|change| match change {
-            Change::Use(used) => Some(used),
-            _ => None,
-        });
-        if uses.any(|used| used == table) { Ok(()) } else { self.change(Change::Use(table.clone())) }
+        match self.used.get(&table.table.prefix).map(|index| &self.changes[*index]) {
+            Some(Change::Use(used)) if used == table => Ok(()),
+            _ => self.change(Change::Use(table.clone())),
+        }
     }
 
     /// The catalog as this transaction sees it, given the newest committed one.
@@ -142,16 +142,26 @@ impl Transaction {
         Mark { edits: self.edits.len(), changes: self.changes.len(), dropped: self.dropped.len() }
     }
 
-    pub(crate) fn roll_back_to(&mut self, mark: Mark) {
+    /// Undoes the writes after `mark`, in time proportional to their number.
+    pub(crate) async fn roll_back_to(&mut self, mark: Mark) {
+        for change in self.changes.iter().skip(mark.changes) {
+            if let Change::Use(at) = change {
+                self.used.remove(&at.table.prefix);
+            }
+        }
         self.changes.truncate(mark.changes);
         self.replay.truncate(mark.changes);
         self.dropped.truncate(mark.dropped);
-        if mark.edits < self.edits.len() {
-            let edits = std::mem::take(&mut self.edits);
-            (self.pending, self.bytes) = (BTreeMap::new(), 0);
-            for (shard, stored, edit) in edits.into_iter().take(mark.edits) {
-                self.record(shard, stored, edit);
+        while self.edits.len() > mark.edits
+            && let Some((shard, size, undo)) = self.edits.pop()
+        {
+            self.bytes -= size;
+            let pending = self.pending.get_mut(&shard).expect("every edit is applied to its shard");
+            pending.undo(undo);
+            if pending.is_empty() {
+                self.pending.remove(&shard);
             }
+            pace().await;
         }
     }
 }

@@ -169,10 +169,13 @@ impl Value {
             Kind::Text => Ok(Value::Text(Bytes::copy_from_slice(text.as_bytes()))),
             Kind::Integer | Kind::Number => Value::of_number(kind, number(text)?.into()),
             Kind::Decimal => decimal::parse(text).map(Value::Decimal),
-            Kind::Data => data(text).map(|data| Value::Data(data.into())).ok_or_else(|| {
-                let code = if text.starts_with(HEX) { sqlstate::BAD_PARAMETER } else { sqlstate::BAD_TEXT };
-                SqlError::new(code, "invalid input syntax for type bytea")
-            }),
+            Kind::Data => {
+                data(text).map(|data| Value::Data(data.into_boxed_slice().into())).ok_or_else(|| {
+                    let code =
+                        if text.starts_with(HEX) { sqlstate::BAD_PARAMETER } else { sqlstate::BAD_TEXT };
+                    SqlError::new(code, "invalid input syntax for type bytea")
+                })
+            }
         }
     }
 
@@ -228,17 +231,13 @@ fn number(text: &str) -> Result<i64, SqlError> {
 /// `\x` and hexadecimal digits, or bytes as they are but for `\\` and `\ooo`.
 fn data(text: &str) -> Option<Vec<u8>> {
     if let Some(hex) = text.strip_prefix(HEX) {
-        let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
-        let digits: Vec<u8> = hex
-            .as_bytes()
-            .iter()
-            .filter(|byte| !byte.is_ascii_whitespace())
-            .map(digit)
-            .collect::<Option<_>>()?;
-        return match digits.as_chunks() {
-            (pairs, []) => Some(pairs.iter().map(|[high, low]| high << 4 | low).collect()),
-            _ => None,
-        };
+        let mut digits = hex.bytes().filter(|byte| !byte.is_ascii_whitespace());
+        let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
+        let mut data = Vec::with_capacity(hex.len() / 2);
+        while let Some(high) = digits.next() {
+            data.push(value(high)? << 4 | value(digits.next()?)?);
+        }
+        return Some(data);
     }
     let mut data = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

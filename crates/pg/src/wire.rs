@@ -1,64 +1,58 @@
 //! Reads and writes protocol messages on a client's socket.
 
+mod input;
+
+pub(crate) use input::Incoming;
+
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use headwater_node::Stop;
 use headwater_node::memory::{Account, BufferCharge};
-use pgwire::messages::{DecodeContext, PgWireBackendMessage, PgWireFrontendMessage, ProtocolVersion};
+use headwater_node::pace;
+use headwater_protocol::Error;
+use pgwire::messages::PgWireBackendMessage;
 use pgwire::tokio::server::MaybeTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use crate::error::{SqlError, sqlstate};
+use input::{BUFFER_BYTES, HEADER_BYTES, Input, STEP_BYTES};
 
 /// Grace period for sending the final messages of a closing connection.
 pub(crate) const FAREWELL_MAX: Duration = Duration::from_secs(1);
-/// Room made before each read.
-const READ_BYTES: usize = 16 << 10;
-/// Bytes of answers that are put together before they are sent.
+/// The output that is batched before it is sent.
 pub(crate) const OUT_BYTES: usize = 64 << 10;
-/// Room that is kept between two messages or answers.
+/// The largest output buffer that is kept after a flush.
 const KEPT_BYTES: usize = 4 * OUT_BYTES;
-/// How long a client may take nothing at all of what waits for it; once the node stops, all of it must be taken within [`FAREWELL_MAX`].
+/// The largest output buffer that an idle connection keeps. The connection's fixed share covers it.
+const IDLE_BYTES: usize = 4 << 10;
+/// How long a client may make no progress in reading a response, or in sending a large message.
 const STALL_MAX: Duration = Duration::from_secs(60);
-
-/// Somebody from whom nothing has come for so long has nothing under way.
+/// After this long without input, a closing connection assumes that none is in flight.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// A message's type and its length, which counts itself.
-const HEADER_BYTES: usize = 5;
-
-/// A client's socket.
+/// A client's socket and its buffers.
 ///
-/// Bytes are read before what they announce is believed: `input` grows with what has come, never with what is said to come.
+/// Invariant: every wait for the client is in [`Wire::read`] or [`Wire::flush`], and ends if the account is evicted.
 pub(crate) struct Wire {
     socket: MaybeTls,
-    input: BytesMut,
-    /// It has more room than is kept.
-    has_grown: bool,
+    input: Input,
     pub(crate) out: BytesMut,
-    context: DecodeContext,
-    /// Bytes that a message may have.
+    /// The size of the allocation of `out`, if it exceeds [`IDLE_BYTES`].
+    out_charge: BufferCharge,
+    /// The size limit of a message.
     pub(crate) message_bytes_max: usize,
-    /// Bytes still to come of a message that was too long.
-    pass_over: usize,
-    /// Covers a large message from its arrival until it has been processed.
-    charge: BufferCharge,
     pub(crate) account: Account,
-    /// The node's.
+    /// The node's shutdown signal.
     stop: Stop,
 }
 
-/// What comes from a client.
-pub(crate) enum Incoming {
-    /// A message, and how long it was.
-    Message(PgWireFrontendMessage, usize),
-    /// A message of that type that is too long, or for which the node has no memory. It is skipped.
-    Refused(u8, SqlError),
-    /// Bytes that are no message: nothing that follows can be read.
-    Garbled(String),
+/// If a read or a flush failed because the account was evicted, the error for the client.
+pub(crate) fn eviction(error: &io::Error) -> Option<SqlError> {
+    let why = error.get_ref()?.downcast_ref::<Error>()?;
+    Some(SqlError::new(sqlstate::OUT_OF_MEMORY, why.to_string()))
 }
 
 impl Wire {
@@ -69,22 +63,8 @@ impl Wire {
         stop: Stop,
         account: Account,
     ) -> Wire {
-        // The first message has no type; encryption is agreed on before this.
-        let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
-        context.awaiting_frontend_ssl = false;
-        let (has_grown, out) = (false, BytesMut::new());
-        Wire {
-            socket,
-            input,
-            has_grown,
-            out,
-            context,
-            message_bytes_max,
-            pass_over: 0,
-            charge: account.charge(),
-            account,
-            stop,
-        }
+        let (input, out_charge) = (Input::new(input, &account), account.charge());
+        Wire { socket, input, out: BytesMut::new(), out_charge, message_bytes_max, account, stop }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -93,59 +73,31 @@ impl Wire {
 
     /// The messages after the first have types.
     pub(crate) fn has_started(&mut self) {
-        self.context.awaiting_frontend_startup = false;
+        self.input.has_started();
     }
 
-    /// The next message, if all of it has come.
-    pub(crate) fn take(&mut self) -> Option<Incoming> {
-        let passed = self.pass_over.min(self.input.len());
-        self.input.advance(passed);
-        self.pass_over -= passed;
-        let mut bytes = 0;
-        if !self.context.awaiting_frontend_startup {
-            if self.input.len() < HEADER_BYTES {
-                return None;
-            }
-            let (kind, length) = (self.input[0], (&self.input[1..]).get_u32() as usize);
-            if let Err(why) = self.admit(length) {
-                self.pass_over = length + 1;
-                return Some(Incoming::Refused(kind, why));
-            }
-            bytes = length;
-        }
-        match PgWireFrontendMessage::decode(&mut self.input, &self.context) {
-            Ok(message) => message.map(|message| Incoming::Message(message, bytes)),
-            Err(error) => Some(Incoming::Garbled(error.to_string())),
-        }
+    /// The next message, if all of it has arrived.
+    pub(crate) async fn take(&mut self) -> Option<Incoming> {
+        self.input.take(self.message_bytes_max, &self.account).await
     }
 
-    /// Checks the next message's length, and charges the part of it that has arrived.
-    fn admit(&mut self, length: usize) -> Result<(), SqlError> {
-        if length > self.message_bytes_max {
-            let why = format!("message exceeds the limit of {} bytes", self.message_bytes_max);
-            return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, why));
-        }
-        let arrived = length.min(self.input.len());
-        if arrived > KEPT_BYTES {
-            // The input buffer has up to twice its size, and decoding copies it twice.
-            self.charge.raise_to(4 * arrived as u64)?;
-        }
-        Ok(())
-    }
-
-    /// Reads what there is; false at the end.
+    /// Waits for more input. Returns false at its end. Cancel-safe.
     pub(crate) async fn read(&mut self) -> io::Result<bool> {
-        if self.has_grown && self.input.is_empty() {
-            (self.input, self.has_grown) = (BytesMut::new(), false);
-            self.charge.release();
+        if self.out.is_empty() {
+            self.shrink_out(IDLE_BYTES);
         }
-        self.input.reserve(READ_BYTES);
-        // Once something is taken off it, it does not say any more how much it holds.
-        self.has_grown |= self.input.capacity() > KEPT_BYTES;
-        let is_large = self.input.len() > KEPT_BYTES;
-        let read = self.socket.read_buf(&mut self.input);
-        // A large message that stalls would keep others out.
-        Ok(if is_large { timeout(STALL_MAX, read).await?? } else { read.await? } > 0)
+        let is_large = self.input.is_within_long();
+        if is_large {
+            pace().await;
+        }
+        let (room, bytes) = self.input.room();
+        let mut room = room.limit(bytes);
+        tokio::select! {
+            biased;
+            read = self.socket.read_buf(&mut room) => Ok(read? > 0),
+            why = self.account.evicted() => Err(io::Error::other(why)),
+            () = async { sleep(STALL_MAX).await }, if is_large => Err(io::ErrorKind::TimedOut.into()),
+        }
     }
 
     /// Whether the next message that can fail or execute anything is `Sync`. It consumes nothing.
@@ -153,8 +105,8 @@ impl Wire {
     /// It waits for input, except after a `Flush`: until then the client can expect no response.
     pub(crate) async fn sync_follows(&mut self) -> io::Result<bool> {
         let (mut at, mut may_wait) = (0, true);
-        while at < READ_BYTES {
-            match self.input.get(at..at + HEADER_BYTES) {
+        while at < BUFFER_BYTES {
+            match self.input.pending().get(at..at + HEADER_BYTES) {
                 Some([b'S', ..]) => return Ok(true),
                 Some([kind @ (b'C' | b'H'), length @ ..]) => {
                     may_wait &= *kind == b'C';
@@ -176,7 +128,7 @@ impl Wire {
     /// Waits for the next message; none at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Incoming>> {
         loop {
-            if let Some(incoming) = self.take() {
+            if let Some(incoming) = self.take().await {
                 return Ok(Some(incoming));
             }
             if !self.read().await? {
@@ -185,7 +137,7 @@ impl Wire {
         }
     }
 
-    /// Puts a message to those that wait.
+    /// Queues a message.
     pub(crate) fn put(&mut self, message: PgWireBackendMessage) {
         let start = self.out.len();
         if let Err(error) = message.encode(&mut self.out) {
@@ -195,15 +147,33 @@ impl Wire {
         }
     }
 
-    /// Sends what waits, unless the client takes nothing for too long, or the node stops and he does not take all of it soon.
+    /// Frees the empty output buffer if it is larger than `kept`.
+    fn shrink_out(&mut self, kept: usize) {
+        if self.out_charge.bytes() > kept as u64 {
+            self.out = BytesMut::new();
+            self.out_charge.release();
+        }
+    }
+
+    /// Sends the queued output. Fails if the client stalls for [`STALL_MAX`], or for [`FAREWELL_MAX`] after the node
+    /// has begun to stop.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        // `capacity` omits the bytes that were sent, so the largest value seen is the allocation's size.
+        if self.out.capacity() > IDLE_BYTES {
+            self.out_charge.set(self.out_charge.bytes().max(self.out.capacity() as u64));
+        }
         let sends = async {
-            while self.out.has_remaining() {
-                if timeout(STALL_MAX, self.socket.write_buf(&mut self.out)).await?? == 0 {
-                    return Err(io::ErrorKind::WriteZero.into());
+            while !self.out.is_empty() {
+                let step = &self.out[..self.out.len().min(STEP_BYTES)];
+                match timeout(STALL_MAX, self.socket.write(step)).await?? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    sent => self.out.advance(sent),
+                }
+                if !self.out.is_empty() {
+                    pace().await;
                 }
             }
-            // Encrypted, some of it may not be sent yet.
+            // TLS may still hold some of it.
             timeout(STALL_MAX, self.socket.flush()).await?
         };
         let leaves = async {
@@ -214,15 +184,16 @@ impl Wire {
             biased;
             sent = sends => sent?,
             () = leaves => return Err(io::ErrorKind::TimedOut.into()),
+            why = self.account.evicted() => return Err(io::Error::other(why)),
         }
-        if self.out.capacity() > KEPT_BYTES {
-            self.out = BytesMut::new();
-        }
+        self.shrink_out(KEPT_BYTES);
         Ok(())
     }
 
-    /// Says why the connection ends, and ends it. What still comes is read, as a connection that is closed over it could take the answer with it.
+    /// Sends a fatal error and closes the connection. It first drains the input, since closing a socket with
+    /// unread input resets it, which could discard the error.
     pub(crate) async fn end(mut self, why: SqlError, patience: Duration) -> io::Result<()> {
+        self.input.clear();
         self.put(PgWireBackendMessage::ErrorResponse(why.response(true)));
         let farewell = async {
             self.flush().await?;
@@ -237,6 +208,11 @@ impl Wire {
         };
         timeout(patience, farewell).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
+
+    /// Whether the unsent output is so small that an evicted connection may keep it for [`FAREWELL_MAX`].
+    pub(crate) fn can_linger(&self) -> bool {
+        self.out_charge.bytes() <= KEPT_BYTES as u64
+    }
 }
 
 #[cfg(test)]
@@ -244,8 +220,6 @@ mod tests {
     use headwater_node::memory::Memory;
     use std::sync::Arc;
 
-    use bytes::BufMut;
-    use futures_util::FutureExt;
     use rustls::crypto::aws_lc_rs::default_provider;
     use rustls::pki_types::{PrivateKeyDer, ServerName};
     use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -287,31 +261,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_session_does_not_keep_the_room_of_its_largest_message() {
-        const STATEMENT_BYTES: usize = 4 << 20;
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (socket, _) = listener.accept().await.unwrap();
-        let mut wire = Wire::new(
-            MaybeTls::Plain(socket),
-            BytesMut::new(),
-            2 * STATEMENT_BYTES,
-            Stop::default(),
-            Memory::default().reserved_account(),
-        );
-        wire.has_started();
-        let sends = async {
-            client.write_u8(b'Q').await.unwrap();
-            client.write_u32(STATEMENT_BYTES as u32 + 5).await.unwrap();
-            client.write_all(&vec![b' '; STATEMENT_BYTES]).await.unwrap();
-            client.write_u8(0).await.unwrap();
-        };
-        let (message, ()) = tokio::join!(wire.next(), sends);
-        assert!(matches!(message.unwrap(), Some(Incoming::Message(PgWireFrontendMessage::Query(_), _))));
-        assert!(wire.next().now_or_never().is_none());
-        // What a buffer has left behind it counts again once it is wanted.
-        wire.input.reserve(READ_BYTES + 1);
-        assert!(wire.input.capacity() <= KEPT_BYTES, "{}", wire.input.capacity());
+    async fn an_idle_session_does_not_keep_the_room_of_its_largest_response() {
+        let ((socket, mut client), memory) = (encrypted().await, Memory::default());
+        let mut wire = Wire::new(socket, BytesMut::new(), 0, Stop::default(), memory.reserved_account());
+        let (idle, mut received) = (memory.client_bytes().0, vec![0; OUT_BYTES]);
+        wire.out.put_bytes(0, OUT_BYTES);
+        tokio::try_join!(wire.flush(), client.read_exact(&mut received)).unwrap();
+        assert!(memory.client_bytes().0 > idle);
+        assert!(timeout(QUIET, wire.read()).await.is_err());
+        assert_eq!(memory.client_bytes().0, idle);
+        assert!(!wire.out.try_reclaim(IDLE_BYTES + 1));
     }
 
     /// What is encrypted is taken at once and held back: only the flush finds out that nobody takes it.
@@ -322,7 +281,7 @@ mod tests {
         stop.stop();
         let mut wire = Wire::new(socket, BytesMut::new(), 0, stop, Memory::default().reserved_account());
         let left = loop {
-            wire.out.put_bytes(0, READ_BYTES);
+            wire.out.put_bytes(0, BUFFER_BYTES);
             if let Err(error) = wire.flush().await {
                 break error;
             }

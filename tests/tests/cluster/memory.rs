@@ -4,6 +4,7 @@ mod clients;
 mod quota;
 mod recovery;
 mod replicas;
+mod sql_sessions;
 
 use std::path::Path;
 

@@ -18,6 +18,7 @@ mod catalog;
 mod excess;
 mod settings;
 mod copy;
+mod batches;
 mod materialize;
 
 use headwater_tests::cluster::{Cluster, Node};

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use headwater_node::pace;
 use headwater_security::Role;
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
@@ -9,6 +10,7 @@ use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 use super::row::Message;
 use super::{Connection, Failure};
 use crate::copy::Decoder;
+use crate::cost::{Charged, INLINE_BYTES_MAX, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::rows::Rows;
@@ -16,10 +18,13 @@ use crate::session::Prepared;
 use crate::table::Record;
 use crate::wire::Incoming;
 
+/// The input that is decoded without a pause.
+const STEP_BYTES: usize = 2 << 10;
+
 impl Connection {
     /// Receives the rows of a `COPY FROM`. Any other statement has none.
-    pub(super) async fn copy_in(&mut self, prepared: &Prepared) -> Result<Vec<Record>, Failure> {
-        let Some(columns) = prepared.copied_columns() else { return Ok(Vec::new()) };
+    pub(super) async fn copy_in(&mut self, prepared: &Prepared) -> Result<Charged<Vec<Record>>, Failure> {
+        let Some(columns) = prepared.copied_columns() else { return Ok(Charged::default()) };
         // Fail before the client sends its data, where that is certain.
         self.session.start(&prepared.statement)?;
         let node = &mut self.session.node;
@@ -29,9 +34,9 @@ impl Connection {
         Box::pin(self.receive(decoder)).await
     }
 
-    async fn receive(&mut self, mut decoder: Decoder) -> Result<Vec<Record>, Failure> {
+    async fn receive(&mut self, mut decoder: Decoder) -> Result<Charged<Vec<Record>>, Failure> {
         let columns = decoder.columns();
-        let mut bytes = self.session.buffered_bytes();
+        let mut charge = self.wire.account.charge();
         self.wire.put(PgWireBackendMessage::CopyInResponse(CopyInResponse::new(
             0,
             columns as i16,
@@ -39,19 +44,29 @@ impl Connection {
         )));
         self.wire.flush().await?;
         loop {
-            let message = match self.session.node.wait(self.wire.next(), false).await?? {
-                Some(Incoming::Message(message, _)) => message,
+            pace().await;
+            let (message, _length) = match self.session.node.wait(self.wire.next(), false).await?? {
+                Some(Incoming::Message(message, length)) => (message, length),
                 Some(Incoming::Refused(_, why)) => return Err(why.into()),
                 Some(Incoming::Garbled(why)) => return Err(io::Error::other(why).into()),
                 None => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             };
             match message {
                 PgWireFrontendMessage::CopyData(part) => {
-                    bytes += part.data.len();
-                    self.charge_writes(bytes)?;
-                    decoder.push(&part.data)?;
+                    for step in part.data.chunks(STEP_BYTES) {
+                        let ends_long_line = decoder.line_bytes() > INLINE_BYTES_MAX && step.contains(&b'\n');
+                        offload_if(ends_long_line, || decoder.push(step)).await?;
+                        // This also covers decoding the incomplete line, in a later step.
+                        charge.raise_to(decoder.peak_bytes() as u64).map_err(SqlError::from)?;
+                        pace().await;
+                    }
                 }
-                PgWireFrontendMessage::CopyDone(_) => return Ok(decoder.finish()?),
+                PgWireFrontendMessage::CopyDone(_) => {
+                    let is_large = decoder.line_bytes() > INLINE_BYTES_MAX;
+                    let (records, bytes) = offload_if(is_large, || decoder.finish()).await?;
+                    charge.set(bytes as u64);
+                    return Ok(Charged::new(records, charge));
+                }
                 PgWireFrontendMessage::CopyFail(fail) => {
                     let why = format!("COPY from stdin failed: {:.200}", fail.message);
                     return Err(SqlError::new(sqlstate::CANCELLED, why).into());

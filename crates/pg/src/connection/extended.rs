@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
@@ -11,19 +12,21 @@ use pgwire::messages::extendedquery::{
 use pgwire::messages::response::{EmptyQueryResponse, TransactionStatus};
 
 use super::output::{described, tag_of};
-use super::{Connection, Failure, parsed};
+use super::{Connection, Failure};
+use crate::cost::{ALLOCATION_BYTES, Charged, INLINE_BYTES_MAX, charge_statement, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
+use crate::parse::Script;
 use crate::rows::Rows;
 use crate::session::{Prepared, Run, no_statement};
 use crate::statement::{Control, Statement};
-use crate::value::{Format, Value};
+use crate::value::{Format, Kind, Value};
 
 /// A statement with its parameters, and how far it has run.
 pub(super) struct Portal {
     /// `None` for an empty statement.
-    prepared: Option<Arc<Prepared>>,
-    parameters: Vec<Option<Value>>,
+    prepared: Option<Arc<Charged<Prepared>>>,
+    parameters: Charged<Vec<Option<Value>>>,
     formats: Vec<Format>,
     progress: Progress,
 }
@@ -43,21 +46,24 @@ impl Connection {
                 SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into()
             );
         }
-        let prepared = match &*parsed(&message.query)? {
-            [] => None,
-            [tree] => Some(Arc::new(self.session.prepare(tree, &message.type_oids).await?)),
-            _ => {
+        // As in PostgreSQL, the unnamed statement is gone even if its successor fails.
+        self.session.statements.remove(&name);
+        let prepared = match self.first_statement(&mut Script::new(&message.query)).await? {
+            None => None,
+            Some((parsed, 0)) => Some(Arc::new(self.session.prepare(parsed, &message.type_oids).await?)),
+            Some((parsed, _)) => {
+                parsed.discard().await;
                 let why = "cannot insert multiple commands into a prepared statement";
                 return Err(SqlError::new(sqlstate::SYNTAX, why).into());
             }
         };
         let bytes = bytes + prepared.as_ref().map_or(0, |prepared| prepared.bytes());
-        self.session.statements.put(name, bytes, prepared)?;
+        self.session.statements.put(name, bytes, prepared, &self.wire.account)?;
         self.wire.put(PgWireBackendMessage::ParseComplete(ParseComplete::new()));
         Ok(())
     }
 
-    pub(super) fn bind(&mut self, message: Bind, bytes: usize) -> Result<(), Failure> {
+    pub(super) async fn bind(&mut self, message: Bind, bytes: usize) -> Result<(), Failure> {
         let statement = message.statement_name.unwrap_or_default();
         let prepared =
             self.session.statements.get(&statement).ok_or_else(|| no_statement(&statement))?.clone();
@@ -72,16 +78,27 @@ impl Connection {
             );
             return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why).into());
         }
-        let mut parameters = Vec::with_capacity(kinds.len());
-        for (place, (kind, value)) in kinds.iter().zip(&message.parameters).enumerate() {
+        let mut charge = self.wire.account.charge();
+        charge_statement(&mut charge, bytes + kinds.len() * (size_of::<Option<Value>>() + ALLOCATION_BYTES))?;
+        let read = |(place, (kind, value)): (usize, (&Kind, &Option<Bytes>))| {
             let format = Format::at(&message.parameter_format_codes, place)?;
-            parameters.push(value.as_ref().map(|value| Value::read(*kind, format, value)).transpose()?);
-        }
+            value.as_ref().map(|value| Value::read(*kind, format, value)).transpose()
+        };
+        let decode = || {
+            let mut parameters = Vec::with_capacity(kinds.len());
+            for parameter in kinds.iter().zip(&message.parameters).enumerate() {
+                parameters.push(read(parameter)?);
+            }
+            Ok::<_, SqlError>(parameters)
+        };
+        // Copying and decoding hexadecimal are several times as fast as tokenizing.
+        let is_large = bytes + kinds.len() * ALLOCATION_BYTES > 4 * INLINE_BYTES_MAX;
+        let parameters = Charged::new(offload_if(is_large, decode).await?, charge);
         let columns = prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()).map_or(0, Vec::len);
         let formats = (0..columns).map(|place| Format::at(&message.result_column_format_codes, place));
         let formats = formats.collect::<Result<_, _>>()?;
         let portal = Portal { prepared, parameters, formats, progress: Progress::Bound };
-        self.portals.put(message.portal_name.unwrap_or_default(), bytes, portal)?;
+        self.portals.put(message.portal_name.unwrap_or_default(), bytes, portal, &self.wire.account)?;
         self.wire.put(PgWireBackendMessage::BindComplete(BindComplete::new()));
         Ok(())
     }
@@ -138,7 +155,7 @@ impl Connection {
                             prepared.statement,
                             Statement::Control(Control::Commit | Control::Rollback)
                         ) {
-                            self.portals.clear();
+                            self.portals.clear().await;
                         }
                         self.complete(tag);
                         return Ok(());

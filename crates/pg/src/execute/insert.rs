@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headwater_protocol::ShardName;
+use headwater_node::pace;
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::text::Name;
 use headwater_security::Role;
 
@@ -14,6 +15,9 @@ use crate::statement::{Guard, GuardTest, Insert};
 use crate::table::{KEY, MARKER, Record, SEQNO, Shape, Table};
 use crate::transaction::{Edit, Group, View};
 use crate::value::Value;
+
+/// The memory that adding rows takes for each shard, besides its name: its group, its states and its buffered write.
+const SHARD_BYTES: usize = 1 << 10;
 
 /// How rows are added.
 #[derive(Clone, Copy)]
@@ -34,8 +38,13 @@ impl Executor<'_> {
         name: &str,
         insert: &Insert,
     ) -> Result<Outcome, SqlError> {
-        let records: Vec<Record> =
-            insert.rows.iter().map(|row| record(row, self.arguments)).collect::<Result<_, _>>()?;
+        let mut charge = self.node.account.charge();
+        charge.raise_to((insert.rows.len() * size_of::<Record>()) as u64)?;
+        let mut records = Vec::with_capacity(insert.rows.len());
+        for row in &insert.rows {
+            records.push(record(row, self.arguments)?);
+            pace().await;
+        }
         let starts_anywhere = matches!(insert.guard, Some(Guard { test: GuardTest::Empty, .. }));
         let rules = Rules { table, name, skips_duplicates: insert.skips_duplicates, starts_anywhere };
         let added = self.add(rules, &records, insert.guard.as_ref()).await?;
@@ -67,8 +76,17 @@ impl Executor<'_> {
         let mut by_key: BTreeMap<Bytes, Vec<usize>> = BTreeMap::new();
         for (index, record) in records.iter().enumerate() {
             table.check(record)?;
+            // Comparing a key of megabytes with those of the other rows would be quadratic.
+            if key(record).len() > SHARD_NAME_BYTES_MAX {
+                return Err(invalid_name());
+            }
             by_key.entry(key(record).clone()).or_default().push(index);
+            pace().await;
         }
+        // The shard and its marker each have a copy of the name.
+        let bytes: usize = by_key.keys().map(|key| SHARD_BYTES + 2 * (table.prefix.len() + key.len())).sum();
+        let mut charge = self.node.account.charge();
+        charge.raise_to(bytes as u64)?;
         if let Some(guard) = guard
             && !by_key.keys().eq(&guard.key.bytes(self.arguments)?)
         {
@@ -76,9 +94,10 @@ impl Executor<'_> {
         }
         let mut keys = Vec::with_capacity(by_key.len());
         for key in by_key.keys() {
-            let shard = shard(table, key)?;
+            let shard = table.shard(key).ok_or_else(invalid_name)?;
             self.node.permit(Role::Writer, shard.as_str())?;
             keys.push((key.clone(), shard));
+            pace().await;
         }
         let groups =
             self.transaction.groups(self.node, keys, table.shape == Shape::Log, self.consistency).await?;
@@ -106,6 +125,7 @@ impl Executor<'_> {
                 if !added[*index] && !rules.skips_duplicates {
                     return Err(duplicate(table, rules.name, record));
                 }
+                pace().await;
             }
         }
         Ok(added)
@@ -210,12 +230,10 @@ pub(super) fn successor(seqno: i64) -> Result<i64, SqlError> {
     seqno.checked_add(1).ok_or_else(|| SqlError::new(sqlstate::OUT_OF_RANGE, "the shard has no seqno left"))
 }
 
-fn shard(table: &Table, key: &[u8]) -> Result<ShardName, SqlError> {
-    table.shard(key).ok_or_else(|| {
-        SqlError::new(sqlstate::BAD_PARAMETER, "invalid shard name").detail(
+fn invalid_name() -> SqlError {
+    SqlError::new(sqlstate::BAD_PARAMETER, "invalid shard name").detail(
             "A name must have 1 to 1,024 bytes, with its table's prefix. In public.consensus, it must not begin with @pg/.",
         )
-    })
 }
 
 pub(super) fn duplicate(table: &Table, name: &str, record: &Record) -> SqlError {

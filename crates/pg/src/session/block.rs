@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use headwater_node::memory::BufferCharge;
+use headwater_node::pace;
 use pgwire::messages::response::TransactionStatus;
 
 use super::Session;
+use crate::cost::ALLOCATION_BYTES;
 use crate::error::{SqlError, sqlstate};
 use crate::settings::{Isolation, Settings};
 use crate::statement::Modes;
@@ -12,6 +15,8 @@ use crate::table::NAME_BYTES_MAX;
 use crate::transaction::{Mark, Transaction};
 
 const SAVEPOINTS_MAX: usize = 10_000;
+/// A copy of the settings without their values: the structure and the nodes of its map.
+const SETTINGS_BYTES: usize = 2 << 10;
 
 /// There always is one. It starts when the previous one ends, with the defaults of that moment.
 pub(super) struct Block {
@@ -37,6 +42,8 @@ struct Savepoint {
     state: State,
     settings: Arc<Settings>,
     lasting: Arc<Settings>,
+    /// Also covers the settings that it does not share with the previous savepoint.
+    _charge: BufferCharge,
 }
 
 impl Block {
@@ -54,6 +61,17 @@ impl Block {
     pub(super) fn take(&mut self) -> Transaction {
         let blank = Transaction::new(self.transaction.isolation);
         std::mem::replace(&mut self.transaction, blank)
+    }
+
+    /// Keeps the first `count` savepoints.
+    async fn truncate_savepoints(&mut self, count: usize) {
+        while self.savepoints.len() > count {
+            self.savepoints.pop();
+            pace().await;
+        }
+        if self.savepoints.capacity() > 4 * count.max(1) {
+            self.savepoints.shrink_to(2 * count);
+        }
     }
 
     pub(super) fn set_modes(&mut self, modes: Modes) -> Result<(), SqlError> {
@@ -86,21 +104,23 @@ impl Session {
             match Box::pin(self.block.take().commit(&mut self.node)).await {
                 Ok(warning) => warning.into_iter().for_each(|warning| self.note(warning)),
                 Err(error) => {
-                    self.roll_back();
+                    Box::pin(self.roll_back()).await;
                     return Err(error);
                 }
             }
         }
-        self.begin_next();
+        self.begin_next().await;
         Ok(())
     }
 
-    pub(super) fn roll_back(&mut self) {
+    pub(super) async fn roll_back(&mut self) {
         self.lasting = self.block.before.clone();
-        self.begin_next();
+        self.block.take().discard().await;
+        self.begin_next().await;
     }
 
-    fn begin_next(&mut self) {
+    async fn begin_next(&mut self) {
+        self.block.truncate_savepoints(0).await;
         self.settings = self.lasting.clone();
         (self.block, self.status) = (Block::new(&self.settings), TransactionStatus::Idle);
     }
@@ -111,12 +131,18 @@ impl Session {
     }
 
     /// After an error, rolls back an implicit transaction, or marks an explicit one as failed.
-    pub(crate) fn fail(&mut self) {
+    pub(crate) async fn fail(&mut self) {
         self.node.cancel.forget();
-        match self.status {
-            TransactionStatus::Idle => self.roll_back(),
-            _ => self.status = TransactionStatus::Error,
+        if self.status == TransactionStatus::Idle {
+            return self.roll_back().await;
         }
+        self.status = TransactionStatus::Error;
+        // What no savepoint can restore is freed now: the error may be that the node has no memory for it.
+        match self.block.savepoints.last() {
+            Some(last) => self.block.transaction.roll_back_to(last.mark).await,
+            None => self.block.take().discard().await,
+        }
+        self.block.transaction.force_charge(&self.node.account);
     }
 
     pub(super) fn savepoint(&mut self, name: &str) -> Result<(), SqlError> {
@@ -129,28 +155,41 @@ impl Session {
         }
         let (settings, lasting) = (self.settings.clone(), self.lasting.clone());
         let (mark, state) = (self.block.transaction.mark(), self.block.state);
+        let previous = self.block.savepoints.last();
+        let mut kept =
+            previous.map_or([&self.block.before; 2], |last| [&last.settings, &last.lasting]).to_vec();
+        let mut bytes = 2 * size_of::<Savepoint>() + NAME_BYTES_MAX + ALLOCATION_BYTES;
+        for copy in [&settings, &lasting] {
+            if !kept.iter().any(|kept| Arc::ptr_eq(kept, copy)) {
+                bytes += SETTINGS_BYTES + copy.text_bytes();
+                kept.push(copy);
+            }
+        }
+        let mut charge = self.node.account.charge();
+        charge.raise_to(bytes as u64)?;
         self.block.savepoints.push(Savepoint {
             name: shortened(name).into(),
             mark,
             state,
             settings,
             lasting,
+            _charge: charge,
         });
         Ok(())
     }
 
-    pub(super) fn release(&mut self, name: &str) -> Result<(), SqlError> {
+    pub(super) async fn release(&mut self, name: &str) -> Result<(), SqlError> {
         let index = self.find_savepoint("RELEASE SAVEPOINT", name)?;
         self.block.state = self.block.savepoints[index].state;
-        self.block.savepoints.truncate(index);
+        self.block.truncate_savepoints(index).await;
         Ok(())
     }
 
-    pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), SqlError> {
+    pub(super) async fn roll_back_to(&mut self, name: &str) -> Result<(), SqlError> {
         let index = self.find_savepoint("ROLLBACK TO SAVEPOINT", name)?;
-        self.block.savepoints.truncate(index + 1);
+        self.block.truncate_savepoints(index + 1).await;
         let Savepoint { mark, state, settings, lasting, .. } = &self.block.savepoints[index];
-        self.block.transaction.roll_back_to(*mark);
+        self.block.transaction.roll_back_to(*mark).await;
         (self.settings, self.lasting, self.block.state) = (settings.clone(), lasting.clone(), *state);
         self.status = TransactionStatus::Transaction;
         Ok(())
@@ -158,7 +197,8 @@ impl Session {
 
     fn find_savepoint(&self, command: &str, name: &str) -> Result<usize, SqlError> {
         self.check_explicit(command)?;
-        let index = self.block.savepoints.iter().rposition(|savepoint| savepoint.name == shortened(name));
+        let short = shortened(name);
+        let index = self.block.savepoints.iter().rposition(|savepoint| savepoint.name == short);
         index.ok_or_else(|| {
             SqlError::new(sqlstate::NO_SAVEPOINT, format!("savepoint \"{name}\" does not exist"))
         })

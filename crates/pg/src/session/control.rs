@@ -41,13 +41,13 @@ impl Session {
                 if *control == Control::Commit && self.status != TransactionStatus::Error {
                     self.commit().await.map(|()| "COMMIT")?
                 } else {
-                    self.roll_back();
+                    self.roll_back().await;
                     "ROLLBACK"
                 }
             }
             Control::Savepoint(name) => self.savepoint(name).map(|()| "SAVEPOINT")?,
-            Control::Release(name) => self.release(name).map(|()| "RELEASE")?,
-            Control::RollbackTo(name) => self.roll_back_to(name).map(|()| "ROLLBACK")?,
+            Control::Release(name) => self.release(name).await.map(|()| "RELEASE")?,
+            Control::RollbackTo(name) => self.roll_back_to(name).await.map(|()| "ROLLBACK")?,
             Control::SetTransaction(modes) => {
                 self.warn_outside_block("SET TRANSACTION");
                 self.block.set_modes(*modes).map(|()| "SET")?
@@ -76,11 +76,11 @@ impl Session {
             Control::DiscardAll => {
                 self.check_no_block("DISCARD ALL")?;
                 self.reset();
-                self.statements.clear();
+                self.statements.clear().await;
                 "DISCARD ALL"
             }
             Control::Deallocate(None) => {
-                self.statements.clear();
+                self.statements.clear().await;
                 "DEALLOCATE ALL"
             }
             Control::Deallocate(Some(name)) => {
@@ -108,6 +108,9 @@ impl Session {
                 if !is_local {
                     Arc::make_mut(&mut self.lasting).set(name, value)?;
                 }
+                // Two more copies are the reported settings, and those that a rollback restores.
+                let bytes = 2 * (self.settings.text_bytes() + self.lasting.text_bytes());
+                self.settings_charge.raise_to(bytes as u64)?;
             }
         }
         self.block.set_modes(modes)

@@ -7,12 +7,20 @@ use pgwire::api::Type;
 use sqlparser::ast;
 
 use super::Session;
+use crate::cost::{ALLOCATION_BYTES, Charged, charge_statement, offload_if};
 use crate::error::SqlError;
-use crate::parse::Parsed;
+use crate::parse::{Parsed, Tree};
 use crate::scalar::Scalar;
 use crate::statement::{self, Access, Statement, Target};
 use crate::table::{Table, TableName};
 use crate::value::Kind;
+
+/// The memory of any prepared statement: the structure, its table's name and its short lists.
+const PREPARED_BYTES: usize = size_of::<Prepared>() + 12 * ALLOCATION_BYTES;
+/// The memory of a result column: its expression, and its name and type in the statement and in the description.
+const COLUMN_BYTES: usize = size_of::<Scalar>() + 2 * (size_of::<(String, Type)>() + ALLOCATION_BYTES);
+/// The memory of a recognized catalog query, whose text is no longer.
+const INTROSPECTION_BYTES: usize = 8 << 10;
 
 /// A statement that was matched once and can run often.
 pub(crate) struct Prepared {
@@ -27,7 +35,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// The memory that it takes beyond the size of its text.
+    /// What it counts toward the session's limit beyond the size of its text.
     pub(crate) fn bytes(&self) -> usize {
         let rows = if let Statement::Table(Access::Insert(insert)) = &self.statement {
             insert.rows.len()
@@ -49,27 +57,54 @@ impl Prepared {
 
 impl Session {
     /// `declared` has the types that the client gives the parameters.
-    pub(crate) async fn prepare(&mut self, parsed: &Parsed, declared: &[u32]) -> Result<Prepared, SqlError> {
-        let tree = match parsed {
-            Parsed::Tree(tree) => tree,
-            Parsed::Introspection(query) => return self.prepare_introspection(query, declared),
+    pub(crate) async fn prepare(
+        &mut self,
+        parsed: Parsed<'_>,
+        declared: &[u32],
+    ) -> Result<Charged<Prepared>, SqlError> {
+        let mut charge = self.node.account.charge();
+        let prepared = async {
+            let prepared = match &parsed {
+                Parsed::Tree(tree) => {
+                    charge_statement(&mut charge, PREPARED_BYTES + tree.matched_bytes)?;
+                    self.prepare_tree(tree, declared).await?
+                }
+                Parsed::Introspection(query) => {
+                    charge.raise_to(INTROSPECTION_BYTES as u64)?;
+                    self.prepare_introspection(query, declared)?
+                }
+            };
+            let bytes =
+                charge.bytes() as usize + prepared.columns.as_ref().map_or(0, Vec::len) * COLUMN_BYTES;
+            charge_statement(&mut charge, bytes)?;
+            Ok(prepared)
         };
-        if !matches!(tree, ast::Statement::Commit { .. } | ast::Statement::Rollback { .. }) {
+        let prepared = prepared.await;
+        parsed.discard().await;
+        prepared.map(|prepared| Charged::new(prepared, charge))
+    }
+
+    async fn prepare_tree(&mut self, tree: &Tree<'_>, declared: &[u32]) -> Result<Prepared, SqlError> {
+        if !matches!(*tree.statement, ast::Statement::Commit { .. } | ast::Statement::Rollback { .. }) {
             self.check_not_failed()?;
         }
         self.node.start_statement(&self.settings);
-        let Some((name, writes)) = statement::target(tree)? else { return matched(tree, None, declared) };
+        let matched = |target| offload_if(tree.is_large, move || matched(tree, target, declared));
+        let Some((name, writes)) = offload_if(tree.is_large, || statement::target(&tree.statement)).await?
+        else {
+            return matched(None).await;
+        };
         // Running the statement finds out if the native table was dropped.
         if self.block.transaction.is_blank()
             && let Some(table) = self.cached_table(&name).filter(|table| table.prefix.is_empty())
         {
-            return matched(tree, Some((name, table)), declared);
+            return matched(Some((name, table))).await;
         }
         // An RO must be able to reject a write without its RW. The RW's own state is always current.
         if writes
             && !self.node.is_rw
             && let Ok(table) = self.table(&name, Consistency::Eventual).await
-            && let Ok(prepared) = matched(tree, Some((name.clone(), table)), declared)
+            && let Ok(prepared) = matched(Some((name.clone(), table))).await
         {
             return Ok(prepared);
         }
@@ -79,7 +114,7 @@ impl Session {
             (false, false) => self.settings.consistency,
         };
         let table = self.table(&name, level).await?;
-        matched(tree, Some((name, table)), declared)
+        matched(Some((name, table))).await
     }
 
     async fn table(&mut self, name: &TableName, level: Consistency) -> Result<Arc<Table>, SqlError> {
@@ -99,12 +134,16 @@ impl Session {
 }
 
 fn matched(
-    tree: &ast::Statement,
+    tree: &Tree,
     target: Option<(TableName, Arc<Table>)>,
     declared: &[u32],
 ) -> Result<Prepared, SqlError> {
-    let (statement, parameters) =
-        Statement::of(tree, target.as_ref().map(|(name, table)| Target { name, table }), declared)?;
+    let (statement, parameters) = Statement::of(
+        &tree.statement,
+        &tree.literals,
+        target.as_ref().map(|(name, table)| Target { name, table }),
+        declared,
+    )?;
     let types = parameters.iter().enumerate().map(|(index, kind)| match declared.get(index) {
         Some(&oid) if oid != 0 => oid,
         _ => kind.to_type().oid(),

@@ -91,7 +91,7 @@ impl Session {
             if is_alone {
                 drop(self.block.take())
             } else {
-                self.block.transaction.roll_back_to(mark)
+                self.block.transaction.roll_back_to(mark).await
             }
             tokio::task::yield_now().await;
         }

@@ -51,10 +51,10 @@ pub(super) fn scalar(
     let (scalar, own) = match node(expr, source)? {
         Node::Null => (Scalar::Given(None), kind),
         Node::Text(text) => (Scalar::Given(Some(Value::parse(kind, text)?)), kind),
-        Node::Placeholder(placeholder) => {
-            let (index, own) = parameters.note(placeholder, kind)?;
-            (Scalar::Parameter(index), own)
-        }
+        Node::Placeholder(placeholder) => match parameters.literals.get(placeholder) {
+            Some(text) => (Scalar::Given(Some(Value::parse(kind, text)?)), kind),
+            None => parameters.note(placeholder, kind).map(|(index, own)| (Scalar::Parameter(index), own))?,
+        },
         Node::Typed(scalar, own) => (scalar, own),
         Node::Cast(operand, own) => (scalar(operand, own, source, parameters)?, own),
         Node::Negate(_) | Node::Call(Function::Add | Function::Subtract, _) if !own.is_number() => {

@@ -1,6 +1,7 @@
 //! Infers the types of a statement's parameters from where they stand.
 
 use crate::error::{SqlError, sqlstate};
+use crate::parse::Literals;
 use crate::value::Kind;
 
 /// The protocol cannot bind more.
@@ -10,11 +11,13 @@ pub(super) struct Parameters<'a> {
     /// The types that the client gives them; 0 for none.
     declared: &'a [u32],
     kinds: Vec<Option<Kind>>,
+    /// The strings that the other placeholders stand for.
+    pub(super) literals: &'a Literals<'a>,
 }
 
-impl Parameters<'_> {
-    pub(super) fn new(declared: &[u32]) -> Parameters<'_> {
-        Parameters { declared, kinds: Vec::new() }
+impl<'a> Parameters<'a> {
+    pub(super) fn new(declared: &'a [u32], literals: &'a Literals<'a>) -> Parameters<'a> {
+        Parameters { declared, kinds: Vec::new(), literals }
     }
 
     /// Records a use where `wanted` is expected. Returns the parameter's index, and the kind that it is read as.

@@ -7,14 +7,18 @@ use sqlparser::ast::{
     FunctionArgExpr, FunctionArguments, GroupByExpr, Insert, LimitClause, ObjectName, OrderBy, Query, Select,
     SelectItem, SetExpr, Statement, TableAlias, TableFactor, TableWithJoins, Update,
 };
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::parser::Parser;
 
 use super::source::parts;
 use crate::error::SqlError;
-use crate::parse::parse;
 
 /// A statement of nothing but what it must have.
 fn bare(sql: &str) -> Statement {
-    parse(sql).ok().and_then(|mut statements| statements.pop()).expect("the template is valid SQL")
+    Parser::parse_sql(&PostgreSqlDialect {}, sql)
+        .ok()
+        .and_then(|mut statements| statements.pop())
+        .expect("the template is valid SQL")
 }
 
 /// What a query has around its body.

@@ -4,7 +4,7 @@ use proptest::sample::select;
 
 use super::*;
 use crate::error::sqlstate;
-use crate::parse::parse;
+use crate::parse::tests::parse;
 use crate::scalar::{Scalar, aggregate};
 use crate::table::{KEY, SEQNO};
 use crate::value::Value;
@@ -12,7 +12,12 @@ use crate::value::Value;
 /// Matches a tree as if every table were a standard one.
 fn matched(tree: &ast::Statement, declared: &[u32]) -> Result<(Statement, Vec<Kind>), SqlError> {
     let (name, table) = (target(tree)?, Table::standard("public", "consensus"));
-    Statement::of(tree, name.as_ref().map(|(name, _)| Target { name, table: &table }), declared)
+    Statement::of(
+        tree,
+        &Literals::default(),
+        name.as_ref().map(|(name, _)| Target { name, table: &table }),
+        declared,
+    )
 }
 
 /// Matches a statement on a table, and checks that spacing and letter case make no difference.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_node::pace;
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
 use headwater_protocol::limits::{COMMIT_PREFIXES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::text::Name;
@@ -19,11 +20,18 @@ const ATTEMPTS_MAX: usize = 100;
 impl Transaction {
     /// Commits, or fails with nothing written; only 40003 leaves the outcome unknown. Returns a warning, if any.
     pub(crate) async fn commit(mut self, node: &mut Node) -> Result<Option<SqlError>, SqlError> {
+        let result = self.try_commit(node).await;
+        self.discard().await;
+        result
+    }
+
+    async fn try_commit(&mut self, node: &mut Node) -> Result<Option<SqlError>, SqlError> {
         let has_ddl = self.changes.iter().any(|change| !matches!(change, Change::Use(_)));
         // Without writes, the transaction serializes at its snapshot.
         if self.pending.is_empty() && !has_ddl && !self.has_locks {
             return Ok(None);
         }
+        self.charge(&node.account)?;
         let shared = has_ddl.then(|| node.shared.clone());
         let _ddl_lock = match &shared {
             Some(shared) => Some(node.lock_catalog(&shared.catalog).await?),
@@ -33,9 +41,9 @@ impl Transaction {
         for _ in 0..ATTEMPTS_MAX {
             let stored = node.catalog_for_commit(has_ddl).await?;
             let catalog = self.catalog(stored.catalog.clone()).await?;
-            let mut commit = self.read_conditions();
+            let mut commit = self.read_conditions().await;
             let strict = commit.conditions.len();
-            self.add_writes(&mut commit, warning.is_none());
+            self.add_writes(&mut commit, warning.is_none()).await;
             commit.conditions.push(node.catalog.condition());
             let written =
                 if has_ddl { node.write_catalog(&stored, catalog, &mut commit).await? } else { None };
@@ -51,7 +59,7 @@ impl Transaction {
             match result {
                 Ok(Outcome::Committed { .. }) => return Ok(warning),
                 Ok(Outcome::Conflict { condition, .. }) if (condition as usize) < strict => {
-                    let read = self.read_conditions().conditions.swap_remove(condition as usize);
+                    let read = self.read_conditions().await.conditions.swap_remove(condition as usize);
                     let what = if matches!(read, Condition::Version { .. }) {
                         "shard"
                     } else {
@@ -71,7 +79,7 @@ impl Transaction {
     }
 
     /// The conditions whose failure ends the transaction.
-    fn read_conditions(&self) -> Commit {
+    async fn read_conditions(&self) -> Commit {
         let mut commit = Commit::new();
         let mut prefixes: BTreeMap<&str, Lsn> = BTreeMap::new();
         for (prefix, since) in
@@ -97,15 +105,18 @@ impl Transaction {
         // Under a snapshot all reads have one LSN, so a prefix's condition implies those of its shards.
         let is_implied =
             |name: &str| self.snapshot.is_some() && self.listed.keys().any(|prefix| name.starts_with(prefix));
-        for (shard, state) in
-            self.seen.iter().filter(|(shard, _)| self.validates() && !is_implied(shard.as_str()))
-        {
-            commit.conditions.push(Condition::Version { shard: shard.clone(), lsn: state.lsn() });
+        if self.validates() {
+            for (shard, state) in &self.seen {
+                if !is_implied(shard.as_str()) {
+                    commit.conditions.push(Condition::Version { shard: shard.clone(), lsn: state.lsn() });
+                }
+                pace().await;
+            }
         }
         commit
     }
 
-    fn add_writes(&self, commit: &mut Commit, with_markers: bool) {
+    async fn add_writes(&self, commit: &mut Commit, with_markers: bool) {
         for (shard, pending) in &self.pending {
             if !self.validates() || !self.seen.contains_key(shard) {
                 commit.conditions.push(pending.condition(shard));
@@ -113,6 +124,7 @@ impl Transaction {
             if with_markers || !shard.as_str().starts_with(MARKERS) {
                 pending.operations(shard, &mut commit.operations);
             }
+            pace().await;
         }
     }
 
@@ -126,6 +138,7 @@ impl Transaction {
                 return Err(SqlError::conflict(format_args!("shard {}", Name(shard.as_str()))));
             }
             pending.stored = state;
+            pace().await;
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! The buffered writes to one shard, and the operations that they amount to.
 
+use std::mem::replace;
+
 use bytes::Bytes;
 use headwater_protocol::ShardName;
 use headwater_protocol::commit::{Condition, Operation};
@@ -44,6 +46,15 @@ pub(super) struct Pending {
     appended: Vec<Bytes>,
 }
 
+/// Reverses one [`Pending::apply`].
+pub(super) enum Undo {
+    /// Restores the state, and removes the last appended entry.
+    Append(State),
+    /// Restores the state and the cut.
+    Cut(State, Option<i64>),
+    Clear(Box<Pending>),
+}
+
 impl Pending {
     pub(super) fn new(stored: State) -> Pending {
         Pending { stored, is_cleared: false, cut: None, first: 0, appended: Vec::new() }
@@ -53,18 +64,42 @@ impl Pending {
         &self.appended
     }
 
-    pub(super) fn apply(&mut self, stored: State, edit: &Edit) {
-        self.stored = stored;
+    pub(super) fn apply(&mut self, stored: State, edit: Edit) -> Undo {
         match edit {
             Edit::Append(seqno, data) => {
                 if self.appended.is_empty() {
-                    self.first = *seqno;
+                    self.first = seqno;
+                    // Most shards get one entry.
+                    self.appended.reserve_exact(1);
                 }
-                self.appended.push(data.clone());
+                self.appended.push(data);
+                Undo::Append(replace(&mut self.stored, stored))
             }
-            Edit::Cut(cut) => self.cut = Some(*cut),
-            Edit::Clear => *self = Pending { is_cleared: true, ..Pending::new(stored) },
+            Edit::Cut(cut) => Undo::Cut(replace(&mut self.stored, stored), self.cut.replace(cut)),
+            Edit::Clear => {
+                Undo::Clear(Box::new(replace(self, Pending { is_cleared: true, ..Pending::new(stored) })))
+            }
         }
+    }
+
+    /// Reverses the newest edit that is still applied.
+    pub(super) fn undo(&mut self, undo: Undo) {
+        match undo {
+            Undo::Append(stored) => {
+                self.stored = stored;
+                self.appended.pop();
+                if self.appended.capacity() > 4 * self.appended.len() {
+                    self.appended.shrink_to(2 * self.appended.len());
+                }
+            }
+            Undo::Cut(stored, cut) => (self.stored, self.cut) = (stored, cut),
+            Undo::Clear(before) => *self = *before,
+        }
+    }
+
+    /// Whether no edit is applied.
+    pub(super) fn is_empty(&self) -> bool {
+        self.appended.is_empty() && !self.removes()
     }
 
     fn removes(&self) -> bool {
