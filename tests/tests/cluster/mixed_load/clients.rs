@@ -59,7 +59,7 @@ impl fmt::Display for Client {
 pub(super) fn crowd(seed: u64, extra: usize, reads: &[Arc<Job>], targets: &[Target; 2]) -> Vec<Client> {
     let (mut rng, mut crowd) = (Rng::with_seed(seed), Vec::new());
     let (rw, transaction) = (&targets[0], jobs::open_transaction());
-    for job in reads.iter().chain(&[jobs::script(), jobs::excess_watches()]) {
+    for job in reads.iter().chain(&[jobs::script(), jobs::idle_watches()]) {
         crowd.extend(targets.iter().map(|target| Client::random(&mut rng, job.clone(), target)));
     }
     for job in [jobs::writes("first"), jobs::writes("second")].concat() {

@@ -161,10 +161,10 @@ pub(super) fn script() -> Arc<Job> {
     job("script", [(Batch::query("SELECT 7;".repeat(STATEMENTS)), expected)])
 }
 
-/// More watches than a connection may have, of shards that are never written. The node must refuse one.
-pub(super) fn excess_watches() -> Arc<Job> {
-    let watches = Batch::watch((0..PIPELINED).map(|number| format!("quiet/{number}")), 1);
-    job("excess watches", [(watches, Expected::All(Vec::new()))])
+/// Watches of shards that are never written, which must not block the request that follows them.
+pub(super) fn idle_watches() -> Arc<Job> {
+    let shards = (0..PIPELINED).map(|number| format!("quiet/{number}")).chain(once(shard(0)));
+    job("idle watches", [(Batch::watch(shards, 1), all(["x"]))])
 }
 
 /// A large transaction that is rolled back, so any number of them fit in the quota.
