@@ -125,10 +125,10 @@ impl Rows {
         pin: Option<&Pin>,
     ) -> Result<Rows, SqlError> {
         let taken = stream.cursor.rows().min(stream.limit).min(rows_max);
-        let is_whole = stream.cursor.reading.with_data && taken <= u64::from(SCAN_ENTRIES_MAX);
+        let is_complete = stream.cursor.reading.with_data && taken <= u64::from(SCAN_ENTRIES_MAX);
         let mut rows = Rows::new(&node.account);
         rows.rest = Some(Box::new(stream));
-        rows.fill(node, rows_max, if is_whole { RESULT_BYTES } else { BATCH_BYTES }, pin).await?;
+        rows.fill(node, rows_max, is_complete, pin).await?;
         Ok(rows)
     }
 
@@ -140,17 +140,18 @@ impl Rows {
     /// The next row. `wanted` is how many the caller will take, this one included.
     pub(crate) async fn next(&mut self, node: &mut Node, wanted: u64) -> Result<Option<Row>, SqlError> {
         if self.ready.front().is_none() && self.rest.is_some() {
-            Box::pin(self.fill(node, wanted, BATCH_BYTES, None)).await?;
+            Box::pin(self.fill(node, wanted, false, None)).await?;
         }
         Ok(self.ready.pop_front().map(|ready| ready.row))
     }
 
-    /// Reads at least one row, unless there is none, and at most `wanted`.
+    /// Reads at least one row, unless there is none, and at most `wanted`. With `is_complete` it reads all of
+    /// those, within half of the available memory.
     async fn fill(
         &mut self,
         node: &mut Node,
         wanted: u64,
-        bytes_max: usize,
+        is_complete: bool,
         pin: Option<&Pin>,
     ) -> Result<(), SqlError> {
         let Some(Stream { cursor, outputs, arguments, limit }) = self.rest.as_deref_mut() else {
@@ -158,7 +159,12 @@ impl Rows {
         };
         let (mut wanted, mut payload) = (wanted.min(*limit).min(cursor.rows()), 0);
         while wanted > 0 && payload < SCAN_BYTES_MAX as usize {
-            let room = bytes_max.min(read_ahead_bytes(&node.account)).saturating_sub(self.ready.bytes());
+            let bytes_max = match node.account.room() {
+                // It falls as the batch grows. The last MiB is left to small requests.
+                room if is_complete && room > 1 << 20 => room.min(RESULT_BYTES as u64) as usize,
+                _ => read_ahead_bytes(&node.account).min(BATCH_BYTES),
+            };
+            let room = bytes_max.saturating_sub(self.ready.bytes());
             if room == 0 {
                 break;
             }

@@ -310,7 +310,7 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let mut map = self.map(hash).write();
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
-            self.pins.save(&name, || image(&name, Some(shard), None));
+            self.pins.save(&name, 1, || image(&name, Some(shard), None));
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
@@ -340,7 +340,7 @@ impl ShardLog {
         let mut map = self.map(hash).write();
         self.insert(name, shard, hash, &mut map);
         names.live.insert(name.clone());
-        self.pins.save(name, || None);
+        self.pins.save(name, 1, || None);
         map.changed_at(lsn);
         Ok(self.watches.note(name))
     }
@@ -364,7 +364,7 @@ impl ShardLog {
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
-        self.pins.save(&name, || image(&name, Some(shard), None));
+        self.pins.save(&name, 1, || image(&name, Some(shard), None));
         let before = shard.older_bytes();
         let removed: VecDeque<Bytes> = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,

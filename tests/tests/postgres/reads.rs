@@ -104,6 +104,22 @@ async fn a_listing_is_one_snapshot_while_its_shards_change() {
     tokio::join!(writes, reads);
 }
 
+/// The error depends on a row, so the transaction has read that row.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_listing_is_validated_at_the_commit() {
+    let cluster = roomy(0).await;
+    play(
+        &mut sessions::<2>(&cluster).await,
+        "0: INSERT INTO consensus VALUES ('a', 0, ''), ('a', 1, '')
+         0: BEGIN ISOLATION LEVEL SERIALIZABLE; SAVEPOINT s
+         0: SELECT shard FROM consensus WHERE shard LIKE 'a%' ORDER BY sequence_number + 9223372036854775807 => 22003
+         0: ROLLBACK TO s; INSERT INTO consensus VALUES ('b', 0, '')
+         1: INSERT INTO consensus VALUES ('a', 2, '')
+         0: COMMIT => 40001",
+    )
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_row_arrives_whole_in_every_encoding() {
     let cluster = roomy(0).await;

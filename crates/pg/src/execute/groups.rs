@@ -68,7 +68,7 @@ impl Executor<'_> {
         Ok(None)
     }
 
-    /// Records the read in the transaction.
+    /// See [`Listing::finish`].
     pub(super) async fn finish(&mut self, groups: &mut Groups) -> Result<(), SqlError> {
         match groups.listing.as_deref_mut() {
             Some((listing, _)) => Box::pin(listing.finish(self.transaction, self.node)).await,

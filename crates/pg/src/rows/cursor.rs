@@ -131,7 +131,7 @@ impl Cursor {
         self.spans.push(span)
     }
 
-    /// Forgets the first spans, as long as the others have `limit` rows. Returns whether it forgot one.
+    /// Drops the first span if the others have `limit` rows. Returns whether it did.
     pub(crate) fn trim_front(&mut self, limit: u64) -> bool {
         let rest = self.spans.front().map(|span| self.rows - self.rows_of(span));
         let Some(rest) = rest.filter(|rest| *rest >= u128::from(limit)) else { return false };

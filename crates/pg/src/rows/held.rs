@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use headwater_node::memory::{Account, BufferCharge};
-use headwater_node::pace;
 use tokio::runtime::Handle;
 
 use crate::error::{SqlError, sqlstate};
@@ -67,8 +66,9 @@ impl Held {
         {
             runtime.spawn(async move {
                 let mut items = items;
-                while items.by_ref().take(CHUNK_ITEMS).count() > 0 {
-                    pace().await;
+                while items.by_ref().take(DROPPED_ITEMS_MAX).count() > 0 {
+                    // Only a connection's task has slices. This also lets the thread check its sockets.
+                    tokio::task::yield_now().await;
                 }
                 drop(self);
             });

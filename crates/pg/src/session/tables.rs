@@ -82,6 +82,8 @@ impl Session {
             attempts += 1;
             let may_succeed = match error.cause {
                 Cause::Conflict => is_alone,
+                // For a write, this is a race lost before the commit.
+                Cause::Moved if is_alone && run.prepared.statement.writes().is_some() => true,
                 Cause::Moved => !self.block.transaction.has_snapshot() && attempts < READS_MAX,
                 _ => false,
             };

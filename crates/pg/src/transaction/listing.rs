@@ -7,10 +7,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_node::memory::Account;
 use headwater_node::pace;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Consistency, Lsn, ShardName};
-use headwater_shard_log::Pin;
+use headwater_shard_log::{Pin, ShardLog};
 
 use super::{Group, Transaction, View};
 use crate::error::{Cause, SqlError};
@@ -32,6 +33,8 @@ pub(crate) struct Listing {
     /// `None` if the table's shape has no markers.
     markers: Option<Pages>,
     lsn: Lsn,
+    /// The log that all pages must come from.
+    log: Option<Arc<ShardLog>>,
     pin: Option<Pin>,
     /// Every listed state, as long as the transaction could remember them all.
     seen: Option<Vec<(ShardName, State)>>,
@@ -51,7 +54,7 @@ struct Pages {
 impl Listing {
     /// Starts to list the groups of a table whose shards start with `prefix`.
     pub(crate) async fn start(
-        transaction: &Transaction,
+        transaction: &mut Transaction,
         node: &mut Node,
         table: &Table,
         prefix: &str,
@@ -60,18 +63,22 @@ impl Listing {
         let entries = Pages::new(prefix.into(), transaction);
         let markers =
             (table.shape == Shape::Log).then(|| Pages::new(format!("{MARKERS}{prefix}"), transaction));
-        let prefixes = std::iter::once(&entries).chain(&markers).map(|pages| pages.prefix.clone()).collect();
-        let earlier = node.shared.current.shard_log().map(|log| (log.loads(), log));
+        let prefixes: Vec<_> =
+            std::iter::once(&entries).chain(&markers).map(|pages| pages.prefix.clone()).collect();
+        let log = node.shared.current.shard_log();
+        let loads = log.as_ref().map(|log| log.loads());
         let (_, barrier) = node.states(&[], transaction.snapshot.map_or(level, Consistency::AtLeast)).await?;
-        // The barrier shows that the log is at one LSN, unless a checkpoint or another role has replaced it.
-        let pin = earlier.zip(node.shared.current.shard_log()).and_then(|((loads, earlier), log)| {
-            let pin = log.pin(prefixes, (node.account.room() / 2).min(PIN_BYTES_MAX) as usize);
-            (Arc::ptr_eq(&earlier, &log) && log.loads() == loads).then_some(pin)
-        });
+        let pin = log.as_ref().map(|log| pin(log, prefixes.clone(), &node.account));
+        // The barrier shows that the log is at one LSN, unless a checkpoint has been loaded since.
+        let pin = pin.filter(|_| log.as_ref().map(|log| log.loads()) == loads);
         let lsn = transaction.snapshot.unwrap_or(pin.as_ref().map_or(barrier, |pin| pin.lsn().max(barrier)));
+        // Even an error can show the client something about the rows.
+        for prefix in prefixes {
+            transaction.remember_prefix(prefix, lsn, &node.account)?;
+        }
         let seen = transaction.can_remember(0).then(Vec::new);
         let held = Held::new(&node.account);
-        Ok(Listing { prefix_bytes: table.prefix.len(), entries, markers, lsn, pin, seen, held })
+        Ok(Listing { prefix_bytes: table.prefix.len(), entries, markers, lsn, log, pin, seen, held })
     }
 
     pub(crate) fn pin(&self) -> Option<&Pin> {
@@ -89,6 +96,11 @@ impl Listing {
             while self.all_pages().any(Pages::needs_page) {
                 for pages in std::iter::once(&mut self.entries).chain(&mut self.markers) {
                     pages.read(node, self.lsn, self.pin.as_ref()).await?;
+                }
+                if node.shared.current.shard_log().as_ref().map(Arc::as_ptr)
+                    != self.log.as_ref().map(Arc::as_ptr)
+                {
+                    return Err(SqlError::moved("the node changed its role while the table was listed"));
                 }
                 self.held.resize(self.bytes())?;
                 pace().await;
@@ -136,7 +148,7 @@ impl Listing {
         Ok(Some(view))
     }
 
-    /// Records the listing in the transaction's read set, even if not all groups were used.
+    /// Lets a snapshot remember the listed states, even if not all groups were used.
     pub(crate) async fn finish(
         &mut self,
         transaction: &mut Transaction,
@@ -152,9 +164,9 @@ impl Listing {
                 Err(error) => return Err(error),
             }
         }
-        let seen = self.seen.take();
+        let Some(seen) = self.seen.take() else { return Ok(()) };
         let prefixes = self.all_pages().map(|pages| pages.prefix.clone()).collect();
-        transaction.remember_listing(prefixes, self.lsn, seen, &node.account).await
+        transaction.remember_listing(prefixes, seen, &node.account).await
     }
 
     /// Makes the commit require that no listed shard has changed, and that no other has appeared.
@@ -170,9 +182,7 @@ impl Listing {
         let states = self.all_pages().map(|pages| pages.page.capacity()).sum::<usize>()
             + self.seen.as_ref().map_or(0, Vec::capacity);
         let written = self.all_pages().map(|pages| pages.written.capacity()).sum::<usize>();
-        states * size_of::<(ShardName, State)>()
-            + written * size_of::<ShardName>()
-            + self.pin().map_or(0, Pin::bytes)
+        states * size_of::<(ShardName, State)>() + written * size_of::<ShardName>()
     }
 }
 
@@ -229,6 +239,16 @@ impl Transaction {
             .take_while(move |name| name.as_str().starts_with(prefix))
             .filter(move |name| covers(prefix, name.as_str()))
     }
+}
+
+/// Pins the shards that the prefixes [cover](covers). The account pays for each image before it is saved.
+fn pin(log: &Arc<ShardLog>, prefixes: Vec<String>, account: &Account) -> Pin {
+    // The other half is for the statement's pages and rows.
+    let (bytes_max, mut held) = ((account.room() / 2).min(PIN_BYTES_MAX), Held::new(account));
+    log.pin(
+        move |name| prefixes.iter().any(|prefix| covers(prefix, name)),
+        move |bytes| bytes as u64 <= bytes_max && held.resize(bytes).is_ok(),
+    )
 }
 
 /// Where a listing continues after `last`. It skips the other tables that lie within the native table's range.

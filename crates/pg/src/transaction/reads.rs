@@ -92,23 +92,21 @@ impl Transaction {
         Ok(groups)
     }
 
-    /// Whether a listing of this many shards can be remembered whole.
+    /// Whether all states of a listing of this many shards can be remembered.
     pub(super) fn can_remember(&self, shards: usize) -> bool {
         self.snapshot.is_some()
             && self.seen.len() + shards <= SEEN_MAX
             && self.fully_seen.len() < PREFIXES_MAX
     }
 
-    /// Records that the prefixes were listed as of `lsn`. `states` are those of all their shards, if known.
+    /// Remembers the states of all shards with the prefixes.
     pub(super) async fn remember_listing(
         &mut self,
         prefixes: Vec<String>,
-        lsn: Lsn,
-        states: Option<Vec<(ShardName, State)>>,
+        states: Vec<(ShardName, State)>,
         account: &Account,
     ) -> Result<(), SqlError> {
-        let is_whole = states.is_some();
-        for (shard, state) in states.unwrap_or_default() {
+        for (shard, state) in states {
             if !self.seen.contains_key(&shard) {
                 self.charge_read(shard.as_str(), account)?;
                 self.seen.insert(shard, state);
@@ -116,11 +114,10 @@ impl Transaction {
             pace().await;
         }
         for prefix in prefixes {
-            if is_whole && !self.fully_seen.contains(&prefix) {
+            if !self.fully_seen.contains(&prefix) {
                 self.charge_read(&prefix, account)?;
-                self.fully_seen.push(prefix.clone());
+                self.fully_seen.push(prefix);
             }
-            self.remember_prefix(prefix, lsn, account)?;
         }
         Ok(())
     }
@@ -157,7 +154,12 @@ impl Transaction {
         Ok(())
     }
 
-    fn remember_prefix(&mut self, prefix: String, since: Lsn, account: &Account) -> Result<(), SqlError> {
+    pub(super) fn remember_prefix(
+        &mut self,
+        prefix: String,
+        since: Lsn,
+        account: &Account,
+    ) -> Result<(), SqlError> {
         let has_room = self.listed.len() < PREFIXES_MAX || self.listed.contains_key(&prefix);
         let prefix = if has_room { prefix } else { String::new() };
         if self.validates() && !self.listed.contains_key(&prefix) {

@@ -26,7 +26,8 @@ impl ShardLog {
         let mut indexes: Vec<usize> = hashes.iter().copied().map(map_index).collect();
         indexes.sort_unstable();
         indexes.dedup();
-        if steps.len() > MAPS {
+        let count = steps.len();
+        if count > MAPS {
             self.make_room(&steps, &hashes);
         }
         let (mut removed, mut watched, mut indexed) = (Vec::new(), Vec::new(), NameChanges::new());
@@ -40,6 +41,9 @@ impl ShardLog {
                     watched.push(step.shard.clone());
                 }
                 let map = &mut maps[indexes.partition_point(|index| *index < map_index(hash))];
+                let name = &step.shard;
+                self.pins
+                    .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
                 map.changed_at(lsn);
                 removed.extend(self.apply_step(step, lsn, hash, map, &mut names, &mut indexed)?);
             }
@@ -109,7 +113,6 @@ impl ShardLog {
         indexed: &mut NameChanges,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
         let Step { kind, shard: name, first: seqno, last, data } = step;
-        self.pins.save(&name, || image(&name, map.get(hash, name.as_str()), names.deleted.get(&name)));
         let bytes = data.len() as u64;
         match (kind, map.get_mut(hash, name.as_str())) {
             (StepKind::Append, Some(shard)) => {

@@ -15,11 +15,13 @@ use crate::shard::Shard;
 const IMAGE_BYTES: usize = 256;
 /// A before-image includes the head's data up to this size.
 const HEAD_BYTES_MAX: usize = 64;
+/// The images that one record may save. It bounds the time for which a commit holds the maps' locks.
+const RECORD_IMAGES_MAX: usize = 10_000;
 
 /// The before-images of the shards that changed after one LSN. Recording ends when it is dropped.
 ///
-/// Invariant: a shard's image is saved under the lock of its change. A reader that has seen
-/// the change therefore finds the image, unless the pin is full or the change came from a checkpoint.
+/// Invariant: a shard's image is saved under the lock of its change, so a reader that has seen the change finds the
+/// image. There is none if the pin is full, if a large commit served only older pins, or after a checkpoint's load.
 pub struct Pin {
     log: Arc<ShardLog>,
     lsn: Lsn,
@@ -27,16 +29,16 @@ pub struct Pin {
 }
 
 struct Recorder {
-    prefixes: Vec<String>,
-    bytes_max: usize,
+    covers: Box<dyn Fn(&str) -> bool + Send + Sync>,
     images: Mutex<Images>,
 }
 
-#[derive(Default)]
 struct Images {
     /// `None` for a shard that had never been written.
     shards: BTreeMap<ShardName, Option<ShardInfo>>,
     bytes: usize,
+    is_full: bool,
+    reserve: Box<dyn FnMut(usize) -> bool + Send>,
 }
 
 /// The pins of one log.
@@ -44,15 +46,22 @@ struct Images {
 pub(super) struct Pins {
     /// Set while every map is locked, so a change that holds its map's lock misses no pin.
     is_any: AtomicBool,
+    /// The oldest first.
     recorders: RwLock<Vec<Arc<Recorder>>>,
 }
 
 impl ShardLog {
-    /// Pins the current state of the shards with these prefixes, with up to about `bytes_max` of before-images.
+    /// Pins the current state of the shards whose names satisfy `covers`. Hold it only while reading.
     ///
-    /// Every change then costs one comparison per prefix, so hold it only while reading.
-    pub fn pin(self: &Arc<Self>, prefixes: Vec<String>, bytes_max: usize) -> Pin {
-        let recorder = Arc::new(Recorder { prefixes, bytes_max, images: Mutex::default() });
+    /// Before an image is saved, `reserve` receives the memory of all images. Once it refuses, the pin is full. Both
+    /// functions run under the applying thread's locks, so they must be short and must not call this log.
+    pub fn pin(
+        self: &Arc<Self>,
+        covers: impl Fn(&str) -> bool + Send + Sync + 'static,
+        reserve: impl FnMut(usize) -> bool + Send + 'static,
+    ) -> Pin {
+        let images = Images { shards: BTreeMap::new(), bytes: 0, is_full: false, reserve: Box::new(reserve) };
+        let recorder = Arc::new(Recorder { covers: Box::new(covers), images: Mutex::new(images) });
         let snapshot = self.snapshot();
         let mut recorders = self.pins.recorders.write();
         recorders.push(recorder.clone());
@@ -71,13 +80,8 @@ impl Pin {
     /// the shard had never been written. The head's data is included only if it is small.
     pub fn before(&self, name: &ShardName) -> Option<Option<ShardInfo>> {
         let image = self.recorder.images.lock().shards.get(name).cloned();
-        // A checkpoint changes shards without saving them, so their next change saves a later state.
+        // After a change that saved no image, the next one saves a later state.
         image.filter(|image| image.as_ref().is_none_or(|info| info.lsn <= self.lsn))
-    }
-
-    /// The memory of the before-images.
-    pub fn bytes(&self) -> usize {
-        self.recorder.images.lock().bytes
     }
 }
 
@@ -87,31 +91,42 @@ impl Drop for Pin {
         recorders.retain(|recorder| !Arc::ptr_eq(recorder, &self.recorder));
         self.log.pins.is_any.store(!recorders.is_empty(), Ordering::Relaxed);
         drop(recorders);
-        let images = std::mem::take(&mut self.recorder.images.lock().shards);
+        let count = self.recorder.images.lock().shards.len();
+        let empty = Images { shards: BTreeMap::new(), bytes: 0, is_full: true, reserve: Box::new(|_| false) };
+        let images = std::mem::replace(&mut *self.recorder.images.lock(), empty);
         // An image takes about as long to free as several entries.
-        super::free(8 * images.len(), images);
+        super::free(8 * count, images);
     }
 }
 
 impl Pins {
-    /// Saves the state of a shard that is about to change. The caller holds the write lock of its map.
+    /// Saves the state of a shard that is about to change, in a record of `changes` changes. The caller holds the
+    /// write lock of its map.
     #[inline]
-    pub(super) fn save(&self, name: &ShardName, state: impl Fn() -> Option<ShardInfo>) {
+    pub(super) fn save(&self, name: &ShardName, changes: usize, state: impl Fn() -> Option<ShardInfo>) {
         if self.is_any.load(Ordering::Relaxed) {
-            self.save_in_each(name, &state);
+            self.save_in_oldest((RECORD_IMAGES_MAX / changes).max(1), name, &state);
         }
     }
 
+    /// The oldest pins are preferred, so that some listing always finishes.
     #[cold]
-    fn save_in_each(&self, name: &ShardName, state: &dyn Fn() -> Option<ShardInfo>) {
-        for recorder in &*self.recorders.read() {
-            if !recorder.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)) {
+    fn save_in_oldest(&self, mut count: usize, name: &ShardName, state: &dyn Fn() -> Option<ShardInfo>) {
+        for recorder in self.recorders.read().iter().filter(|recorder| (recorder.covers)(name.as_str())) {
+            let images = &mut *recorder.images.lock();
+            if images.is_full {
                 continue;
             }
-            let mut images = recorder.images.lock();
-            if images.bytes < recorder.bytes_max && !images.shards.contains_key(name) {
+            if !images.shards.contains_key(name) {
                 images.bytes += IMAGE_BYTES + name.as_str().len();
-                images.shards.insert(name.clone(), state());
+                images.is_full = !(images.reserve)(images.bytes);
+                if !images.is_full {
+                    images.shards.insert(name.clone(), state());
+                }
+            }
+            count -= 1;
+            if count == 0 {
+                return;
             }
         }
     }
@@ -149,7 +164,7 @@ mod tests {
             log.apply(change, Lsn::new(lsn)).unwrap();
         };
         append("a1", 0, 1);
-        let pin = log.pin(vec!["a".into()], 2 * IMAGE_BYTES);
+        let pin = log.pin(|name| name.starts_with('a'), |bytes| bytes < 3 * IMAGE_BYTES);
         for (lsn, (shard, seqno)) in (2..).zip([("b", 0), ("a1", 1), ("a1", 2), ("a2", 0), ("a3", 0)]) {
             append(shard, seqno, lsn);
         }
