@@ -73,7 +73,7 @@ pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     match ended {
         Ok(None) => Ok(()),
         Ok(Some(why)) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
-        Err(error) => match eviction(&error).filter(|_| connection.wire.can_linger()) {
+        Err(error) => match eviction(&error) {
             Some(why) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
             None => Err(error),
         },
@@ -108,7 +108,7 @@ impl Connection {
                 self.is_idle = false;
                 match incoming {
                     Incoming::Message(PgWireFrontendMessage::Terminate(_), _) => return Ok(None),
-                    Incoming::Message(message, bytes) => self.answer(message, *bytes).await?,
+                    Incoming::Message(message, bytes) => self.respond(message, *bytes).await?,
                     Incoming::Refused(kind, why) => Box::pin(self.refuse(kind, why)).await?,
                     Incoming::Garbled(why) => {
                         self.ends = Some(SqlError::new(sqlstate::PROTOCOL_VIOLATION, why))
@@ -147,8 +147,8 @@ impl Connection {
         Ok(())
     }
 
-    async fn answer(&mut self, message: PgWireFrontendMessage, bytes: usize) -> io::Result<()> {
-        let answered = match message {
+    async fn respond(&mut self, message: PgWireFrontendMessage, bytes: usize) -> io::Result<()> {
+        let result = match message {
             PgWireFrontendMessage::Sync(_) => {
                 self.skips = false;
                 let committed = self.session.end_implicit().await;
@@ -156,9 +156,9 @@ impl Connection {
             }
             _ if self.skips => return Ok(()),
             PgWireFrontendMessage::Query(query) => {
-                let answered = self.query(&query.query).await;
+                let result = self.query(&query.query).await;
                 self.session.is_in_batch = false;
-                return self.ready(answered).await;
+                return self.ready(result).await;
             }
             PgWireFrontendMessage::Parse(parse) => self.parse(parse, bytes).await,
             PgWireFrontendMessage::Bind(bind) => self.bind(bind, bytes).await,
@@ -175,13 +175,13 @@ impl Connection {
             | PgWireFrontendMessage::CopyFail(_) => Ok(()),
             _ => Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, "unexpected message").into()),
         };
-        self.skips = answered.is_err();
-        self.report(answered).await
+        self.skips = result.is_err();
+        self.report(result).await
     }
 
     /// After an error, fails the transaction and informs the client.
-    async fn report(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
-        match answered {
+    async fn report(&mut self, result: Result<(), Failure>) -> io::Result<()> {
+        match result {
             Ok(()) => {}
             Err(Failure::Io(error)) => return Err(error),
             Err(Failure::Sql(error)) => {
@@ -211,8 +211,8 @@ impl Connection {
     }
 
     /// Ends a simple query or a pipeline, with its result.
-    async fn ready(&mut self, answered: Result<(), Failure>) -> io::Result<()> {
-        self.report(answered).await?;
+    async fn ready(&mut self, result: Result<(), Failure>) -> io::Result<()> {
+        self.report(result).await?;
         if self.ends.is_some() {
             return Ok(());
         }
@@ -240,8 +240,7 @@ impl Connection {
         self.statement(first, others == 0).await?;
         for remaining in (0..others).rev() {
             self.pause().await?;
-            self.session.node.cancel.check()?;
-            let parsed = script.next(&self.wire.account).await?.expect("the statements were counted");
+            let parsed = script.next(&self.session.node).await?.expect("the statements were counted");
             self.statement(parsed, remaining == 0).await?;
         }
         Ok(())
@@ -253,25 +252,25 @@ impl Connection {
         &mut self,
         script: &mut Script<'a>,
     ) -> Result<Option<(Parsed<'a>, usize)>, SqlError> {
-        let node = &self.session.node;
-        let Some(first) = script.next(&node.account).await? else { return Ok(None) };
-        if script.is_empty() {
+        let (node, mut start) = (&self.session.node, *script);
+        let Some(first) = script.next(node).await? else { return Ok(None) };
+        if script.is_blank() {
             return Ok(Some((first, 0)));
         }
-        let (mut rest, mut others) = (*script, 0);
-        let error = loop {
-            match rest.next(&node.account).await {
-                Ok(Some(parsed)) => parsed.discard().await,
-                Ok(None) => return Ok(Some((first, others))),
-                Err(error) => break error,
-            }
-            others += 1;
-            if let Err(error) = node.cancel.check() {
-                break error;
-            }
+        // A session holds one large tree at a time.
+        let first = if first.is_large() {
+            first.discard().await;
+            None
+        } else {
+            Some(first)
         };
-        first.discard().await;
-        Err(error)
+        let (mut rest, mut others) = (*script, 0);
+        while let Some(parsed) = rest.next(node).await? {
+            parsed.discard().await;
+            others += 1;
+        }
+        let first = if first.is_some() { first } else { start.next(node).await? };
+        Ok(first.map(|first| (first, others)))
     }
 
     /// Runs one statement of a simple query.

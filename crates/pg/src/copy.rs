@@ -1,6 +1,6 @@
 //! The text format of `COPY`: one line per row, tabs between columns, backslash escapes, `\N` for NULL.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 
 use crate::cost::ALLOCATION_BYTES;
@@ -77,17 +77,22 @@ impl Decoder {
         self.line.len()
     }
 
-    /// The memory that it needs until it has decoded the incomplete line, which it copies twice.
+    /// The memory that it needs until it has decoded the incomplete line, whose values it copies.
     pub(crate) fn peak_bytes(&self) -> usize {
         let records =
             self.records.capacity() * size_of::<Record>() + self.records.len() * 2 * ALLOCATION_BYTES;
-        records + self.bytes + self.line.capacity() + 2 * self.line.len()
+        records + self.bytes + self.line.capacity() + self.line.len()
     }
 
     pub(crate) fn push(&mut self, mut input: &[u8]) -> Result<(), SqlError> {
         while !input.is_empty() && !self.has_ended {
             let end = input.iter().position(|byte| is_separator(*byte, b'\n', &mut self.is_escaped));
-            self.line.extend_from_slice(&input[..end.unwrap_or(input.len())]);
+            let part = &input[..end.unwrap_or(input.len())];
+            if self.line.capacity() - self.line.len() < part.len() {
+                // Doubling could waste as much memory as the largest entry takes.
+                self.line.reserve_exact(part.len() + self.line.len() / 8);
+            }
+            self.line.extend_from_slice(part);
             // A byte of data takes at most five bytes of text: `\\001`.
             if self.line.len() > 5 * (self.bytes_max + SLACK_BYTES) {
                 return Err(too_large(self.bytes_max));
@@ -109,15 +114,16 @@ impl Decoder {
     }
 
     fn end_line(&mut self) -> Result<(), SqlError> {
-        let line = std::mem::take(&mut self.line);
-        let line = line.strip_suffix(b"\r").unwrap_or(&line);
+        let mut line = std::mem::take(&mut self.line);
+        line.pop_if(|last| *last == b'\r');
         if line == b"\\." {
             self.has_ended = true;
             return Ok(());
         }
         let number = self.records.len() + 1;
-        let record =
-            self.record(line).map_err(|error| error.detail(format!("In line {number} of the COPY data.")))?;
+        let record = self
+            .record(&mut line)
+            .map_err(|error| error.detail(format!("In line {number} of the COPY data.")))?;
         let size =
             |value: &Value| if let Value::Text(bytes) | Value::Data(bytes) = value { bytes.len() } else { 0 };
         self.bytes += record.iter().flatten().map(size).sum::<usize>();
@@ -128,15 +134,15 @@ impl Decoder {
         Ok(())
     }
 
-    fn record(&self, line: &[u8]) -> Result<Record, SqlError> {
+    fn record(&self, line: &mut [u8]) -> Result<Record, SqlError> {
         let mut is_escaped = false;
-        let mut fields = line.split(|byte| is_separator(*byte, b'\t', &mut is_escaped));
+        let mut fields = line.split_mut(|byte| is_separator(*byte, b'\t', &mut is_escaped));
         let mut record = Record::default();
         for (column, kind) in &self.columns {
             record[*column] = match fields.next() {
                 None => return Err(SqlError::new(sqlstate::BAD_COPY, "missing data for a column")),
-                Some(b"\\N") => None,
-                Some(field) => Some(Value::read(*kind, Format::Text, &unescape(field))?),
+                Some([b'\\', b'N']) => None,
+                Some(field) => Some(Value::read(*kind, Format::Text, unescape(field))?),
             };
         }
         match fields.next() {
@@ -152,12 +158,15 @@ fn is_separator(byte: u8, separator: u8, is_escaped: &mut bool) -> bool {
     byte == separator && !was_escaped
 }
 
-fn unescape(mut field: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(field.len());
-    while let Some(at) = field.iter().position(|byte| *byte == b'\\') {
-        out.extend_from_slice(&field[..at]);
-        let (byte, length) = match &field[at + 1..] {
-            [] => return out.into(),
+/// Decodes a field in place.
+fn unescape(field: &mut [u8]) -> &[u8] {
+    let (mut read, mut written) = (0, 0);
+    loop {
+        let plain = memchr::memchr(b'\\', &field[read..]).unwrap_or(field.len() - read);
+        field.copy_within(read..read + plain, written);
+        (read, written) = (read + plain + 1, written + plain);
+        let (byte, length) = match field.get(read..).unwrap_or_default() {
+            [] => return &field[..written],
             digits @ [b'0'..=b'7', ..] => number(digits, 8, 3),
             [b'x', digits @ ..] if digits.first().is_some_and(u8::is_ascii_hexdigit) => {
                 let (byte, length) = number(digits, 16, 2);
@@ -167,11 +176,9 @@ fn unescape(mut field: &[u8]) -> Bytes {
                 (ESCAPES.iter().find(|(letter, _)| letter == other).map_or(*other, |(_, byte)| *byte), 1)
             }
         };
-        out.push(byte);
-        field = &field[at + 1 + length..];
+        field[written] = byte;
+        (read, written) = (read + length, written + 1);
     }
-    out.extend_from_slice(field);
-    out.into()
 }
 
 /// The low byte of the number that the first digits form, and how many they are.

@@ -12,10 +12,12 @@ use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, TokenizerError};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::introspection::Introspection;
+use crate::node::{Node, stopping};
 use crate::scalar::Scalar;
 use scan::Extent;
 use tokens::Tokens;
@@ -34,6 +36,11 @@ const STRING_COPIES: usize = 4;
 /// far below the estimate, and is dropped before the connection waits for its client.
 const UNCHARGED_BYTES: usize = 256 << 10;
 
+/// Limits the large trees that exist at once. Each needs several offloaded steps, so without it every queued
+/// session would build its tree before the first is dropped. Invariant: a session holds at most one permit, and
+/// never while it waits for its client.
+static LARGE_TREES: Semaphore = Semaphore::const_new(2);
+
 /// One statement, before it is prepared.
 pub(crate) enum Parsed<'a> {
     Tree(Tree<'a>),
@@ -43,17 +50,27 @@ pub(crate) enum Parsed<'a> {
 pub(crate) struct Tree<'a> {
     pub(crate) statement: Box<Statement>,
     pub(crate) literals: Literals<'a>,
-    /// Whether work on the whole tree must be offloaded.
-    pub(crate) is_large: bool,
     /// An estimate of the memory of its expressions and values, once they are matched.
     pub(crate) matched_bytes: usize,
     _charge: BufferCharge,
+    permit: Option<SemaphorePermit<'static>>,
+}
+
+impl Tree<'_> {
+    /// Whether work on the whole tree must be offloaded.
+    pub(crate) fn is_large(&self) -> bool {
+        self.permit.is_some()
+    }
 }
 
 impl Parsed<'_> {
+    pub(crate) fn is_large(&self) -> bool {
+        matches!(self, Parsed::Tree(tree) if tree.is_large())
+    }
+
     /// Drops it without delaying other sessions.
     pub(crate) async fn discard(self) {
-        offload_if(matches!(&self, Parsed::Tree(tree) if tree.is_large), || drop(self)).await;
+        offload_if(self.is_large(), || drop(self)).await;
     }
 }
 
@@ -72,27 +89,34 @@ impl<'a> Script<'a> {
         Script { rest: sql, location: Location::new(1, 1), characters: 0 }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
+    /// Whether only a few spaces and semicolons remain.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.rest.len() <= INLINE_TOKENS_MAX
+            && self.rest.bytes().all(|byte| byte == b';' || byte.is_ascii_whitespace())
     }
 
-    /// Parses the next statement that is not empty.
-    pub(crate) async fn next(&mut self, account: &Account) -> Result<Option<Parsed<'a>>, SqlError> {
+    /// Parses the next statement that is not empty. After the first, a cancel request or a shutdown ends the script.
+    pub(crate) async fn next(&mut self, node: &Node) -> Result<Option<Parsed<'a>>, SqlError> {
         if self.characters == 0
             && let Some(query) = Introspection::recognize(self.rest)?
         {
             self.rest = "";
             return Ok(Some(Parsed::Introspection(Box::new(query))));
         }
-        while !self.is_empty() {
+        while !self.rest.is_empty() {
             if self.characters > 0 {
                 pace().await;
+                node.cancel.check()?;
+                if node.shared.stop.is_stopped() {
+                    return Err(stopping());
+                }
             }
             let text = self.rest.as_bytes();
             let head = Extent::of(&text[..text.len().min(INLINE_BYTES_MAX)]);
             let is_whole = head.is_terminated || head.bytes == text.len();
             let is_large = !is_whole || head.tokens > INLINE_TOKENS_MAX;
-            let parse = || self.parse(if is_whole { head } else { Extent::of(text) }, is_large, account);
+            let permit = if is_large { LARGE_TREES.acquire().await.ok() } else { None };
+            let parse = || self.parse(if is_whole { head } else { Extent::of(text) }, permit, &node.account);
             if let Some(tree) = offload_if(is_large, parse).await? {
                 return Ok(Some(Parsed::Tree(tree)));
             }
@@ -104,7 +128,7 @@ impl<'a> Script<'a> {
     fn parse(
         &mut self,
         extent: Extent,
-        is_large: bool,
+        permit: Option<SemaphorePermit<'static>>,
         account: &Account,
     ) -> Result<Option<Tree<'a>>, SqlError> {
         let (text, rest) = self.rest.split_at(extent.bytes);
@@ -139,10 +163,13 @@ impl<'a> Script<'a> {
         let mut tree = None;
         if length > 0 {
             let list_bytes = list.capacity() * size_of::<TokenWithSpan>();
-            reserve(list_bytes + size::tree_bytes(&list) + copied * STRING_COPIES)?;
+            let tree_bytes = size::tree_bytes(&list);
+            reserve(list_bytes + tree_bytes + copied * STRING_COPIES)?;
             let statement = Box::new(self.statement(text, list)?);
+            // The tokens are gone. Matching copies the tree's strings once.
+            charge.set(charge.bytes().min((tree_bytes + 2 * copied) as u64));
             let matched_bytes = length * size_of::<Scalar>() + copied + literals.bytes();
-            tree = Some(Tree { statement, literals, is_large, matched_bytes, _charge: charge });
+            tree = Some(Tree { statement, literals, matched_bytes, _charge: charge, permit });
         }
         *self = Script { rest, location: end, characters: self.characters + text.chars().count() as u64 };
         Ok(tree)

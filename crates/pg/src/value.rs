@@ -136,14 +136,14 @@ impl Value {
         }
     }
 
-    pub(crate) fn read(kind: Kind, format: Format, bytes: &Bytes) -> Result<Value, SqlError> {
+    pub(crate) fn read(kind: Kind, format: Format, bytes: &[u8]) -> Result<Value, SqlError> {
         match (kind, format) {
             (Kind::Data, Format::Binary) => Ok(Value::Data(own(bytes))),
             (Kind::Decimal, Format::Binary) => decimal::read(bytes).map(Value::Decimal),
             (Kind::Integer | Kind::Number, Format::Binary) => match bytes.len() {
-                2 => Ok((&**bytes).get_i16().into()),
-                4 => Ok((&**bytes).get_i32().into()),
-                8 => Ok((&**bytes).get_i64()),
+                2 => Ok({ bytes }.get_i16().into()),
+                4 => Ok({ bytes }.get_i32().into()),
+                8 => Ok({ bytes }.get_i64()),
                 _ => Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a number")),
             }
             .and_then(|number: i64| Value::of_number(kind, number.into())),
@@ -209,7 +209,7 @@ impl Value {
 }
 
 /// An allocation of its own: entries and portals live long and must not pin the connection's read buffer.
-fn own(bytes: &Bytes) -> Bytes {
+fn own(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -300,7 +300,7 @@ mod tests {
             (Format::Text, ByteaOutput::Escape),
             (Format::Binary, ByteaOutput::Hex),
         ] {
-            let bytes = written(&data, format, output).into();
+            let bytes = written(&data, format, output);
             assert_eq!(Value::read(Kind::Data, format, &bytes).unwrap(), data);
         }
     }

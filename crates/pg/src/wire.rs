@@ -26,8 +26,10 @@ pub(crate) const FAREWELL_MAX: Duration = Duration::from_secs(1);
 pub(crate) const OUT_BYTES: usize = 64 << 10;
 /// The largest output buffer that is kept after a flush.
 const KEPT_BYTES: usize = 4 * OUT_BYTES;
-/// The largest output buffer that an idle connection keeps. The connection's fixed share covers it.
-const IDLE_BYTES: usize = 4 << 10;
+/// The largest output buffer that an idle connection keeps.
+const IDLE_BYTES: usize = 16 << 10;
+/// The largest output buffer that the connection's fixed share covers.
+const UNCHARGED_BYTES: usize = 4 << 10;
 /// How long a client may make no progress in reading a response, or in sending a large message.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// After this long without input, a closing connection assumes that none is in flight.
@@ -40,7 +42,7 @@ pub(crate) struct Wire {
     socket: MaybeTls,
     input: Input,
     pub(crate) out: BytesMut,
-    /// The size of the allocation of `out`, if it exceeds [`IDLE_BYTES`].
+    /// The size of the allocation of `out`, if it exceeds [`UNCHARGED_BYTES`].
     out_charge: BufferCharge,
     /// The size limit of a message.
     pub(crate) message_bytes_max: usize,
@@ -49,7 +51,7 @@ pub(crate) struct Wire {
     stop: Stop,
 }
 
-/// If a read or a flush failed because the account was evicted, the error for the client.
+/// If a read failed because the account was evicted, the error for the client.
 pub(crate) fn eviction(error: &io::Error) -> Option<SqlError> {
     let why = error.get_ref()?.downcast_ref::<Error>()?;
     Some(SqlError::new(sqlstate::OUT_OF_MEMORY, why.to_string()))
@@ -159,7 +161,7 @@ impl Wire {
     /// has begun to stop.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         // `capacity` omits the bytes that were sent, so the largest value seen is the allocation's size.
-        if self.out.capacity() > IDLE_BYTES {
+        if self.out.capacity() > UNCHARGED_BYTES {
             self.out_charge.set(self.out_charge.bytes().max(self.out.capacity() as u64));
         }
         let sends = async {
@@ -184,7 +186,8 @@ impl Wire {
             biased;
             sent = sends => sent?,
             () = leaves => return Err(io::ErrorKind::TimedOut.into()),
-            why = self.account.evicted() => return Err(io::Error::other(why)),
+            // The pending response may be that of a committed write, so no error may follow it.
+            _ = self.account.evicted() => return Err(io::ErrorKind::OutOfMemory.into()),
         }
         self.shrink_out(KEPT_BYTES);
         Ok(())
@@ -192,10 +195,10 @@ impl Wire {
 
     /// Sends a fatal error and closes the connection. It first drains the input, since closing a socket with
     /// unread input resets it, which could discard the error.
-    pub(crate) async fn end(mut self, why: SqlError, patience: Duration) -> io::Result<()> {
+    pub(crate) async fn end(mut self, why: SqlError, grace: Duration) -> io::Result<()> {
         self.input.clear();
         self.put(PgWireBackendMessage::ErrorResponse(why.response(true)));
-        let farewell = async {
+        let closes = async {
             self.flush().await?;
             self.socket.shutdown().await?;
             while let Ok(read) = timeout(QUIET, self.read()).await {
@@ -206,12 +209,7 @@ impl Wire {
             }
             Ok(())
         };
-        timeout(patience, farewell).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
-    }
-
-    /// Whether the unsent output is so small that an evicted connection may keep it for [`FAREWELL_MAX`].
-    pub(crate) fn can_linger(&self) -> bool {
-        self.out_charge.bytes() <= KEPT_BYTES as u64
+        timeout(grace, closes).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 }
 
@@ -261,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_session_does_not_keep_the_room_of_its_largest_response() {
+    async fn an_idle_session_does_not_keep_the_buffer_of_its_largest_response() {
         let ((socket, mut client), memory) = (encrypted().await, Memory::default());
         let mut wire = Wire::new(socket, BytesMut::new(), 0, Stop::default(), memory.reserved_account());
         let (idle, mut received) = (memory.client_bytes().0, vec![0; OUT_BYTES]);

@@ -17,7 +17,7 @@ async fn a_syntax_error_in_any_statement_runs_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_strings_keep_their_values_wherever_they_stand() {
+async fn long_strings_keep_their_values_in_any_position() {
     let cluster = unrecorded(0).await;
     let [k, a, b, c, d] = ["k", "a", "b", "c", "d"].map(|letter| letter.repeat(300));
     let script = format!(

@@ -43,13 +43,14 @@ impl Extent {
 
 /// Counts each run of letters and digits once, and every other character.
 fn token_bound(code: &[u8]) -> usize {
-    let (mut count, mut in_word, mut in_number) = (0, false, false);
+    let (mut count, mut in_word, mut in_number, mut after_digit) = (0, false, false, false);
     for byte in code {
-        // A number ends at a letter, and may take it as a suffix: `1L1L` is two tokens.
-        let continues = in_word && byte.is_ascii_alphanumeric() || in_number && byte.is_ascii_digit();
-        if !continues {
+        // A number ends at a letter, or after the suffix `L`: `1e1L1e1L` is two tokens.
+        let is_suffix = after_digit && *byte == b'L';
+        after_digit = byte.is_ascii_digit();
+        if is_suffix || !(in_word && byte.is_ascii_alphanumeric() || in_number && after_digit) {
             count += 1;
-            (in_word, in_number) = (byte.is_ascii_alphabetic(), byte.is_ascii_digit());
+            (in_word, in_number) = (!is_suffix && byte.is_ascii_alphabetic(), after_digit);
         }
     }
     count

@@ -14,12 +14,15 @@ const QUERIES_MAX: usize = 8;
 pub(super) fn tree_bytes(tokens: &[TokenWithSpan]) -> usize {
     use Keyword::*;
     let (mut constants, mut queries) = (0, 0);
-    for token in tokens {
+    for (index, token) in tokens.iter().enumerate() {
         match &token.token {
             Token::Word(word) => match word.keyword {
-                SELECT | VALUES | VALUE | WITH | TABLE | FROM | INSERT | UPDATE | DELETE | MERGE => {
-                    queries += 1
+                // A synonym of `VALUES`, and a common name for a column.
+                VALUE => {
+                    queries +=
+                        usize::from(tokens.get(index + 1).is_some_and(|next| next.token == Token::LParen))
                 }
+                SELECT | VALUES | WITH | TABLE | FROM | INSERT | UPDATE | DELETE | MERGE => queries += 1,
                 NULL | CAST | AS | TEXT | VARCHAR | BYTEA | BIGINT | INT | INT4 | INT8 | INTEGER
                 | NUMERIC => {
                     constants += 1;

@@ -8,8 +8,8 @@ use super::*;
 pub(crate) fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
     let (mut script, account, mut statements) =
         (Script::new(sql), Memory::default().reserved_account(), Vec::new());
-    while !script.is_empty() {
-        let tree = script.parse(Extent::of(script.rest.as_bytes()), false, &account)?;
+    while !script.rest.is_empty() {
+        let tree = script.parse(Extent::of(script.rest.as_bytes()), None, &account)?;
         statements.extend(tree.map(|tree| *tree.statement));
     }
     Ok(statements)
@@ -42,6 +42,13 @@ proptest! {
             found.extend(tokens.list);
         }
         prop_assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn numbers_without_spaces_between_them_count_as_tokens() {
+    for number in ["1L", "1e1L", "1.e1L"] {
+        assert!(Extent::of(number.repeat(100).as_bytes()).tokens >= 100, "{number}");
     }
 }
 

@@ -120,8 +120,7 @@ impl Input {
             );
         };
         if long.arrived.len() == long.total {
-            // Decoding `CopyData` copies nothing.
-            let is_large = long.total > STEP_BYTES && long.kind != b'd';
+            let is_large = long.total > STEP_BYTES && long.has_long_strings();
             return offload_if(is_large, || long.decode(&self.context)).await;
         }
         if let Err(why) = long.grow() {
@@ -143,6 +142,15 @@ impl Long {
             self.arrived.reserve_exact(capacity - length);
         }
         Ok(())
+    }
+
+    /// Whether decoding copies much. It does not copy the data of `CopyData`, or the parameters of `Bind`.
+    fn has_long_strings(&self) -> bool {
+        match self.kind {
+            b'd' => false,
+            b'B' => memchr::memchr_iter(0, &self.arrived[HEADER_BYTES..BUFFER_BYTES]).nth(1).is_none(),
+            _ => true,
+        }
     }
 
     fn decode(mut self, context: &DecodeContext) -> Option<Incoming> {
@@ -189,8 +197,10 @@ mod tests {
         let charged = || (memory.client_bytes().0 - idle) as usize;
         let mut input = Input::new(BytesMut::new(), &account);
         input.has_started();
-        let length = (STATEMENT_BYTES as u32 + 5).to_be_bytes();
-        let sent = [&b"Q"[..], &length, &vec![b' '; STATEMENT_BYTES], &[0]].concat();
+        let mut sent = vec![b'Q'];
+        sent.put_u32(STATEMENT_BYTES as u32 + 5);
+        sent.put_bytes(b' ', STATEMENT_BYTES);
+        sent.put_u8(0);
         let mut arrived = 0;
         let message = loop {
             if let Some(message) = input.take(2 * STATEMENT_BYTES, &account).await {

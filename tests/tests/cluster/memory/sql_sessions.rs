@@ -91,7 +91,7 @@ async fn an_idle_session_that_holds_the_most_is_closed_for_a_smaller_one() {
         sink.send(lines.clone()).await?;
         sink.finish().await
     };
-    // The large session has a grace period, during which the small one is told to retry.
+    // The large session has a grace period, during which the small one receives 40001.
     eventually("the small session gets the memory", async || match copy().await {
         Ok(rows) => Some(rows),
         Err(error) => {
