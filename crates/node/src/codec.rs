@@ -17,6 +17,12 @@ pub(crate) enum Message {
     Unsupported,
 }
 
+/// Whether decoding the frame would delay other sessions. A list of small items costs far more than one large item.
+#[inline]
+pub(crate) fn is_costly(frame: &Frame) -> bool {
+    frame.body.len() > if v2::RequestFrame::is_new(frame.kind) { 64 << 10 } else { 512 << 10 }
+}
+
 /// Returns the frame's message and its timeout in milliseconds.
 #[inline]
 pub(crate) fn decode(Frame { kind, id, body }: Frame) -> Result<(Message, u32), Malformed> {
@@ -125,6 +131,16 @@ impl Size {
             Reply::Error(_) => frame.with(192),
             _ => frame,
         }
+    }
+
+    /// Whether encoding and dropping the reply would delay other sessions.
+    #[inline]
+    pub(crate) fn is_costly(self, reply: &Reply) -> bool {
+        let has_names = matches!(
+            reply,
+            Reply::Heads { .. } | Reply::List { .. } | Reply::Changed { .. } | Reply::Names { .. }
+        );
+        self.copied > if has_names { 128 << 10 } else { 512 << 10 }
     }
 
     fn with(self, bytes: usize) -> Size {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, FutureExt};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 use crate::host::session_threads;
 
@@ -83,13 +84,27 @@ pub async fn next_slice() {
 pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
     let permit = OFFLOADS.acquire().await;
     let result = match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(|| {
+            // The thread that takes over may be waiting for this CPU.
+            std::thread::yield_now();
+            work()
+        }),
         _ => work(),
     };
     drop(permit);
     // This thread may have lost the sessions. If it went on, threads would accumulate.
     next_slice().await;
     result
+}
+
+/// Like [`offload`], for a future that may be left unpolled.
+pub(crate) async fn offload_detached<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    // Dropping the set cancels work that has not started.
+    let mut task = JoinSet::new();
+    task.spawn(Sliced::new(offload(work)));
+    task.join_next().await?.ok()
 }
 
 /// A connection's task. It starts a new slice whenever it is woken, so short requests are never suspended.

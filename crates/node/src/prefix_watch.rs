@@ -7,6 +7,7 @@ use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{PrefixWatch, ShardLog};
 
 use crate::memory::Account;
+use crate::pace::offload_detached;
 use crate::read::{SHORT_SHARDS, loading};
 use crate::{Reply, next_slice};
 
@@ -90,14 +91,23 @@ pub fn stream_changes(
         if feed.listing.is_none() {
             feed.changes.changed().await;
         }
-        if feed.listing.is_some() || feed.changes.waiting() > SHORT_SHARDS.into() {
+        let account = feed.account.clone();
+        let waiting = if feed.listing.is_some() { LISTED_MAX } else { feed.changes.waiting() };
+        let step = move || {
+            let loads = feed.log.loads();
+            match position().map(|position| feed.next(position)) {
+                Some(reply) if feed.log.loads() == loads => (reply, Some((feed, position))),
+                _ => (loading(Lsn::ZERO).into(), None),
+            }
+        };
+        if waiting > LISTED_MAX {
+            let _exclusive = account.exclusive().await;
+            return offload_detached(step).await;
+        }
+        if waiting > SHORT_SHARDS.into() {
             next_slice().await;
         }
-        let loads = feed.log.loads();
-        match position().map(|position| feed.next(position)) {
-            Some(response) if feed.log.loads() == loads => Some((response, Some((feed, position)))),
-            _ => Some((loading(Lsn::ZERO).into(), None)),
-        }
+        Some(step())
     })
     .boxed()
 }

@@ -11,15 +11,18 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Error, Lsn, Seqno, Served, ShardName};
+use headwater_protocol::{Error, Lsn, Seqno, Served, ShardInfo, ShardName};
 use headwater_shard_log::{Bounds, ShardLog};
 
 use crate::memory::Account;
+use crate::pace::offload_detached;
 use crate::{Handled, Read, Reply, next_slice};
 use entries::{Range, Start};
 
 /// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
 pub(crate) const SHORT_SHARDS: u32 = 256;
+/// A read of more shards is offloaded.
+const INLINE_SHARDS_MAX: u32 = 1024;
 
 /// A read of one instant, with its limits clamped to the protocol's.
 #[derive(Clone, Debug)]
@@ -102,7 +105,9 @@ impl Read {
                 let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
                 Lookup::Scan { shard, from, limit, bytes_max }
             }
-            Read::Names { prefix, after, limit } if lists_few(log, &prefix, &after, limit) => {
+            Read::Names { prefix, after, limit }
+                if count_roughly(log, &prefix, &after, limit) <= SHORT_SHARDS =>
+            {
                 Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) }
             }
             Read::Heads { shards, .. } if shards.len() > HEADS_MAX => {
@@ -135,7 +140,7 @@ impl Read {
                 Reply::Passed(barrier) => barrier,
                 failed => return failed,
             };
-            let reply = self.read(&log, barrier, &account).await;
+            let reply = self.read(&log, barrier, &account).await.unwrap_or_else(Reply::Error);
             let is_valid = loads == log.loads() || !(needs_one_lsn || log.format() > 1);
             if is_valid { reply } else { loading(barrier.lsn).into() }
         }
@@ -147,45 +152,53 @@ impl Read {
     }
 
     /// `log` must contain every record up to `barrier`.
-    async fn read(self, log: &ShardLog, barrier: Reflects, account: &Account) -> Reply {
-        let is_short = match &self {
-            Read::Heads { shards, .. } => shards.len() <= SHORT_SHARDS as usize,
-            Read::Names { prefix, after, limit } | Read::List { prefix, after, limit, .. } => {
-                lists_few(log, prefix, after, *limit)
+    async fn read(self, log: &Arc<ShardLog>, barrier: Reflects, account: &Account) -> Result<Reply, Error> {
+        let shards = match self {
+            Read::Scan { shard, from, limit, bytes_max } => {
+                return Range::new(shard, Start::From(from), limit, bytes_max)
+                    .read(log, barrier, account)
+                    .await;
             }
-            _ => true,
+            Read::Tail { shard, limit, bytes_max } => {
+                return Range::new(shard, Start::Head, limit, bytes_max).read(log, barrier, account).await;
+            }
+            Read::Heads { ref shards, .. } => shards.len() as u32,
+            Read::Names { ref prefix, ref after, limit }
+            | Read::List { ref prefix, ref after, limit, .. } => {
+                count_roughly(log, prefix, after, limit.min(SHARDS_NAMES_MAX))
+            }
+            Read::Head { .. } => 1,
         };
-        if !is_short {
-            next_slice().await;
+        if shards <= INLINE_SHARDS_MAX {
+            if shards > SHORT_SHARDS {
+                next_slice().await;
+            }
+            return Ok(self.read_at_once(log, barrier));
         }
-        let range = match self {
+        let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
+        charge.raise_to(u64::from(shards) * size_of::<Option<ShardInfo>>() as u64)?;
+        offload_detached(move || self.read_at_once(&log, barrier)).await.ok_or(Error::Stopping)
+    }
+
+    fn read_at_once(self, log: &ShardLog, barrier: Reflects) -> Reply {
+        match self {
             Read::Names { prefix, after, limit } => {
                 let names = Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) };
-                return names.execute(log, barrier.lsn, barrier.served).0;
+                names.execute(log, barrier.lsn, barrier.served).0
             }
-            Read::Heads { shards, with_data } => return snapshot::heads(log, &shards, with_data, barrier),
+            Read::Heads { shards, with_data } => snapshot::heads(log, &shards, with_data, barrier),
             Read::List { prefix, after, limit, with_deleted } => {
-                return snapshot::list(
-                    log,
-                    &prefix,
-                    &after,
-                    limit.min(SHARDS_NAMES_MAX),
-                    with_deleted,
-                    barrier,
-                );
+                snapshot::list(log, &prefix, &after, limit.min(SHARDS_NAMES_MAX), with_deleted, barrier)
             }
-            Read::Scan { shard, from, limit, bytes_max } => {
-                Range::new(shard, Start::From(from), limit, bytes_max)
-            }
-            Read::Tail { shard, limit, bytes_max } => Range::new(shard, Start::Head, limit, bytes_max),
-            Read::Head { .. } => unreachable!("a head read is a lookup"),
-        };
-        range.read(log, barrier, account).await.unwrap_or_else(Reply::Error)
+            Read::Head { .. } | Read::Scan { .. } | Read::Tail { .. } => unreachable!("these read one shard"),
+        }
     }
 }
 
-fn lists_few(log: &ShardLog, prefix: &str, after: &str, limit: u32) -> bool {
-    limit <= SHORT_SHARDS || !log.names(prefix, Some(after), SHORT_SHARDS).1
+/// An upper bound on the size of a listing. It is close enough to choose where the listing runs.
+fn count_roughly(log: &ShardLog, prefix: &str, after: &str, limit: u32) -> u32 {
+    let is_enough = |count: &u32| limit > *count && !log.names(prefix, Some(after), *count).1;
+    [SHORT_SHARDS, INLINE_SHARDS_MAX].into_iter().find(is_enough).unwrap_or(limit)
 }
 
 /// The error of a read that needs one LSN, while a checkpoint leaves the shards at different ones (R7).

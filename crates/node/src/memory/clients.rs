@@ -1,7 +1,7 @@
 //! Charges the memory that grows with clients to one budget, over all endpoints (C4).
 //!
 //! Each connection has an [`Account`], and each of its buffers a [`BufferCharge`] on that account. When the budget
-//! runs short, the largest user loses: a growing account is refused, and larger accounts are evicted for it.
+//! runs short, the largest user loses: a growing account is refused, and much larger accounts are evicted for it.
 //! [`Ledger`] decides.
 
 mod ledger;
@@ -113,7 +113,7 @@ impl Memory {
                 ByteSize(limit)
             )));
         }
-        self.evict(sum.saturating_add(more) - limit, total);
+        self.evict(sum.saturating_add(more) - limit, purpose.evicts_above(total));
         Err(Error::Overloaded(format!("other clients occupy the node's {} for requests", ByteSize(limit))))
     }
 

@@ -23,6 +23,7 @@ const SMALL_BYTES: usize = 8 << 10;
 
 pub(super) struct Output {
     frames: Outgoing,
+    account: Account,
     /// Invariant: it covers `frames`, or they take at most [`UNCHARGED_BYTES`].
     charge: BufferCharge,
     /// Memory was short, so nothing is added until the client has read everything.
@@ -31,7 +32,12 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(account: &Account) -> Output {
-        Output { frames: Outgoing::default(), charge: account.charge(), is_throttled: false }
+        Output {
+            frames: Outgoing::default(),
+            account: account.clone(),
+            charge: account.charge(),
+            is_throttled: false,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -59,8 +65,8 @@ impl Output {
                 return Err(error);
             }
             self.charge.set(bytes as u64);
-            self.is_throttled = true;
         }
+        self.is_throttled = self.account.room() <= UNCHARGED_BYTES as u64;
         Ok(())
     }
 

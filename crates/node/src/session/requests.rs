@@ -25,8 +25,6 @@ const WATCHES_MAX: usize = 16_384;
 const PENDING_BYTES: usize = 1536;
 /// The memory of requests in flight that needs no charge.
 const UNCHARGED_BYTES: usize = 4 << 10;
-/// Decoding or encoding more than this is offloaded.
-const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// What is kept of a request until its last reply.
 #[derive(Clone, Copy)]
@@ -92,7 +90,7 @@ impl<S: Service> Session<S> {
 
     async fn start(&mut self, frame: Frame) -> io::Result<()> {
         let (id, frame_bytes) = (frame.id, frame.body.len());
-        let decoded = if frame_bytes <= INLINE_BYTES_MAX {
+        let decoded = if !codec::is_costly(&frame) {
             codec::decode(frame)
         } else if self.stopping {
             self.reject(id, self.lane.closing_error());
@@ -232,7 +230,7 @@ impl<S: Service> Session<S> {
             return false;
         }
         self.service.counters().ended(kind, arrival, reply.error());
-        if size.copied <= INLINE_BYTES_MAX {
+        if !size.is_costly(&reply) {
             self.output.push(id, reply);
         } else {
             self.service.settle(false);

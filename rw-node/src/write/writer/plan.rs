@@ -11,7 +11,7 @@ use headwater_shard_log::{Step, StepKind};
 use super::Tentative;
 
 /// What a commit will do.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Plan {
     /// The operations that change something.
     pub(super) steps: Vec<Step>,
@@ -27,8 +27,11 @@ pub(super) fn plan(
     mut state: impl FnMut(&ShardName) -> Option<Tentative>,
 ) -> Result<Plan, Error> {
     let count = operations.len();
-    let mut plan =
-        Plan { steps: Vec::with_capacity(count), effects: Vec::with_capacity(count), ..Plan::default() };
+    let mut plan = Plan {
+        steps: Vec::with_capacity(count),
+        effects: Vec::with_capacity(count),
+        shards: HashMap::with_capacity(count),
+    };
     for (index, operation) in operations.into_iter().enumerate() {
         let shard = operation.shard().clone();
         let before = plan.shards.get(&shard).copied().or_else(|| state(&shard));

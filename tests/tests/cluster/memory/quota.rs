@@ -174,28 +174,17 @@ async fn open_sql_transactions_are_rejected_instead_of_aborting() {
     let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
     for n in 0..160 {
         let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-        let connection = tokio::spawn(connection);
+        tokio::spawn(connection);
         client.batch_execute("BEGIN").await.unwrap();
         match client.execute("INSERT INTO consensus VALUES ($1, 0, $2)", &[&n.to_string(), &data]).await {
-            Ok(_) => open.push((client, connection)),
+            Ok(_) => open.push(client),
             Err(error) => assert_eq!(error.code().map(|code| code.code()), Some("40001"), "{error:?}"),
         }
     }
     assert!((1..160).contains(&open.len()), "{}", open.len());
-    // A transaction that was admitted commits, unless its session was evicted for a smaller request.
-    let mut committed = 0;
-    for (client, connection) in open {
-        let Err(mut error) = client.batch_execute("COMMIT").await else {
-            committed += 1;
-            continue;
-        };
-        if error.is_closed() {
-            error = connection.await.unwrap().unwrap_err();
-        }
-        let error = error.as_db_error().unwrap_or_else(|| panic!("{error:?}"));
-        assert_eq!((error.severity(), error.code().code()), ("FATAL", "53200"));
+    for client in &open {
+        client.batch_execute("COMMIT").await.unwrap();
     }
-    assert!(committed > 0);
-    assert_eq!(rw.status().await.shards, committed);
+    assert_eq!(rw.status().await.shards, open.len() as u64);
     assert_eq!(fill(&rw, "alone", 2 << 20, 1).await, 1);
 }

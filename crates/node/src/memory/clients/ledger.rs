@@ -27,6 +27,12 @@ impl Use {
     pub(super) fn of(billed: u64) -> Use {
         if billed <= SMALL_BYTES { Use::Small } else { Use::Large }
     }
+
+    /// The size above which accounts are evicted for one that needs `total`. A request grows in steps, so without
+    /// the margin, equal requests would keep evicting each other.
+    pub(super) fn evicts_above(self, total: u64) -> u64 {
+        if self == Use::Large { total.saturating_mul(16) } else { total }
+    }
 }
 
 /// The budget for clients at one level of stored data.
@@ -59,10 +65,12 @@ impl Ledger {
         }
     }
 
-    /// How much more an account with charges of `bytes` can be charged, while all accounts have `sum`.
+    /// How much more an account with charges of `bytes` should take, while all accounts have `sum`. Batches
+    /// can shrink, so they get little of the reserve.
     pub(super) fn room(self, sum: u64, bytes: u64) -> u64 {
         let left = |purpose| self.limit(purpose).saturating_sub(sum);
-        let as_small = left(Use::Small).min(SMALL_BYTES.saturating_sub(billed(bytes)));
+        let as_small =
+            left(Use::Small).min((CONNECTION_BYTES + INCLUDED_BYTES).saturating_sub(billed(bytes)));
         as_small.max(left(Use::Large)).saturating_add(INCLUDED_BYTES.saturating_sub(bytes))
     }
 }

@@ -49,8 +49,8 @@ fn large_accounts_leave_room_for_connections_and_those_for_small_requests() {
     let connections = Vec::from_iter(std::iter::from_fn(|| memory.account().ok()));
     assert_eq!(connections.len(), 16);
     let mut small = connections[0].charge();
-    small.raise_to(connections[0].room()).unwrap();
-    assert!(small.bytes() > 200 << 10);
+    assert_eq!(connections[0].room(), 16 << 10);
+    small.raise_to(232 << 10).unwrap();
     small.add(1).unwrap_err();
     // What a connection includes is granted even during an overdraft.
     large.set(100 * MIB);
@@ -58,9 +58,9 @@ fn large_accounts_leave_room_for_connections_and_those_for_small_requests() {
 }
 
 #[tokio::test]
-async fn a_refused_request_evicts_only_the_largest_accounts_that_are_larger() {
-    let memory = memory(8 * MIB, 0);
-    let (largest, other) = (holding(&memory, 4 * MIB), holding(&memory, 2 * MIB + MIB / 2));
+async fn a_refused_request_evicts_only_the_largest_accounts_that_are_much_larger() {
+    let memory = memory(64 * MIB, 0);
+    let (largest, other) = (holding(&memory, 36 * MIB), holding(&memory, 19 * MIB + MIB / 2));
     let (evicted, spared) = (evictable(&largest.0).await, evictable(&other.0).await);
     let (_, mut request) = holding(&memory, 0);
     request.raise_to(5 * MIB).unwrap_err();
