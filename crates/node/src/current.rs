@@ -9,6 +9,7 @@ use parking_lot::RwLock;
 
 use crate::memory::Account;
 use crate::operation::Kind;
+use crate::pace::outside_slice;
 use crate::service::traced;
 use crate::{Counters, Handled, Operation, Origin, Reply, Service};
 
@@ -68,7 +69,7 @@ impl Current {
         let handled = handled.prepared().await;
         if kind == Kind::Write {
             // Without the lock, because this may take as long as the disk does.
-            role.settle();
+            outside_slice(|| role.settle());
         }
         let counters = role.counters().clone();
         // The role keeps the log open, and may end before the reply is ready.

@@ -97,6 +97,13 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `wait`, which hands the other sessions over if it blocks. That time does not count toward the slice.
+pub(crate) fn outside_slice(wait: impl FnOnce()) {
+    let (slice, began) = (RUNNING.get(), Instant::now());
+    wait();
+    RUNNING.set(Slice { start: slice.start.map(|start| start + began.elapsed()), ..slice });
+}
+
 /// Like [`offload`], for a future that may be left unpolled.
 pub(crate) async fn offload_detached<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
@@ -143,10 +143,7 @@ impl ShardLog {
         self.remove_tombstone(&name, &mut names);
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
-            None => {
-                self.insert(&name, shard, hash, &mut map);
-                names.live.insert(name.clone());
-            }
+            None => self.insert(&name, shard, hash, &mut map, &mut names),
         }
         map.changed_at(lsn);
         let watched = self.watches.note(&name);
@@ -338,18 +335,18 @@ impl ShardLog {
             return Err(Violation::NotNext { shard: name.clone(), seqno, head });
         }
         let mut map = self.map(hash).write();
-        self.insert(name, shard, hash, &mut map);
-        names.live.insert(name.clone());
+        self.insert(name, shard, hash, &mut map, &mut names);
         self.pins.save(name, 1, || None);
         map.changed_at(lsn);
         Ok(self.watches.note(name))
     }
 
-    /// Adds a shard. The caller also holds the lock of `names`, and adds the name before it releases that.
-    fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map) {
+    /// Adds a shard. The caller holds both locks, so no reader finds the shard without its name, or the reverse.
+    fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
         map.insert(hash, name.clone(), shard);
         self.names_memory.fetch_add(shard_memory(name), Ordering::Relaxed);
+        names.live.insert(name.clone());
     }
 
     fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {
@@ -401,7 +398,19 @@ impl ShardLog {
     /// Lets `read` see a shard at one instant; none if it was never written.
     fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name);
-        self.map(hash).read().get(hash, name).map(read)
+        let mut map = self.map(hash).read();
+        if map.is_fenced(hash) {
+            drop(map);
+            map = self.map_after_commit(hash);
+        }
+        map.get(hash, name).map(read)
+    }
+
+    /// Waits for the commit that is being applied. It holds `names`.
+    #[cold]
+    fn map_after_commit(&self, hash: u64) -> RwLockReadGuard<'_, Map> {
+        let _names = self.names.read();
+        self.map(hash).read()
     }
 
     fn map(&self, hash: u64) -> &RwLock<Map> {

@@ -16,6 +16,7 @@ pub(crate) struct Map {
     places: HashTable<u32>,
     /// The LSN of the last change to one of its shards, including a deletion.
     changed: Lsn,
+    fenced: Box<[u64]>,
 }
 
 impl Map {
@@ -54,10 +55,14 @@ impl Map {
         self.places.insert_unique(hash, place, |place| hash_of(self.shards[*place as usize].0.as_str()));
     }
 
-    /// Makes room for `more` shards.
-    pub(crate) fn reserve(&mut self, more: usize) {
-        self.shards.reserve(more);
-        self.places.reserve(more, |place| hash_of(self.shards[*place as usize].0.as_str()));
+    /// Marks the shards with these sorted hashes, and no others, as part of a commit that is being applied.
+    pub(crate) fn fence(&mut self, hashes: &[u64]) {
+        self.fenced = hashes.into();
+    }
+
+    #[inline]
+    pub(crate) fn is_fenced(&self, hash: u64) -> bool {
+        !self.fenced.is_empty() && self.fenced.binary_search(&hash).is_ok()
     }
 
     /// Removes a shard. The last one takes its index.

@@ -116,8 +116,8 @@ impl Input {
     #[cold]
     fn make_room(&mut self, frame_bytes: usize) -> Result<(), Error> {
         let arrived = self.bytes.len();
-        // `frame::split` reserves up to 1 MiB ahead.
-        let wanted = frame_bytes.min(arrived + (1 << 20));
+        // `frame::split` reserves up to 1 MiB ahead. Copying more than that would delay other sessions.
+        let wanted = if arrived < 1 << 20 { frame_bytes.min(arrived + (1 << 20)) } else { frame_bytes };
         let capacity = match self.bytes.capacity() {
             capacity if capacity >= wanted => capacity,
             capacity => (2 * capacity).max(wanted).min(frame_bytes + READ_BYTES),

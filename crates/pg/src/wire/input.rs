@@ -27,7 +27,7 @@ pub(crate) enum Incoming {
     Garbled(String),
 }
 
-/// Invariant: memory grows with the bytes that have arrived, never with an announced length alone.
+/// Invariant: memory grows with the bytes that have arrived. An announced length counts only after 1 MiB of them.
 pub(super) struct Input {
     buffer: BytesMut,
     /// The part of the buffer's allocation beyond [`BUFFER_BYTES`].
@@ -137,7 +137,12 @@ impl Long {
     fn grow(&mut self) -> Result<(), SqlError> {
         let length = self.arrived.len();
         if length == self.arrived.capacity() {
-            let capacity = (2 * length).max(4 * BUFFER_BYTES).min(self.total);
+            // Copying a larger buffer would delay other sessions, so it grows for the last time.
+            let capacity = if length < 1 << 20 {
+                (2 * length).max(4 * BUFFER_BYTES).min(self.total)
+            } else {
+                self.total
+            };
             self.charge.raise_to(capacity as u64)?;
             self.arrived.reserve_exact(capacity - length);
         }

@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use super::{MAPS, ShardLog, free, image, map_index};
+use super::{ShardLog, free, image, map_index};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::shard::{Shard, Violation};
 use crate::step::{Step, StepKind};
 
-/// The names to add to the index (true) and to remove from it, in order.
-type NameChanges = Vec<(ShardName, bool)>;
+/// A commit with more steps does not keep the maps locked, because that would delay the reads of all shards (C3).
+const LOCKED_STEPS_MAX: usize = 256;
 
 impl ShardLog {
     /// Applies the steps of a commit whose record ends at `lsn`, in order. Call it like [`ShardLog::apply`].
@@ -26,56 +26,43 @@ impl ShardLog {
         let mut indexes: Vec<usize> = hashes.iter().copied().map(map_index).collect();
         indexes.sort_unstable();
         indexes.dedup();
-        let count = steps.len();
-        if count > MAPS {
-            self.make_room(&steps, &hashes);
-        }
-        let (mut removed, mut watched, mut indexed) = (Vec::new(), Vec::new(), NameChanges::new());
-        {
-            // Every lock is taken before the first change and released after the last. A reader that has seen
-            // one change therefore finds all the others.
-            let mut names = self.names.write();
+        let (count, mut removed, mut watched) = (steps.len(), Vec::new(), Vec::new());
+        // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
+        // one change therefore finds all the others.
+        let mut names = self.names.write();
+        let mut apply = |step: Step, hash: u64, map: &mut Map| {
+            if watched.last() != Some(&step.shard) && self.watches.note(&step.shard) {
+                watched.push(step.shard.clone());
+            }
+            let name = &step.shard;
+            self.pins
+                .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
+            map.changed_at(lsn);
+            self.apply_step(step, lsn, hash, map, &mut names).map(|entries| removed.extend(entries))
+        };
+        let mut steps = steps.into_iter().zip(hashes.iter().copied());
+        if count <= LOCKED_STEPS_MAX {
             let mut maps: Vec<_> = indexes.iter().map(|index| self.maps[*index].write()).collect();
-            for (step, hash) in steps.into_iter().zip(hashes) {
-                if watched.last() != Some(&step.shard) && self.watches.note(&step.shard) {
-                    watched.push(step.shard.clone());
-                }
-                let map = &mut maps[indexes.partition_point(|index| *index < map_index(hash))];
-                let name = &step.shard;
-                self.pins
-                    .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
-                map.changed_at(lsn);
-                removed.extend(self.apply_step(step, lsn, hash, map, &mut names, &mut indexed)?);
-            }
-            // Reads of single shards need not wait for the index.
-            drop(maps);
-            for (name, is_live) in indexed {
-                if is_live {
-                    names.live.insert(name)
-                } else {
-                    names.live.remove(&name)
-                };
-            }
+            let place = |hash| indexes.partition_point(|index| *index < map_index(hash));
+            steps.try_for_each(|(step, hash)| apply(step, hash, &mut maps[place(hash)]))?;
+        } else {
+            self.fence(hashes.clone());
+            let applied = steps.try_for_each(|(step, hash)| apply(step, hash, &mut self.map(hash).write()));
+            indexes.iter().for_each(|index| self.maps[*index].write().fence(&[]));
+            applied?;
         }
+        drop(names);
         watched.iter().for_each(|shard| self.watches.wake(shard));
         free(removed.iter().map(VecDeque::len).sum(), removed);
         Ok(())
     }
 
-    /// Grows the maps one at a time. They fill evenly, so a large commit could otherwise grow most of them while it
-    /// holds all their locks.
-    fn make_room(&self, steps: &[Step], hashes: &[u64]) {
-        let (mut created, mut previous) = ([0; MAPS], None);
-        for (step, &hash) in steps.iter().zip(hashes) {
-            let is_new = previous.replace(hash) != Some(hash)
-                && self.map(hash).read().get(hash, step.shard.as_str()).is_none();
-            created[map_index(hash)] += usize::from(is_new);
+    /// Makes the reads of the shards with these hashes wait for `names`, which the caller has locked.
+    fn fence(&self, mut hashes: Vec<u64>) {
+        hashes.sort_unstable_by_key(|hash| (map_index(*hash), *hash));
+        for hashes in hashes.chunk_by(|a, b| map_index(*a) == map_index(*b)) {
+            self.map(hashes[0]).write().fence(hashes);
         }
-        self.maps
-            .iter()
-            .zip(created)
-            .filter(|(_, count)| *count > 0)
-            .for_each(|(map, count)| map.write().reserve(count));
     }
 
     /// Like [`ShardLog::apply_commit`], for a state loaded from a checkpoint. Skips the steps of the shards
@@ -94,7 +81,6 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut names, mut map) = (self.names.write(), self.map(hash).write());
         let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
-        names.live.remove(&name);
         map.changed_at(lsn);
         self.watches.note(&name);
         drop((map, names));
@@ -110,7 +96,6 @@ impl ShardLog {
         hash: u64,
         map: &mut Map,
         names: &mut Names,
-        indexed: &mut NameChanges,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
         let Step { kind, shard: name, first: seqno, last, data } = step;
         let bytes = data.len() as u64;
@@ -135,8 +120,7 @@ impl ShardLog {
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
                 }
                 self.remove_tombstone(&name, names);
-                self.insert(&name, Shard::new(seqno, data, lsn), hash, map);
-                indexed.push((name, true));
+                self.insert(&name, Shard::new(seqno, data, lsn), hash, map, names);
             }
             (StepKind::Truncate | StepKind::Delete, None) => {
                 return Err(Violation::NeverWritten { shard: name });
@@ -146,7 +130,6 @@ impl ShardLog {
                 let misfit = || Violation::PastHead { shard: name.clone(), cut: last, head };
                 return match last.next() {
                     _ if kind == StepKind::Delete && last == head => {
-                        indexed.push((name.clone(), false));
                         Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
                     }
                     Some(cut) if kind == StepKind::Truncate => {
@@ -163,8 +146,7 @@ impl ShardLog {
         Ok(None)
     }
 
-    /// Replaces a shard, if it exists, with its tombstone. Returns the entries below its head. The caller
-    /// removes the name from the index.
+    /// Replaces a shard, if it exists, with its tombstone. Returns the entries below its head.
     fn delete(
         &self,
         name: &ShardName,
@@ -179,8 +161,39 @@ impl ShardLog {
             self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
         }
         let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
+        names.live.remove(name);
         self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
         self.uncount(shard.size());
         shard.into_older()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn w9_no_reader_sees_a_part_of_a_large_commit() {
+        let (log, is_done) = (ShardLog::new(), AtomicBool::new(false));
+        let names = Vec::from_iter((0..=LOCKED_STEPS_MAX).map(|n| ShardName::new(&n.to_string()).unwrap()));
+        let head = |name: &ShardName| log.bounds(name.as_str()).map(|bounds| bounds.head);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    let (first, last) = (head(&names[0]), head(&names[LOCKED_STEPS_MAX]));
+                    assert!(first <= last, "{first:?}, and then {last:?}");
+                }
+            });
+            for round in 0..300 {
+                let seqno = Seqno::new(round).unwrap();
+                let append =
+                    |name: &ShardName| Step::adding(StepKind::Append, name.clone(), seqno, Bytes::new());
+                log.apply_commit(names.iter().map(append).collect(), Lsn::new(round)).unwrap();
+            }
+            is_done.store(true, Ordering::Relaxed);
+        });
     }
 }
