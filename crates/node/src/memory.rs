@@ -98,6 +98,13 @@ impl Memory {
         &self.0.plan
     }
 
+    /// The memory that the process can hold beside its stored data, and half of what clients always have.
+    pub fn beside_data(&self) -> u64 {
+        let Plan { startup_max, buffers, .. } = *self.plan();
+        // Even a full node has the memory that it keeps for clients.
+        startup_max.saturating_sub(self.0.reclaimer.stored().saturating_add(buffers / 2)).max(buffers / 2)
+    }
+
     /// Whether `added` bytes certainly fit beside the `stored` ones and those of `uncommitted` writes.
     #[inline]
     pub fn has_room(&self, stored: u64, uncommitted: u64, added: u64) -> bool {

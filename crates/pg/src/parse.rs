@@ -8,12 +8,14 @@ pub(crate) use tokens::Literals;
 
 use headwater_node::memory::{Account, BufferCharge};
 use headwater_node::pace;
+use headwater_protocol::Error;
 use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, TokenizerError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::cancel::cancelled;
 use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::introspection::Introspection;
@@ -40,6 +42,19 @@ const UNCHARGED_BYTES: usize = 256 << 10;
 /// session would build its tree before the first is dropped. Invariant: a session holds at most one permit, and
 /// never while it waits for its client.
 static LARGE_TREES: Semaphore = Semaphore::const_new(2);
+
+/// Waits for one of [`LARGE_TREES`]. Their holders may be waiting for the RW.
+async fn large_tree_permit(node: &Node) -> Result<Option<SemaphorePermit<'static>>, SqlError> {
+    tokio::select! {
+        biased;
+        permit = LARGE_TREES.acquire() => Ok(permit.ok()),
+        () = node.cancel.requested() => Err(cancelled()),
+        () = node.shared.stop.stopped() => Err(stopping()),
+        () = tokio::time::sleep(node.shared.deadline) => {
+            Err(Error::Overloaded("timed out behind other large statements".into()).into())
+        }
+    }
+}
 
 /// One statement, before it is prepared.
 pub(crate) enum Parsed<'a> {
@@ -115,7 +130,7 @@ impl<'a> Script<'a> {
             let head = Extent::of(&text[..text.len().min(INLINE_BYTES_MAX)]);
             let is_whole = head.is_terminated || head.bytes == text.len();
             let is_large = !is_whole || head.tokens > INLINE_TOKENS_MAX;
-            let permit = if is_large { LARGE_TREES.acquire().await.ok() } else { None };
+            let permit = if is_large { Box::pin(large_tree_permit(node)).await? } else { None };
             let parse = || self.parse(if is_whole { head } else { Extent::of(text) }, permit, &node.account);
             if let Some(tree) = offload_if(is_large, parse).await? {
                 return Ok(Some(Parsed::Tree(tree)));

@@ -1,7 +1,7 @@
 //! Charges the memory that grows with clients to one budget, over all endpoints (C4).
 //!
 //! Each connection has an [`Account`], and each of its buffers a [`BufferCharge`] on that account. When the budget
-//! runs short, the largest user loses: a growing account is refused, and much larger accounts are evicted for it.
+//! runs short, the largest user loses: a growing account is refused, and much larger or idle ones are evicted for it.
 //! [`Ledger`] decides.
 
 mod ledger;
@@ -25,9 +25,11 @@ use ledger::{CONNECTION_BYTES, Ledger, Use};
 const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
 /// How long an account may be large before it can be evicted.
 const GRACE: Duration = Duration::from_secs(1);
+/// An account whose client has been silent for this long is evicted for a request of any size.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The large accounts that wait for their clients, by address.
-pub(super) type Evictable = Mutex<BTreeMap<usize, Arc<Candidate>>>;
+/// The large accounts that wait for their clients, by address, and since when.
+pub(super) type Evictable = Mutex<BTreeMap<usize, (Arc<Candidate>, Instant)>>;
 
 /// What other connections see of an account.
 #[derive(Default)]
@@ -125,13 +127,16 @@ impl Memory {
         }
     }
 
-    /// Evicts the largest accounts above `larger_than`, if together they free `missing` bytes.
+    /// Evicts the largest accounts that are idle or above `larger_than`, if together they free `missing` bytes.
     #[cold]
     fn evict(&self, missing: u64, larger_than: u64) {
         // They stay listed until they react, so a repeated call selects the same ones.
         let evictable = self.0.evictable.lock();
-        let sized = evictable.values().map(|candidate| (candidate.billed.load(Relaxed), candidate));
-        let mut larger = Vec::from_iter(sized.filter(|(bytes, _)| *bytes > larger_than));
+        let now = Instant::now();
+        let mut larger = Vec::from_iter(evictable.values().filter_map(|(candidate, since)| {
+            let bytes = candidate.billed.load(Relaxed);
+            (bytes > larger_than || now - *since >= IDLE_MAX).then_some((bytes, candidate))
+        }));
         larger.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let count = ledger::victims(larger.iter().map(|(bytes, _)| *bytes), missing, larger_than == 0);
         larger[..count].iter().for_each(|(_, candidate)| candidate.evicted.notify_waiters());
@@ -168,7 +173,7 @@ impl Account {
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
         tokio::time::sleep_until((since + GRACE).into()).await;
         let (evicted, key) = (candidate.evicted.notified(), Arc::as_ptr(candidate).addr());
-        memory.0.evictable.lock().insert(key, candidate.clone());
+        memory.0.evictable.lock().insert(key, (candidate.clone(), Instant::now()));
         let _listed = Listed(&memory.0.evictable, key);
         memory.evict_overdraft();
         evicted.await;

@@ -51,7 +51,7 @@ impl Future for Pending {
     type Output = Done;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
-        // `FuturesUnordered` does not notice that Tokio's budget is used up, and would poll all others in vain.
+        // `FuturesUnordered` does not notice that Tokio's budget is used up, and would poll all the others needlessly.
         if !tokio::task::coop::has_budget_remaining() {
             cx.waker().wake_by_ref();
             return Poll::Pending;

@@ -89,17 +89,19 @@ impl SharedCatalog {
         let work =
             if proposed.is_some() { old_bytes.saturating_sub(new_bytes) } else { old_bytes.max(new_bytes) };
         let replace = move || {
+            // Two decoded copies of a large catalog may not fit.
+            *self.newest.lock() = None;
+            drop(previous);
             let catalog = match (proposed, &entry) {
                 (Some((_, catalog)), _) => catalog,
                 (None, Some(entry)) => {
                     // Like other stored data, it opens if the process can hold it.
-                    Arc::new(format::decode(&entry.data, self.memory.plan().startup_max / OBJECT_BYTES)?)
+                    Arc::new(format::decode(&entry.data, self.memory.beside_data() / OBJECT_BYTES)?)
                 }
                 (None, None) => Arc::default(),
             };
             let version = Arc::new(Version { _charge: self.charge(&catalog), entry, catalog });
             *self.newest.lock() = Some(version.clone());
-            drop(previous);
             Ok(Some(version))
         };
         if work > DECODED_BYTES_MAX { offload(replace).await } else { replace() }

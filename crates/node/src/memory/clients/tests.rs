@@ -76,6 +76,19 @@ async fn a_refused_request_evicts_only_the_largest_accounts_that_are_much_larger
 }
 
 #[tokio::test]
+async fn an_idle_account_is_evicted_for_a_larger_request() {
+    let memory = memory(8 * MIB, 0);
+    let (idle, (_, mut request)) = (holding(&memory, 2 * MIB), holding(&memory, 0));
+    let evicted = evictable(&idle.0).await;
+    memory.0.evictable.lock().values_mut().for_each(|(_, since)| *since -= IDLE_MAX);
+    request.raise_to(6 * MIB).unwrap_err();
+    tokio::task::yield_now().await;
+    assert!(evicted.is_finished());
+    drop(idle);
+    request.raise_to(6 * MIB).unwrap();
+}
+
+#[tokio::test]
 async fn clients_borrow_unused_memory_until_data_needs_it() {
     let memory = memory(8 * MIB, 20 * MIB);
     let (account, _charge) = holding(&memory, 15 * MIB);
