@@ -99,8 +99,8 @@ impl PrefixWatch {
         self.group.backlog.lock().waiting(self.id)
     }
 
-    /// Takes up to `limit` names of changed shards, sorted. `None` means that too many changed, and that the caller
-    /// must now read the whole prefix again.
+    /// Takes the names of the `limit` shards that changed first, sorted. `None` means that too many changed, and that
+    /// the caller must now read the whole prefix again.
     pub fn take(&self, limit: usize) -> Option<Vec<ShardName>> {
         let mut names = self.group.backlog.lock().take(self.id, limit)?;
         names.sort_unstable();

@@ -183,7 +183,6 @@ fn near_misses_are_refused() {
         "COPY consensus FROM STDIN (FORMAT binary)",
         "COPY consensus TO STDOUT CSV",
         "COPY consensus TO 'file'",
-        "COPY consensus FROM STDIN;\nSELECT 1",
         "CREATE TEMPORARY TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b))",
         "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)) PARTITION BY HASH (a)",
         "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)) INHERITS (u)",
@@ -195,6 +194,13 @@ fn near_misses_are_refused() {
         let tree = parse(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}")).remove(0);
         assert_eq!(matched(&tree, &[]).map_err(|error| error.code), Err(sqlstate::NOT_SUPPORTED), "{sql}");
     }
+}
+
+/// On its own, the parser would take it for the data of the `COPY`.
+#[test]
+fn a_statement_after_copy_is_not_ignored() {
+    let trees = parse("COPY consensus FROM STDIN;\nSELECT 1").unwrap();
+    assert!(matches!(&*trees, [ast::Statement::Copy { .. }, ast::Statement::Query(_)]), "{trees:?}");
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(crate) enum Incoming {
     Garbled(String),
 }
 
-/// Invariant: memory grows with the bytes that have arrived. An announced length counts only after 1 MiB of them.
+/// Invariant: memory grows with the bytes that have arrived, never with an announced length alone.
 pub(super) struct Input {
     buffer: BytesMut,
     /// The part of the buffer's allocation beyond [`BUFFER_BYTES`].
@@ -113,7 +113,7 @@ impl Input {
                 self.long = Some(Long { kind, arrived, total, charge: account.charge() });
             }
         }
-        let Some(mut long) = self.long.take() else {
+        let Some(long) = self.long.take() else {
             return incoming(
                 PgWireFrontendMessage::decode(&mut self.buffer, &self.context),
                 Charged::free(length),
@@ -123,12 +123,13 @@ impl Input {
             let is_large = long.total > STEP_BYTES && long.has_long_strings();
             return offload_if(is_large, || long.decode(&self.context)).await;
         }
-        if let Err(why) = long.grow() {
-            self.skipped = long.total - long.arrived.len();
-            return Some(Incoming::Refused(long.kind, why));
-        }
-        self.long = Some(long);
-        None
+        // Growing may copy the buffer. It stays in `self` meanwhile, so that a cancellation loses nothing.
+        let is_large = long.arrived.len() == long.arrived.capacity() && long.arrived.len() > 4 * STEP_BYTES;
+        let long = self.long.insert(long);
+        let why = offload_if(is_large, || long.grow()).await.err()?;
+        let Long { kind, arrived, total, .. } = self.long.take()?;
+        self.skipped = total - arrived.len();
+        Some(Incoming::Refused(kind, why))
     }
 }
 
@@ -137,12 +138,7 @@ impl Long {
     fn grow(&mut self) -> Result<(), SqlError> {
         let length = self.arrived.len();
         if length == self.arrived.capacity() {
-            // Copying a larger buffer would delay other sessions, so it grows for the last time.
-            let capacity = if length < 1 << 20 {
-                (2 * length).max(4 * BUFFER_BYTES).min(self.total)
-            } else {
-                self.total
-            };
+            let capacity = (2 * length).max(4 * BUFFER_BYTES).min(self.total);
             self.charge.raise_to(capacity as u64)?;
             self.arrived.reserve_exact(capacity - length);
         }

@@ -108,8 +108,8 @@ fn a_prefix_watch_notes_each_changed_shard_once_and_is_bounded() {
     log.apply_commit(vec![append("q", 0)], Lsn::new(8)).unwrap();
     assert!(watch.is_quiet());
     log.apply_commit(vec![append("p/b", 0), append("p/a", 0), append("p/b", 1)], Lsn::new(16)).unwrap();
-    assert_eq!(watch.take(1), Some(vec![name("p/a")]));
-    assert_eq!(watch.take(9), Some(vec![name("p/b")]));
+    assert_eq!(watch.take(1), Some(vec![name("p/b")]));
+    assert_eq!(watch.take(9), Some(vec![name("p/a")]));
     log.apply(Change::Truncate { shard: name("p/b"), cut: seqno(1) }, Lsn::new(24)).unwrap();
     log.install_tombstone(name("p/a"), seqno(0), Lsn::new(32));
     assert_eq!(watch.take(9), Some(vec![name("p/a"), name("p/b")]));
