@@ -106,7 +106,10 @@ impl Memory {
     fn take(&self, more: u64, total: u64, purpose: Use) -> Result<(), Error> {
         let limit = self.ledger().limit(purpose);
         let add = |sum: u64| sum.checked_add(more).filter(|sum| *sum <= limit);
-        let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else { return Ok(()) };
+        let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else {
+            self.evict_overdraft();
+            return Ok(());
+        };
         if total > limit {
             return Err(Error::memory_quota(format_args!(
                 "this connection needs {}, but the node has {} for requests; the request had no \
@@ -119,7 +122,7 @@ impl Memory {
         Err(Error::Overloaded(format!("other clients occupy the node's {} for requests", ByteSize(limit))))
     }
 
-    /// Evicts accounts if the budget is overdrawn, as it is after stored data has taken memory back.
+    /// Evicts accounts if the budget is overdrawn, by small requests or because stored data has taken memory back.
     pub(super) fn evict_overdraft(&self) {
         let (sum, budget) = self.client_bytes();
         if sum > budget {

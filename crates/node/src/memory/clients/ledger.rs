@@ -39,8 +39,6 @@ impl Use {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ledger {
     budget: u64,
-    /// The part of the budget that large accounts leave to small ones. New connections leave half of it.
-    reserve: u64,
 }
 
 impl Ledger {
@@ -48,8 +46,7 @@ impl Ledger {
     /// leave in the heap, and the data that arrives until they are evicted.
     pub(super) fn new(plan: &Plan, stored: u64) -> Ledger {
         let loan = (plan.lendable.saturating_sub(stored) / 2).min(plan.buffers.saturating_mul(2));
-        let budget = plan.buffers.saturating_add(loan);
-        Ledger { budget, reserve: budget / 8 }
+        Ledger { budget: plan.buffers.saturating_add(loan) }
     }
 
     pub(super) fn budget(self) -> u64 {
@@ -57,11 +54,14 @@ impl Ledger {
     }
 
     /// The sum of all accounts up to which memory is granted for `purpose`.
+    ///
+    /// Large accounts leave a reserve. The others may also overdraw the budget, so that they need not wait for an
+    /// eviction. The memory plan's allowance for fragmentation covers that.
     pub(super) fn limit(self, purpose: Use) -> u64 {
         match purpose {
-            Use::Small => self.budget,
-            Use::Connection => self.budget - self.reserve / 2,
-            Use::Large => self.budget - self.reserve,
+            Use::Small => self.budget.saturating_add(self.budget / 8 * 3),
+            Use::Connection => self.budget.saturating_add(self.budget / 4),
+            Use::Large => self.budget - self.budget / 8,
         }
     }
 

@@ -47,7 +47,7 @@ fn large_accounts_leave_room_for_connections_and_those_for_small_requests() {
     large.add(account.room()).unwrap();
     large.add(1).unwrap_err();
     let connections = Vec::from_iter(std::iter::from_fn(|| memory.account().ok()));
-    assert_eq!(connections.len(), 16);
+    assert_eq!(connections.len(), 96);
     let mut small = connections[0].charge();
     assert_eq!(connections[0].room(), 16 << 10);
     small.raise_to(232 << 10).unwrap();
