@@ -215,7 +215,7 @@ impl<S: Service> Session<S> {
                 () = until(stall_at), if unsent => {
                     return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
                 }
-                error = self.account.evicted(), if is_evictable => {
+                error = self.account.evicted(unsent), if is_evictable => {
                     if !self.give_up_memory(&error) {
                         let _ = self.output.write_some(&mut writer).now_or_never();
                         return Err(io::Error::other(error));

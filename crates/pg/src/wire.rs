@@ -97,7 +97,7 @@ impl Wire {
         tokio::select! {
             biased;
             read = self.socket.read_buf(&mut room) => Ok(read? > 0),
-            why = self.account.evicted() => Err(io::Error::other(why)),
+            why = self.account.evicted(false) => Err(io::Error::other(why)),
             () = async { sleep(STALL_MAX).await }, if is_large => Err(io::ErrorKind::TimedOut.into()),
         }
     }
@@ -187,7 +187,7 @@ impl Wire {
             sent = sends => sent?,
             () = leaves => return Err(io::ErrorKind::TimedOut.into()),
             // The pending response may be that of a committed write, so no error may follow it.
-            _ = self.account.evicted() => return Err(io::ErrorKind::OutOfMemory.into()),
+            _ = self.account.evicted(true) => return Err(io::ErrorKind::OutOfMemory.into()),
         }
         self.shrink_out(KEPT_BYTES);
         Ok(())

@@ -25,10 +25,12 @@ use ledger::{CONNECTION_BYTES, Ledger, Use};
 const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
 /// How long an account may be large before it can be evicted.
 const GRACE: Duration = Duration::from_secs(1);
-/// An account whose client has been silent for this long is evicted for a request of any size.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+/// An account is evicted for a request of any size once its client has sent nothing, or has left a response unread,
+/// for this long.
+const SILENT_MAX: Duration = Duration::from_secs(60);
+const UNREAD_MAX: Duration = Duration::from_secs(5);
 
-/// The large accounts that wait for their clients, by address, and since when.
+/// The large accounts that wait for their clients, by address, and when each counts as idle.
 pub(super) type Evictable = Mutex<BTreeMap<usize, (Arc<Candidate>, Instant)>>;
 
 /// What other connections see of an account.
@@ -136,9 +138,9 @@ impl Memory {
         // They stay listed until they react, so a repeated call selects the same ones.
         let evictable = self.0.evictable.lock();
         let now = Instant::now();
-        let mut larger = Vec::from_iter(evictable.values().filter_map(|(candidate, since)| {
+        let mut larger = Vec::from_iter(evictable.values().filter_map(|(candidate, idle_at)| {
             let bytes = candidate.billed.load(Relaxed);
-            (bytes > larger_than || now - *since >= IDLE_MAX).then_some((bytes, candidate))
+            (bytes > larger_than || now >= *idle_at).then_some((bytes, candidate))
         }));
         larger.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let count = ledger::victims(larger.iter().map(|(bytes, _)| *bytes), missing, larger_than == 0);
@@ -170,13 +172,15 @@ impl Account {
 
     /// Completes when the node needs this account's memory; never for a small account. Cancel-safe.
     ///
-    /// Await it wherever the connection waits for its client. Then free the memory, or send the error and close.
-    pub async fn evicted(&self) -> Error {
+    /// Await it wherever the connection waits for its client, with `has_unread` if a response is blocked. Then free the
+    /// memory, or send the error and close.
+    pub async fn evicted(&self, has_unread: bool) -> Error {
         let Shared { memory, balance, candidate, .. } = &*self.0;
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
+        let idle_at = Instant::now() + if has_unread { UNREAD_MAX } else { SILENT_MAX };
         tokio::time::sleep_until((since + GRACE).into()).await;
         let (evicted, key) = (candidate.evicted.notified(), Arc::as_ptr(candidate).addr());
-        memory.0.evictable.lock().insert(key, (candidate.clone(), Instant::now()));
+        memory.0.evictable.lock().insert(key, (candidate.clone(), idle_at));
         let _listed = Listed(&memory.0.evictable, key);
         memory.evict_overdraft();
         evicted.await;

@@ -40,7 +40,7 @@ async fn paused_readers_are_refused_or_evicted_and_service_continues() {
     }
     assert!(rw.status().await.errors["overloaded"] > 0);
 
-    // The paused scans are much larger than this one, so they make room for it.
+    // Paused readers are evicted to make room for it.
     let scanned = eventually("a large scan succeeds beside the paused clients", async || {
         match connection.scan(&shard, from, ENTRIES / 25, consistency, PATIENCE).await {
             Err(ClientError::Refused(Error::Overloaded(_))) => None,

@@ -21,7 +21,7 @@ async fn evictable(account: &Account) -> tokio::task::JoinHandle<Error> {
     account.0.balance.lock().large_since = Some(Instant::now() - 2 * GRACE);
     let (waiting, evictable) = (account.clone(), &account.0.memory.0.evictable);
     let listed = evictable.lock().len();
-    let evicted = tokio::spawn(async move { waiting.evicted().await });
+    let evicted = tokio::spawn(async move { waiting.evicted(false).await });
     while evictable.lock().len() == listed {
         tokio::task::yield_now().await;
     }
@@ -80,7 +80,7 @@ async fn an_idle_account_is_evicted_for_a_larger_request() {
     let memory = memory(8 * MIB, 0);
     let (idle, (_, mut request)) = (holding(&memory, 2 * MIB), holding(&memory, 0));
     let evicted = evictable(&idle.0).await;
-    memory.0.evictable.lock().values_mut().for_each(|(_, since)| *since -= IDLE_MAX);
+    memory.0.evictable.lock().values_mut().for_each(|(_, idle_at)| *idle_at -= SILENT_MAX);
     request.raise_to(6 * MIB).unwrap_err();
     tokio::task::yield_now().await;
     assert!(evicted.is_finished());
