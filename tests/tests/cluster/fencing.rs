@@ -79,6 +79,9 @@ async fn a_deposed_rw_that_nobody_has_told_answers_nothing_stale() {
                 | ClientError::Unreachable { .. }
         )
     };
+    // A step-down closes the writer before it stops the sessions, and a write can arrive in between.
+    let not_writable = ClientError::Refused(Error::NotWritable { rw: String::new() });
+    let rejects_writes = |error: &ClientError| *error == not_writable || stands_down(error);
     for consistency in [Consistency::Strong, Consistency::Bounded(Duration::from_millis(1))] {
         let refused = head(&before, consistency, PATIENCE).await.unwrap_err();
         let is_right = matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. }));
@@ -90,7 +93,7 @@ async fn a_deposed_rw_that_nobody_has_told_answers_nothing_stale() {
         ("a cut above the head", truncate(&before, 1).await.unwrap_err()),
     ] {
         let is_right = matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. }));
-        assert!(is_right || stands_down(&refused), "{stale}: {refused}");
+        assert!(is_right || rejects_writes(&refused), "{stale}: {refused}");
     }
     // What it may say.
     for weak in [Consistency::Eventual, Consistency::Bounded(Duration::from_secs(3600))] {
@@ -100,7 +103,7 @@ async fn a_deposed_rw_that_nobody_has_told_answers_nothing_stale() {
         }
     }
     let lost = compare_and_set(&before, Some(0), SHORT).await.unwrap_err();
-    assert!(lost.kind() == ErrorKind::Indeterminate || stands_down(&lost), "{lost}");
+    assert!(lost.kind() == ErrorKind::Indeterminate || rejects_writes(&lost), "{lost}");
 
     next.resume();
     cluster.settled(promoted.epoch).await;
