@@ -152,6 +152,7 @@ impl Memory {
         let mut status = MemoryStatus::default();
         status.quota_source = self.plan().source.clone()?;
         (status.used_bytes, status.quota_bytes, status.exhausted) = (used, self.plan().quota, exhausted);
+        (status.client_bytes, status.client_budget_bytes) = self.client_bytes();
         Some(status)
     }
 }

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use headwater_client::{Connection, Consistency};
 use headwater_protocol::status::Role;
 use headwater_tests::batch::{Batch, BatchClient, BatchError, Endpoint, Pauses};
-use headwater_tests::cluster::{Node, PATIENCE, free_port};
+use headwater_tests::cluster::{Node, PATIENCE, eventually, free_port};
 use headwater_tests::etcd::Etcd;
 use tokio::sync::watch;
 
@@ -26,6 +26,8 @@ use jobs::Write;
 const SEEDS: Range<u64> = 0..1;
 const EXTRA_CLIENTS: usize = 60;
 const LIMIT_MIB: u64 = 160;
+/// What an idle connection is charged.
+const CONNECTION_BYTES: u64 = 32 << 10;
 
 /// Where a node's clients connect.
 #[derive(Clone, Debug)]
@@ -107,10 +109,14 @@ async fn run(seed: u64, extra_clients: usize) {
     let mut counts = BTreeMap::<_, usize>::new();
     outcomes.iter().for_each(|outcome| *counts.entry(outcome).or_default() += 1);
     eprintln!("{counts:?}");
+    for (client, outcome) in crowd.iter().zip(&outcomes).rev().take(clients::LIGHT_CLIENTS) {
+        assert_eq!(*outcome, Outcome::Completed, "{client} during the load");
+    }
 
     for node in [&rw, &ro] {
         // The remaining connection is the one that requests the status.
-        node.until("it has freed the clients' connections", |status| status.connections <= 1).await;
+        let is_freed = async || (node.report().await.memory?.client_bytes <= CONNECTION_BYTES).then_some(());
+        eventually("the clients' memory is freed", is_freed).await;
         let connection = Connection::open(node.address(), PATIENCE).await.unwrap();
         for (client, outcome) in crowd.iter().zip(&outcomes) {
             if let Some(write) = &client.job.write {

@@ -21,6 +21,10 @@ impl Text {
             let help = "Memory that counts toward the quota.";
             self.gauge("headwater_memory_used_bytes", help, memory.used_bytes as f64);
             self.gauge("headwater_memory_quota_bytes", "The memory quota.", memory.quota_bytes as f64);
+            let help = "Memory that is charged to clients.";
+            self.gauge("headwater_memory_client_bytes", help, memory.client_bytes as f64);
+            let help = "The budget for memory that is charged to clients.";
+            self.gauge("headwater_memory_client_budget_bytes", help, memory.client_budget_bytes as f64);
         }
         if let Some(ms) = health.and_then(|health| health.staleness_ms) {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";

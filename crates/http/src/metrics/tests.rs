@@ -17,7 +17,7 @@ fn report(role: Role) -> NodeReport {
         "uptime_s": 5, "epoch": 1, "shards": 1, "entries": 2, "data_bytes": 3, "connections": 4, "timed_out": 0,
         "strong_reads": 9, "fetches": 3, "served": { "page": 1200 }, "errors": { "overloaded": 7 },
         "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local",
-        "memory": { "used_bytes": 512, "quota_bytes": 2048 },
+        "memory": { "used_bytes": 512, "quota_bytes": 2048, "client_bytes": 64, "client_budget_bytes": 128 },
     });
     let more = match role {
         Role::Rw => json!({
@@ -108,6 +108,8 @@ fn a_histogram_counts_upwards_and_labels_are_escaped() {
         r#"headwater_problem{problem="archive-gap"} 0"#,
         r#"headwater_memory_used_bytes 512"#,
         r#"headwater_memory_quota_bytes 2048"#,
+        r#"headwater_memory_client_bytes 64"#,
+        r#"headwater_memory_client_budget_bytes 128"#,
         r#"headwater_ring_used_bytes 3072"#,
         r#"headwater_errors_total{error="overloaded"} 7"#,
     ] {

@@ -125,7 +125,7 @@ impl Findings<'_> {
     }
 
     fn memory(&mut self, role: Role, memory: &MemoryStatus) {
-        let MemoryStatus { used_bytes, quota_bytes, quota_source, exhausted } = memory;
+        let MemoryStatus { used_bytes, quota_bytes, quota_source, exhausted, .. } = memory;
         let mib = |bytes: &u64| *bytes as f64 / f64::from(1 << 20);
         let quota = format!("{:.1} MiB ({quota_source})", mib(quota_bytes));
         let usage = format!("{:.1} MiB used of {quota}", mib(used_bytes));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The memory that a node's shards take, and may take.
+/// The memory that a node's shards and clients take, and may take.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -15,4 +15,8 @@ pub struct MemoryStatus {
     pub quota_source: String,
     /// The RW rejects appends for lack of memory, or the RO has stopped replicating for that reason.
     pub exhausted: bool,
+    /// The memory that is charged to clients: their connections, requests, responses, watches and transactions.
+    pub client_bytes: u64,
+    /// The budget for `client_bytes`. It shrinks as the data grows. 0 from a node that has no such budget.
+    pub client_budget_bytes: u64,
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::Target;
 use super::jobs::{self, Job};
 
-const LIGHT_CLIENTS: usize = 200;
+pub(super) const LIGHT_CLIENTS: usize = 200;
 /// The clients arrive within this time.
 const ARRIVAL_MS: u64 = 3000;
 /// Longer than a node waits before it may evict a client.
@@ -55,7 +55,7 @@ impl fmt::Display for Client {
     }
 }
 
-/// Every job at least once on each node that serves it, `extra` more heavy clients, and the light ones.
+/// Every job at least once on each node that serves it, `extra` more heavy clients, and then the light ones.
 pub(super) fn crowd(seed: u64, extra: usize, reads: &[Arc<Job>], targets: &[Target; 2]) -> Vec<Client> {
     let (mut rng, mut crowd) = (Rng::with_seed(seed), Vec::new());
     let (rw, transaction) = (&targets[0], jobs::open_transaction());
