@@ -54,6 +54,12 @@ impl Executor<'_> {
     fn edit(&mut self, view: &mut View, edit: Edit) -> Result<(), SqlError> {
         self.transaction.edit(view, edit, self.node.shared.entry_bytes_max)
     }
+
+    /// Like [`Executor::edit`], for a statement that cannot reserve its memory because it finds its rows as it runs.
+    fn edit_and_charge(&mut self, view: &mut View, edit: Edit) -> Result<(), SqlError> {
+        self.edit(view, edit)?;
+        self.transaction.charge(&self.node.account)
+    }
 }
 
 /// The result of a write that affected `records`.

@@ -9,6 +9,7 @@ pub(crate) use tokens::Literals;
 use headwater_node::memory::{Account, BufferCharge};
 use headwater_node::pace;
 use headwater_protocol::Error;
+use parking_lot::Mutex;
 use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
@@ -40,10 +41,10 @@ const UNCHARGED_BYTES: usize = 256 << 10;
 
 /// Limits the large trees that exist at once. Each needs several offloaded steps, so without it every queued
 /// session would build its tree before the first is dropped. Invariant: a session holds at most one permit, and
-/// never while it waits for its client.
+/// never while it waits for its client or for the RW.
 static LARGE_TREES: Semaphore = Semaphore::const_new(2);
 
-/// Waits for one of [`LARGE_TREES`]. Their holders may be waiting for the RW.
+/// Waits for one of [`LARGE_TREES`].
 async fn large_tree_permit(node: &Node) -> Result<Option<SemaphorePermit<'static>>, SqlError> {
     tokio::select! {
         biased;
@@ -68,13 +69,19 @@ pub(crate) struct Tree<'a> {
     /// An estimate of the memory of its expressions and values, once they are matched.
     pub(crate) matched_bytes: usize,
     _charge: BufferCharge,
-    permit: Option<SemaphorePermit<'static>>,
+    is_large: bool,
+    permit: Mutex<Option<SemaphorePermit<'static>>>,
 }
 
 impl Tree<'_> {
     /// Whether work on the whole tree must be offloaded.
     pub(crate) fn is_large(&self) -> bool {
-        self.permit.is_some()
+        self.is_large
+    }
+
+    /// Lets other sessions build large trees. Call it before a wait that can be long; the tree stays charged.
+    pub(crate) fn release_permit(&self) {
+        *self.permit.lock() = None;
     }
 }
 
@@ -184,7 +191,8 @@ impl<'a> Script<'a> {
             // The tokens are gone. Matching copies the tree's strings once.
             charge.set(charge.bytes().min((tree_bytes + 2 * copied) as u64));
             let matched_bytes = length * size_of::<Scalar>() + copied + literals.bytes();
-            tree = Some(Tree { statement, literals, matched_bytes, _charge: charge, permit });
+            let (is_large, permit) = (permit.is_some(), Mutex::new(permit));
+            tree = Some(Tree { statement, literals, matched_bytes, _charge: charge, is_large, permit });
         }
         *self = Script { rest, location: end, characters: self.characters + text.chars().count() as u64 };
         Ok(tree)

@@ -135,7 +135,7 @@ impl Connection {
         };
         self.session.check_not_failed_for(&prepared.statement)?;
         let progress = std::mem::replace(&mut portal.progress, Progress::Done);
-        let (arguments, formats) = (std::mem::take(&mut portal.parameters), portal.formats.clone());
+        let (mut arguments, formats) = (std::mem::take(&mut portal.parameters), portal.formats.clone());
         let limit =
             u64::try_from(message.max_rows).ok().filter(|rows| *rows > 0 && prepared.columns.is_some());
         let (rows_max, mut is_last) = (limit.unwrap_or(u64::MAX), false);
@@ -175,7 +175,7 @@ impl Connection {
         let sent = self.put_rows(&mut rows, tag, &formats, rows_max).await?;
         // Before `Sync`, the statement may have committed already, and must not fail any more.
         if sent < rows_max || is_last {
-            rows = Rows::default();
+            (rows, arguments) = Default::default();
         }
         self.portals.hold(name, rows.bytes())?;
         if sent < rows_max {
@@ -184,7 +184,8 @@ impl Connection {
             self.wire.put(PgWireBackendMessage::PortalSuspended(PortalSuspended::new()));
         }
         if let Some(portal) = self.portals.get_mut(name) {
-            portal.progress = Progress::Returning(rows, tag);
+            // The remaining rows share the parameters' memory, so that stays charged.
+            (portal.progress, portal.parameters) = (Progress::Returning(rows, tag), arguments);
         }
         Ok(())
     }

@@ -78,7 +78,7 @@ impl Executor<'_> {
     fn remove(&mut self, shape: Shape, mut group: Group, (from, to): (i64, i64)) -> Result<i64, SqlError> {
         let (has_marker, span) = group.within(shape, from, to);
         if let Some(marker) = group.marker.as_mut().filter(|_| has_marker) {
-            self.edit(marker, Edit::Clear)?;
+            self.edit_and_charge(marker, Edit::Clear)?;
         }
         let Some(((first, last), (lo, head))) = span.zip(group.entries.span) else {
             return Ok(has_marker.into());
@@ -88,7 +88,10 @@ impl Executor<'_> {
             return Err(SqlError::unsupported("a DELETE must remove a shard's oldest entries")
                 .detail(format!("It would keep entry {lo} of {} and remove entry {first}.", Name(&shard))));
         }
-        self.edit(&mut group.entries, if last == head { Edit::Clear } else { Edit::Cut(last + 1) })?;
+        self.edit_and_charge(
+            &mut group.entries,
+            if last == head { Edit::Clear } else { Edit::Cut(last + 1) },
+        )?;
         Ok(i64::from(has_marker) + (last - first + 1))
     }
 }

@@ -6,6 +6,8 @@
 //! | In key order | The bounds of each shard within the `LIMIT` |
 //! | In another order | The rows within the `LIMIT` |
 
+use std::num::NonZeroU64;
+
 use headwater_node::pace;
 use headwater_security::Role;
 
@@ -34,7 +36,8 @@ impl Executor<'_> {
             Reading { with_data, is_grouped: select.grouping == Grouping::ByKey, ..Reading::default() };
         let rows = match select.order {
             Order::Key { keys_descend, seqnos_descend } if select.grouping != Grouping::All => {
-                let reading = Reading { keys_descend, seqnos_descend, ..reading };
+                let reading =
+                    Reading { keys_descend, seqnos_descend, limit: NonZeroU64::new(limit), ..reading };
                 let cursor = self.bounds(table, &mut groups, reading, limit).await?;
                 let (outputs, arguments) = (select.outputs.scalars.clone(), self.arguments.to_vec());
                 let stream = Stream { cursor, outputs, arguments, limit };

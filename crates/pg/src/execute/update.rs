@@ -27,8 +27,8 @@ impl Executor<'_> {
             }
             table.check(&record)?;
             let seqno = group.head().map_or(Ok(0), successor)?;
-            self.edit(&mut group.entries, Edit::Append(seqno, table.shape.data(&record)))?;
-            self.edit(&mut group.entries, Edit::Cut(seqno))?;
+            self.edit_and_charge(&mut group.entries, Edit::Append(seqno, table.shape.data(&record)))?;
+            self.edit_and_charge(&mut group.entries, Edit::Cut(seqno))?;
             updated += 1;
             if let Some(outputs) = &update.returning {
                 rows.push(&outputs.scalars, self.arguments, &record)?;

@@ -1,5 +1,7 @@
 //! Reads the rows of shards whose bounds are known.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use headwater_node::memory::Account;
 use headwater_protocol::{Consistency, Entry, ShardName};
@@ -70,6 +72,8 @@ pub(crate) struct Reading {
     pub(crate) is_grouped: bool,
     pub(crate) keys_descend: bool,
     pub(crate) seqnos_descend: bool,
+    /// The most rows that the caller takes.
+    pub(crate) limit: Option<NonZeroU64>,
 }
 
 /// Reads spans in order. Their bounds are of one snapshot, so the rows are too, or reading fails.
@@ -82,6 +86,8 @@ pub(crate) struct Cursor {
     spans: Queue<Span>,
     /// The rest of the span that is being read, and its key.
     current: Option<(Span, Bytes)>,
+    /// The memory of `current`.
+    held: Held,
     /// The next entries of `current`, in reverse reading order.
     scanned: Vec<Entry>,
     /// The rows in `spans` and `current`.
@@ -97,6 +103,7 @@ impl Cursor {
             reading,
             spans: Queue::new(Held::new(account)),
             current: None,
+            held: Held::new(account),
             scanned: Vec::new(),
             rows: 0,
         }
@@ -108,7 +115,7 @@ impl Cursor {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.spans.bytes()
+        self.spans.bytes() + self.held.bytes()
     }
 
     /// Adds a group's rows within an inclusive range of seqnos. Groups must be added in key order.
@@ -119,6 +126,12 @@ impl Cursor {
         transaction: &Transaction,
     ) -> Result<(), SqlError> {
         let Some(mut span) = Span::of(group, self.shape, range) else { return Ok(()) };
+        // Otherwise each read of a head would copy all of the shard's uncommitted entries.
+        if let Some(limit) = self.reading.limit.filter(|_| !self.reading.is_grouped) {
+            let excess = span.entries.saturating_sub(limit.get());
+            span.entries -= excess;
+            span.first += if self.reading.seqnos_descend { excess as i64 } else { 0 };
+        }
         if let (true, Some(start), Some(last)) =
             (self.reading.with_data, group.entries.buffered_from, span.last())
             && start <= last
@@ -168,6 +181,7 @@ impl Cursor {
     ) -> Result<Option<Record>, SqlError> {
         if self.current.as_ref().is_none_or(|(span, _)| span.rows() == 0) {
             self.current = self.pop();
+            self.held.resize(self.current.as_ref().map_or(0, |(span, _)| span.bytes()))?;
         }
         let Some((span, key)) = &mut self.current else { return Ok(None) };
         let descends = self.reading.seqnos_descend;

@@ -28,6 +28,10 @@ impl Held {
         Held { charge: Some(account.charge()), bytes: 0 }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
         self.resize(self.bytes + bytes)
     }

@@ -114,6 +114,9 @@ impl Session {
             (false, true) => Consistency::Strong,
             (false, false) => self.settings.consistency,
         };
+        if !self.node.is_rw {
+            tree.release_permit();
+        }
         let table = self.table(&name, level).await?;
         matched(Some((name, table))).await
     }

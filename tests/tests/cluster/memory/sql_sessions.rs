@@ -1,6 +1,7 @@
 //! What SQL sessions parse, prepare and buffer stays within the memory for clients.
 
 use futures_util::SinkExt;
+use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
@@ -102,4 +103,83 @@ async fn an_idle_session_that_holds_the_most_is_closed_for_a_smaller_one() {
     .await;
     assert_out_of_memory(&closed.await.unwrap().unwrap_err());
     assert_eq!(rw.status().await.shards, 2_000);
+}
+
+async fn copy_rows(client: &Client, lines: impl Iterator<Item = String>) {
+    let mut sink = std::pin::pin!(client.copy_in("COPY consensus FROM STDIN").await.unwrap());
+    sink.send(Bytes::from(lines.collect::<String>())).await.unwrap();
+    sink.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_deletes_are_charged_while_they_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited(dir.path(), 128, "2MiB").await;
+    let (first, _) = session(&rw).await;
+    for part in 0..9 {
+        copy_rows(&first, (0..1000).map(|number| format!("s/{part}/{number}\t0\tx\n"))).await;
+    }
+    let (delete, mut clients) = ("DELETE FROM consensus WHERE shard LIKE 's/%'", Vec::new());
+    for _ in 0..60 {
+        clients.push(session(&rw).await.0);
+    }
+    let script = format!("BEGIN; {delete}; ROLLBACK");
+    for result in join_all(clients.iter().map(|client| client.batch_execute(&script))).await {
+        let code = result.as_ref().err().map(|error| error.code().map(SqlState::code));
+        assert!(matches!(code, None | Some(Some("40001" | "53200"))), "{result:?}");
+    }
+    assert_eq!(first.execute(delete, &[]).await.unwrap(), 9000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_suspended_portal_is_charged_for_what_it_keeps() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited(dir.path(), 256, "2MiB").await;
+    let (mut client, _) = session(&rw).await;
+    let transaction = client.transaction().await.unwrap();
+    copy_rows(transaction.client(), (0..2000).map(|seqno| format!("a\t{seqno}\t{seqno:0500}\n"))).await;
+    let (mut portals, mut charged) = (Vec::new(), Vec::new());
+    // Each keeps about 1 MiB or nothing: its parameter, the uncommitted rows, and two of those rows.
+    for (column, order, parameter_bytes) in
+        [("shard", "", 1 << 20), ("data", "", 0), ("data", "ORDER BY sequence_number DESC LIMIT 2", 0)]
+    {
+        let query = format!("SELECT {column}, $1::bytea FROM consensus WHERE shard = 'a' {order}");
+        transaction.batch_execute("SELECT 1").await.unwrap();
+        let before = memory(&rw).await.client_bytes;
+        let portal = transaction.bind(&query, &[&vec![7u8; parameter_bytes]]).await.unwrap();
+        assert_eq!(transaction.query_portal(&portal, 1).await.unwrap().len(), 1);
+        // The buffers of the messages are free after another round trip.
+        transaction.batch_execute("SELECT 1").await.unwrap();
+        charged.push((memory(&rw).await.client_bytes + MIB / 2 - before) / MIB);
+        portals.push(portal);
+    }
+    assert_eq!(charged, [1, 1, 0]);
+    let rest = transaction.query_portal(&portals[2], 0).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(rest.iter().map(|row| row.get::<_, &[u8]>(0))),
+        [format!("{:0500}", 1998).as_bytes()]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_statements_that_wait_for_the_log_do_not_block_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    rw.start().await;
+    let mut ro = ro(dir.path(), &rw);
+    ro.set("pg-listen", "127.0.0.1:0").set("deadline", "600s").start().await;
+    ro.attached().await;
+    let literal = "x".repeat(MIB as usize);
+    for waiting in 1..=3 {
+        let (client, _) = session(&ro).await;
+        client.batch_execute("SET headwater.consistency = 'at-least:999999999999'").await.unwrap();
+        let query = format!("SELECT '{literal}' FROM t");
+        tokio::spawn(async move { client.batch_execute(&query).await });
+        // A statement's tree takes several times the memory of its text.
+        let is_parsed = async || (memory(&ro).await.client_bytes > waiting * 4 * MIB).then_some(());
+        eventually("the statement is parsed", is_parsed).await;
+    }
+    let ((client, _), query) = (session(&ro).await, format!("SELECT '{literal}'"));
+    let row = tokio::time::timeout(PATIENCE, client.query_one(&query, &[])).await.unwrap().unwrap();
+    assert!(row.get::<_, &str>(0) == literal);
 }
