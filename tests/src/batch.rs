@@ -131,6 +131,11 @@ impl Batch {
         Batch { end: End::Items(shards), ..Batch::native([Request::WatchPrefix { prefix: prefix.into() }]) }
     }
 
+    /// Several prefix watches, until they have sent as many responses.
+    pub fn watch_prefixes(prefixes: impl IntoIterator<Item = String>) -> Batch {
+        Batch::native(prefixes.into_iter().map(|prefix| Request::WatchPrefix { prefix }))
+    }
+
     fn sql(messages: BytesMut, responses: usize) -> Batch {
         Batch { endpoint: Endpoint::Sql, bytes: messages.freeze(), end: End::Responses(responses) }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use benches::figures::{Spread, table};
 use benches::load::{Summary, times};
 use benches::system::Failure;
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use hdrhistogram::Histogram;
 use headwater_harness::cluster::{LocalCluster, LocalOptions, Member};
 use headwater_protocol::Lsn;
@@ -161,7 +161,7 @@ impl Bench {
         while series.elapsed.len() < self.repetitions_min
             || (series.elapsed.len() < REPETITIONS_MAX && began.elapsed() < SCENARIO_TIME)
         {
-            let (mut requests, mut clients) = (Vec::new(), Vec::new());
+            let (mut requests, mut clients, mut others) = (Vec::new(), Vec::new(), Vec::new());
             for _ in 0..scenario.clients {
                 self.requests += 1;
                 let input = Input { size, unique: format!("w{}", self.requests), loaded: self.loaded };
@@ -169,13 +169,17 @@ impl Bench {
                 self.write(request.setup.take()).await?;
                 let member = if scenario.writes { self.cluster.rw() } else { self.target() };
                 clients.push(connect(member, &request.batch).await?);
+                if let Some(batch) = request.beside.take() {
+                    others.push((connect(self.target(), &batch).await?, batch));
+                }
                 requests.push(request);
             }
             let work = async {
-                try_join_all(
-                    clients.into_iter().zip(&requests).map(|(client, request)| send(client, request)),
-                )
-                .await?;
+                let beside = others.iter_mut().map(async |(client, batch)| {
+                    client.run(batch, Pauses::default(), |_| {}).await.map_err(|e| e.to_string())
+                });
+                let sent = clients.into_iter().zip(&requests).map(|(client, request)| send(client, request));
+                try_join(try_join_all(beside), try_join_all(sent)).await?;
                 // An RO's work on a write ends when it has applied it.
                 if scenario.writes && !self.cluster.ros().is_empty() {
                     self.write([]).await?;

@@ -39,12 +39,14 @@ pub(crate) struct Request {
     /// Sent to the RW before the measurement.
     pub(crate) setup: Option<Batch>,
     pub(crate) batch: Batch,
+    /// Sent to the measured node at the same time, on a connection that stays open until the run ends.
+    pub(crate) beside: Option<Batch>,
     /// How the last item of the response ends, which shows that the node did all the work.
     pub(crate) last: String,
 }
 
 fn request(batch: Batch, last: impl Into<String>) -> Request {
-    Request { setup: None, batch, last: last.into() }
+    Request { setup: None, batch, beside: None, last: last.into() }
 }
 
 fn shard(number: usize) -> String {
@@ -92,6 +94,24 @@ impl Input {
         Batch::append(self.rows().map(|(shard, _)| (shard, "x".into())))
     }
 
+    /// A prefix that leaves just enough of the longest name for a number.
+    fn long_prefix(&self) -> String {
+        format!("{:/<1000}", self.unique)
+    }
+
+    fn long_names(&self) -> impl Iterator<Item = String> {
+        let prefix = self.long_prefix();
+        (0..self.size).map(move |number| format!("{prefix}{number:06}"))
+    }
+
+    fn append_long_names(&self) -> Batch {
+        Batch::append(self.long_names().map(|shard| (shard, "x".into())))
+    }
+
+    fn commit_beside(&self, beside: Batch) -> Request {
+        Request { beside: Some(beside), ..request(self.append_long_names(), COMMITTED) }
+    }
+
     fn append_large_entry(&self) -> Batch {
         Batch::append([(self.unique.clone(), vec![b'x'; self.size].into())])
     }
@@ -114,8 +134,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     read("SQL count(*)", SHARDS, count),
     read("SQL LIMIT 1", SHARDS, |i| i.query("SELECT * FROM {rows} LIMIT 1", "SELECT 1")),
     read("SQL SELECT *", SHARDS, |i| i.query("SELECT * FROM {rows}", format!("SELECT {}", i.size))),
-    // Sorting ten times as many groups would exceed the limit of 2,000,000 values.
-    read("SQL GROUP BY, ORDER BY", SHARDS / 10, |i| {
+    read("SQL GROUP BY, ORDER BY", SHARDS, |i| {
         i.query("SELECT shard, count(*) AS n FROM {rows} GROUP BY shard ORDER BY n DESC LIMIT 9", "SELECT 9")
     }),
     read("SQL COPY out", SHARDS, |i| {
@@ -166,6 +185,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         let queries = once("BEGIN".into()).chain((0..i.size).map(step)).chain(once("COMMIT".into()));
         request(Batch::queries(queries), "COMMIT")
     }),
+    write("SQL reads of own writes", PAGE, |Input { size, unique, .. }| {
+        let step = |seqno| {
+            format!(
+                "INSERT INTO consensus VALUES ('{unique}', {seqno}, 'x'); \
+                 SELECT data FROM consensus WHERE shard = '{unique}' ORDER BY sequence_number DESC LIMIT 1"
+            )
+        };
+        let queries = once("BEGIN".into()).chain((0..*size).map(step)).chain(once("COMMIT".into()));
+        request(Batch::queries(queries), "COMMIT")
+    }),
     write("SQL CREATE TABLE, DROP", 3000, |Input { size, unique, .. }| {
         let columns = "shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number)";
         let tables = (0..*size).map(|table| format!("CREATE TABLE {unique}.t{table} ({columns})"));
@@ -174,6 +203,23 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     write("commit", PAGE, commit),
     eight(write("8 × commit", PAGE, commit)),
+    write("long names, watched commit", PAGE, |i| {
+        i.commit_beside(Batch::watch_prefix(&i.long_prefix(), i.size))
+    }),
+    write("long names, commit under 900 watches", PAGE, |i| {
+        i.commit_beside(Batch::watch_prefixes((100..1000).map(|bytes| i.long_prefix()[..bytes].into())))
+    }),
+    write("long names, commit beside count(*)", PAGE, |i| {
+        i.commit_beside(count(&Input { size: 100 * i.size, unique: String::new(), ..*i }).batch)
+    }),
+    read("long names, listing", PAGE, |i| Request {
+        setup: Some(i.append_long_names()),
+        ..request(Batch::list(&i.long_prefix(), i.size), (i.size - 1).to_string())
+    }),
+    read("long names, heads", PAGE, |i| Request {
+        setup: Some(i.append_long_names()),
+        ..request(Batch::heads(i.long_names()), (i.size - 1).to_string())
+    }),
     read("large entry, read", ENTRY_BYTES, |i| Request {
         setup: Some(i.append_large_entry()),
         ..request(Batch::head(&i.unique, 1), "xxx")
