@@ -202,7 +202,7 @@ impl Ro {
                 applied: Some(applied),
                 ..Positions::default()
             },
-            shards: state.log.len() as u64,
+            shards: state.log.shard_count(),
             entries: state.log.entries(),
             data_bytes: state.log.data_bytes(),
             connections: 0,

@@ -220,7 +220,7 @@ impl Rw {
                 received: None,
                 applied: None,
             },
-            shards: commit.log.len() as u64,
+            shards: commit.log.shard_count(),
             entries: commit.log.entries(),
             data_bytes: commit.log.data_bytes(),
             connections: 0,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
-use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName, v2};
@@ -16,6 +16,7 @@ use headwater_shard_log::{Bounds, ShardLog};
 
 use crate::codec::{self, Message};
 use crate::memory::{Account, BufferCharge, Memory};
+use crate::read::{loading, too_many_heads};
 use crate::{
     Current, Handled, Lookup, Operation, Origin, Read, Reply, Service, stream_changes, stream_entries,
 };
@@ -269,12 +270,20 @@ impl SnapshotQuery {
 
     /// Executes the query on `log`, once `serve` has served the barrier that it is given.
     pub fn answer(self, log: &Arc<ShardLog>, serve: impl FnOnce(Query) -> Answer) -> AnswerV2 {
-        let passed = |listing: Reply| listing.reflects().map_or(listing, Reply::Passed);
-        let barrier = |_| match serve(Query::barrier()).handled(true) {
-            Handled::Now(listing) => Handled::Now(passed(listing)),
-            later => Handled::Later(later.reply().map(passed).boxed()),
+        if matches!(&self.0, Read::Heads { shards, .. } if shards.len() > HEADS_MAX) {
+            return AnswerV2::Now(too_many_heads().into());
+        }
+        let (log, loads) = (log.clone(), log.loads());
+        // Callers rely on an immediate answer after an immediate barrier, so this neither yields nor offloads.
+        let read = move |listing: Reply| {
+            let Some(barrier) = listing.reflects() else { return listing };
+            let reply = self.0.read_at_once(&log, barrier);
+            if log.loads() == loads { reply } else { loading(barrier.lsn).into() }
         };
-        AnswerV2::of(self.0.execute(log, &Account::unbounded(), barrier))
+        AnswerV2::of(match serve(Query::barrier()).handled(true) {
+            Handled::Now(listing) => Handled::Now(read(listing)),
+            later => Handled::Later(later.reply().map(read).boxed()),
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use crate::memory::Account;
 use crate::operation::Kind;
 use crate::pace::outside_slice;
-use crate::service::traced;
+use crate::service::{busy_log, traced};
 use crate::{Counters, Handled, Operation, Origin, Reply, Service};
 
 /// A [`Service`] of any type.
@@ -62,6 +62,10 @@ impl Current {
     /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`].
     pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
         let kind = operation.kind();
+        let busy = self.role.read().as_ref().and_then(|role| busy_log(role.shard_log(), &operation));
+        if let Some(log) = busy {
+            Box::pin(log.ready()).await;
+        }
         let (handled, role) = match &*self.role.read() {
             Some(role) => (traced(kind, || role.handle(operation, origin)), role.clone()),
             None => return Error::Stopping.into(),

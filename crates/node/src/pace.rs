@@ -108,6 +108,10 @@ pub(crate) fn outside_slice(wait: impl FnOnce()) {
 pub(crate) async fn offload_detached<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
+    // The public streams also work under other executors.
+    if Handle::try_current().is_err() {
+        return Some(work());
+    }
     // Dropping the set cancels work that has not started.
     let mut task = JoinSet::new();
     task.spawn(Sliced::new(offload(work)));

@@ -35,11 +35,11 @@ struct Feed {
 }
 
 impl Feed {
-    /// The next reply. `position` must have been applied before the call.
-    fn next(&mut self, position: Lsn) -> Reply {
+    /// The next reply, of up to `limit` shards. `position` must have been applied before the call.
+    fn next(&mut self, position: Lsn, limit: u64) -> Reply {
         // When memory is short, the replies get smaller.
         let memory = self.account.room() / 2;
-        let count = (memory / SHARD_BYTES_MAX).max(1);
+        let count = (memory / SHARD_BYTES_MAX).clamp(1, limit);
         let snapshot = self.log.snapshot();
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
@@ -48,7 +48,7 @@ impl Feed {
                 self.listing = names.last().filter(|_| more).map(ShardName::to_string);
                 names
             }
-            None => self.changes.take(count.min(CHANGES_MAX) as usize).unwrap_or_else(|| {
+            None => self.changes.take(count as usize).unwrap_or_else(|| {
                 self.listing = Some(String::new());
                 Vec::new()
             }),
@@ -91,23 +91,25 @@ pub fn stream_changes(
         if feed.listing.is_none() {
             feed.changes.changed().await;
         }
-        let account = feed.account.clone();
+        let (account, log) = (feed.account.clone(), feed.log.clone());
+        log.ready().await;
         let waiting = if feed.listing.is_some() { LISTED_MAX } else { feed.changes.waiting() };
-        let step = move || {
+        let step = move |limit| {
             let loads = feed.log.loads();
-            match position().map(|position| feed.next(position)) {
+            match position().map(|position| feed.next(position, limit)) {
                 Some(reply) if feed.log.loads() == loads => (reply, Some((feed, position))),
                 _ => (loading(Lsn::ZERO).into(), None),
             }
         };
         if waiting > LISTED_MAX {
             let _exclusive = account.exclusive().await;
-            return offload_detached(step).await;
+            return offload_detached(|| step(CHANGES_MAX)).await;
         }
         if waiting > SHORT_SHARDS.into() {
             next_slice().await;
+            log.ready().await;
         }
-        Some(step())
+        Some(step(LISTED_MAX))
     })
     .boxed()
 }

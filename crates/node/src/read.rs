@@ -110,10 +110,7 @@ impl Read {
             {
                 Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) }
             }
-            Read::Heads { shards, .. } if shards.len() > HEADS_MAX => {
-                let why = format!("a read of heads exceeds the limit of {HEADS_MAX} shards");
-                return Error::InvalidArgument(why).into();
-            }
+            Read::Heads { shards, .. } if shards.len() > HEADS_MAX => return too_many_heads().into(),
             read => return read.behind_barrier(log, account, serve),
         };
         serve(lookup)
@@ -165,6 +162,7 @@ impl Read {
             Read::Heads { ref shards, .. } => shards.len() as u32,
             Read::Names { ref prefix, ref after, limit }
             | Read::List { ref prefix, ref after, limit, .. } => {
+                log.ready().await;
                 count_roughly(log, prefix, after, limit.min(SHARDS_NAMES_MAX))
             }
             Read::Head { .. } => 1,
@@ -173,6 +171,7 @@ impl Read {
             if shards > SHORT_SHARDS {
                 next_slice().await;
             }
+            log.ready().await;
             return Ok(self.read_at_once(log, barrier));
         }
         let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
@@ -180,7 +179,8 @@ impl Read {
         offload_detached(move || self.read_at_once(&log, barrier)).await.ok_or(Error::Stopping)
     }
 
-    fn read_at_once(self, log: &ShardLog, barrier: Reflects) -> Reply {
+    /// Reads without yielding. `log` must contain every record up to `barrier`.
+    pub(crate) fn read_at_once(self, log: &ShardLog, barrier: Reflects) -> Reply {
         match self {
             Read::Names { prefix, after, limit } => {
                 let names = Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) };
@@ -190,7 +190,10 @@ impl Read {
             Read::List { prefix, after, limit, with_deleted } => {
                 snapshot::list(log, &prefix, &after, limit.min(SHARDS_NAMES_MAX), with_deleted, barrier)
             }
-            Read::Head { .. } | Read::Scan { .. } | Read::Tail { .. } => unreachable!("these read one shard"),
+            Read::Tail { shard, limit, bytes_max } => {
+                Range::new(shard, Start::Head, limit, bytes_max).read_at_once(log, barrier)
+            }
+            Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),
         }
     }
 }
@@ -199,6 +202,10 @@ impl Read {
 fn count_roughly(log: &ShardLog, prefix: &str, after: &str, limit: u32) -> u32 {
     let is_enough = |count: &u32| limit > *count && !log.names(prefix, Some(after), *count).1;
     [SHORT_SHARDS, INLINE_SHARDS_MAX].into_iter().find(is_enough).unwrap_or(limit)
+}
+
+pub(crate) fn too_many_heads() -> Error {
+    Error::InvalidArgument(format!("a read of heads exceeds the limit of {HEADS_MAX} shards"))
 }
 
 /// The error of a read that needs one LSN, while a checkpoint leaves the shards at different ones (R7).

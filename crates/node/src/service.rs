@@ -12,7 +12,7 @@ use tracing::{Instrument, Span, debug_span};
 
 use crate::memory::Account;
 use crate::operation::Kind;
-use crate::{Counters, Operation, Reply, compat};
+use crate::{Counters, Operation, Read, Reply, compat};
 
 /// When a request arrived, and from which connection.
 #[derive(Clone, Copy)]
@@ -91,6 +91,23 @@ pub(crate) fn unsupported() -> Error {
     Error::InvalidArgument("this node does not support the request".into())
 }
 
+/// The log, if `operation` would now block its thread behind a long commit. Wait until it is [ready](ShardLog::ready).
+#[inline]
+pub(crate) fn busy_log(log: Option<&Arc<ShardLog>>, operation: &Operation) -> Option<Arc<ShardLog>> {
+    let blocks = |log: &ShardLog| match operation {
+        Operation::Read(Read::Head { shard } | Read::Scan { shard, .. } | Read::Tail { shard, .. }, _) => {
+            log.is_fenced(shard.as_str())
+        }
+        Operation::Read(..) | Operation::Write(..) => true,
+        // A watch waits in its stream.
+        Operation::Watch { .. }
+        | Operation::WatchPrefix { .. }
+        | Operation::Status
+        | Operation::Command(_) => false,
+    };
+    log.filter(|log| log.is_busy() && blocks(log)).cloned()
+}
+
 /// Handles a read or a write within a span that lasts until its reply.
 #[inline]
 pub(crate) fn traced(kind: Kind, handle: impl FnOnce() -> Handled) -> Handled {
@@ -149,3 +166,6 @@ pub trait Service: Send + Sync + 'static {
         compat::unsupported()
     }
 }
+
+#[cfg(test)]
+mod tests;

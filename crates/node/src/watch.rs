@@ -26,6 +26,7 @@ pub fn stream_entries(
     stream::unfold(Some((log, shard, account.clone(), changes, from)), |state| async move {
         let (log, shard, account, mut changes, from) = state?;
         loop {
+            log.ready().await;
             // When memory is short, the replies get smaller.
             let bytes_max = (account.room() / 8).min(DATA_BYTES_MAX);
             let limit = (bytes_max / 16).clamp(1, ENTRIES_MAX);

@@ -102,7 +102,7 @@ impl ControlPlane for Peers {
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
         let report = if address == self.address {
-            // A status takes locks of the write path and reads files, which must not delay lease renewals (C2).
+            // A status reads files, which must not delay lease renewals (C2).
             let current = self.current.clone();
             let report = spawn_blocking(move || Handle::current().block_on(current.report(timeout)));
             report.await.ok().flatten().ok_or(Error::Stopping)?

@@ -1,3 +1,4 @@
+mod busy;
 mod commit;
 mod pin;
 mod prefetch;
@@ -19,6 +20,7 @@ use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
 use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
 use crate::watch::{Watch, Watches};
+use busy::Busy;
 pub use pin::Pin;
 use pin::{Pins, image};
 pub use snapshot::Snapshot;
@@ -35,7 +37,7 @@ const FREED_HERE: usize = 50_000;
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
 /// - Locks are taken in the order `names`, then `maps` by ascending index.
-/// - `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
+/// - `shard_count`, `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
 /// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
@@ -49,12 +51,14 @@ pub struct ShardLog {
     deleted: AtomicU64,
     format: AtomicU32,
     loads: AtomicU64,
+    shard_count: AtomicU64,
     entries: AtomicU64,
     data_bytes: AtomicU64,
     /// The memory of the shards without their entries, and of the tombstones.
     names_memory: AtomicU64,
     watches: Arc<Watches>,
     pins: Pins,
+    busy: Busy,
 }
 
 /// The effect of a change.
@@ -74,11 +78,13 @@ impl ShardLog {
             deleted: AtomicU64::new(0),
             format: AtomicU32::new(1),
             loads: AtomicU64::new(0),
+            shard_count: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             data_bytes: AtomicU64::new(0),
             names_memory: AtomicU64::new(0),
             watches: Arc::default(),
             pins: Pins::default(),
+            busy: Busy::default(),
         }
     }
 
@@ -227,6 +233,11 @@ impl ShardLog {
         self.names.read().live.len()
     }
 
+    /// Like [`ShardLog::len`], but it takes no lock, and may include a part of a commit.
+    pub fn shard_count(&self) -> u64 {
+        self.shard_count.load(Ordering::Relaxed)
+    }
+
     /// The number of tombstones.
     pub fn tombstones(&self) -> usize {
         self.names.read().deleted.len()
@@ -347,6 +358,7 @@ impl ShardLog {
         map.insert(hash, name.clone(), shard);
         self.names_memory.fetch_add(shard_memory(name), Ordering::Relaxed);
         names.live.insert(name.clone());
+        self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);
     }
 
     fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {

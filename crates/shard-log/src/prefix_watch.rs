@@ -4,6 +4,7 @@
 //! share a [`Backlog`], and a change finds its prefixes by search.
 
 mod backlog;
+mod notes;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 use crate::watch::Watches;
 use backlog::Backlog;
 pub(crate) use backlog::Reserve;
+pub(crate) use notes::Notes;
 
 /// The subscriptions of one prefix.
 #[derive(Default)]
@@ -123,7 +125,30 @@ impl PrefixWatch {
 mod tests {
     use std::collections::BTreeSet;
 
+    use headwater_protocol::{Lsn, Seqno};
+
     use super::*;
+    use crate::{ShardLog, Step, StepKind};
+
+    fn append(name: &str) -> Step {
+        Step::adding(StepKind::Append, ShardName::new(name).unwrap(), Seqno::ZERO, "".into())
+    }
+
+    #[test]
+    fn the_largest_commit_overflows_only_deeply_nested_prefixes() {
+        let (log, deep) = (ShardLog::new(), "a".repeat(10));
+        let nested = Vec::from_iter((1..=10).map(|bytes| log.watch_prefix(&deep[..bytes])));
+        let others =
+            [format!("{deep}/100"), format!("{deep}/x"), "b".into()].map(|prefix| log.watch_prefix(&prefix));
+        let steps = (0..5000).flat_map(|n| [append(&format!("{deep}/{n}")), append(&format!("b/{n}"))]);
+        log.apply_commit(steps.collect(), Lsn::new(8)).unwrap();
+        let taken = |watch: &PrefixWatch| watch.take(usize::MAX).map(|names| names.len());
+        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [&[Some(5000); 8][..], &[None; 2]].concat());
+        assert_eq!(others.each_ref().map(taken), [Some(11), Some(0), Some(5000)]);
+
+        log.apply_commit((0..100).map(|n| append(&format!("{deep}/x{n}"))).collect(), Lsn::new(16)).unwrap();
+        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [Some(100); 10]);
+    }
 
     /// Compares with one set of names per subscription. Every third has memory for no name.
     #[test]
@@ -160,9 +185,17 @@ mod tests {
                     assert!(taken.iter().all(|name| changed.remove(name)), "step {step}");
                 }
                 (_, Ok(name)) => {
-                    watches.note(&name);
-                    let matching = open.iter_mut().filter(|(_, prefix, ..)| text.starts_with(prefix));
-                    matching.for_each(|(.., changed)| changed.extend([name.clone()]));
+                    let mut steps = vec![append(name.as_str())];
+                    for _ in 0..random(2) * random(10) {
+                        steps.push(append(&String::from_iter(
+                            (0..=random(3)).map(|_| ['a', 'b', 'é'][random(3)]),
+                        )));
+                    }
+                    watches.plan_notes(&steps).write();
+                    for (_, prefix, _, changed) in &mut open {
+                        let names = steps.iter().map(|step| step.shard.clone());
+                        changed.extend(names.filter(|name| name.as_str().starts_with(&**prefix)));
+                    }
                 }
                 _ => {}
             }

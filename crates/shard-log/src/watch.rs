@@ -6,7 +6,8 @@ use headwater_protocol::ShardName;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::prefix_watch::Prefixes;
+use crate::prefix_watch::{Notes, Prefixes};
+use crate::step::Step;
 
 /// The number of locks over the watched shards. It is fixed, so that simulations do not depend on the CPU count.
 const LOCKS: usize = 32;
@@ -71,6 +72,11 @@ impl Watches {
     #[inline(never)]
     fn note_prefixes(&self, shard: &ShardName) {
         self.prefixes.lock().note(shard);
+    }
+
+    /// Finds the prefix watches that a commit affects. Call it while no snapshot can be taken.
+    pub(crate) fn plan_notes<'a>(&self, steps: &'a [Step]) -> Notes<'a> {
+        if self.any() { Notes::plan(&self.prefixes, steps) } else { Notes::default() }
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the

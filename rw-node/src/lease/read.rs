@@ -1,6 +1,6 @@
 //! Read leases on the RW: the ROs that commits must wait for. `docs/read-leases.md` lists the rules.
 //!
-//! [`ReadLeases`] lives inside the commit lock, so no grant overlaps a batch that is visible but not yet
+//! [`ReadLeases`] is updated under the commit lock, so no grant overlaps a batch that is visible but not yet
 //! published (L4). It never touches a link: it reads progress regions, and shippers send its decisions.
 //!
 //! Leases are negotiated in five spare shared words, so the handshake and the client protocol do not depend

@@ -64,7 +64,7 @@ impl Rw {
             if let Err(error) = prefixes.step() {
                 return error.into();
             }
-            if !prefixes.is_complete() && slice_is_over() {
+            if !prefixes.is_complete() && (slice_is_over() || self.commit.log.is_busy()) {
                 if self.stop.is_stopped() {
                     return Error::NotWritable { rw: String::new() }.into();
                 }
@@ -75,9 +75,11 @@ impl Rw {
                     .into();
                 }
                 let rw = self.clone();
-                return Handled::Preparing(
-                    pace().map(move |()| rw.check_prefixes(commit, prefixes, mode, deadline)).boxed(),
-                );
+                return Handled::Preparing(Box::pin(async move {
+                    pace().await;
+                    rw.commit.log.ready().await;
+                    rw.check_prefixes(commit, prefixes, mode, deadline)
+                }));
             }
         }
         let is_large = commit.conditions.len() + commit.operations.len() > INLINE_ITEMS_MAX
@@ -124,6 +126,7 @@ impl Rw {
         }
         while self.commit.writer.is_busy() && Instant::now() < deadline {
             tokio::time::sleep(BUSY_PAUSE).await;
+            self.commit.log.ready().await;
         }
         decide()
     }

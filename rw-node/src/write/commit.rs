@@ -93,8 +93,10 @@ pub(crate) struct Commit {
     pub(crate) stages: Stages,
     /// The last record that is visible: where a checkpoint begins.
     last: Mutex<LastRecord>,
-    /// The commit lock, held while a batch goes through the steps. Read leases change only under it (L4).
-    steps: Mutex<ReadLeases>,
+    /// The commit lock, held while a batch goes through the steps. Read leases are granted and ended only under it (L4).
+    steps: Mutex<()>,
+    /// Locked briefly, and after `steps`, so that a status does not wait for a batch (C2).
+    read_leases: Mutex<ReadLeases>,
 }
 
 impl Commit {
@@ -111,7 +113,7 @@ impl Commit {
         let last = Mutex::new(wal.first_record());
         let lease = Duration::from_millis(wal.history().current().map_or(0, |epoch| epoch.lease_ms));
         let quorum_lease = QuorumLease::new(rules.default, replicas.clone(), lease, wal.recovered());
-        let steps = Mutex::new(ReadLeases::new(rules.read_lease_us));
+        let read_leases = Mutex::new(ReadLeases::new(rules.read_lease_us));
         let (given_up, stages) = (Stop::default(), Stages::default());
         // Before an RO can attach.
         writer.awaited.note(&rules.recovered(), wal.recovered());
@@ -128,7 +130,8 @@ impl Commit {
             visible,
             stages,
             last,
-            steps,
+            steps: Mutex::new(()),
+            read_leases,
         }
     }
 
@@ -194,7 +197,7 @@ impl Commit {
     /// Carries every record whose condition holds through W3, up to the first whose does not. Ends the process where the state machine
     /// refuses what was decided: then the log and the state disagree, and nothing more may be answered.
     pub(crate) fn advance(&self) {
-        let mut read_leases = self.steps.lock();
+        let _steps = self.steps.lock();
         // Before the notes: of what is flushed they are all there.
         let flushed = self.wal.flushed();
         let positions =
@@ -203,7 +206,7 @@ impl Commit {
             self.carry(Vec::new(), self.wal.recovered());
         }
         let committed = self.is_confirmed().then(|| self.published());
-        let gate = read_leases.update(LogPositions { flushed, committed });
+        let gate = self.read_leases().update(LogPositions { flushed, committed });
         if self.is_confirmed() {
             let (batch, to) = self.writer.take(flushed, |record| {
                 gate.is_none_or(|gate| record.lsn <= gate) && record.condition.hold(record.lsn, &positions)
@@ -216,9 +219,9 @@ impl Commit {
         self.applied.advance(&positions);
     }
 
-    /// Takes the commit lock.
+    /// Only [`Commit::advance`] may [update](ReadLeases::update) them.
     pub(crate) fn read_leases(&self) -> MutexGuard<'_, ReadLeases> {
-        self.steps.lock()
+        self.read_leases.lock()
     }
 
     /// Whether flushed records are uncommitted while a read lease gates commits.

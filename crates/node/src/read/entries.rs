@@ -64,11 +64,20 @@ impl Range {
         account: &Account,
     ) -> Result<Reply, Error> {
         let mut progress = self.begin(log, SLICE_ENTRIES);
-        if progress.as_ref().is_some_and(|progress| !progress.is_complete) {
+        if progress.take_if(|progress| !progress.is_complete).is_some() {
             // Pipelined reads would otherwise all hold their entries at the same time.
             let _exclusive = account.exclusive().await;
             progress = self.in_slices(log, account).await?;
         }
+        Ok(self.reply(progress, log, barrier))
+    }
+
+    /// Like [`Range::read`], under one lock.
+    pub(super) fn read_at_once(&self, log: &ShardLog, barrier: Reflects) -> Reply {
+        self.reply(self.begin(log, usize::MAX), log, barrier)
+    }
+
+    fn reply(&self, progress: Option<Progress>, log: &ShardLog, barrier: Reflects) -> Reply {
         let (mut entries, more, lsn) = match progress {
             Some(Progress { entries, left, bounds, .. }) => (entries, !left.is_empty(), bounds.lsn),
             None => (Vec::new(), false, log.deleted()),
@@ -76,7 +85,7 @@ impl Range {
         if matches!(self.start, Start::Head) {
             entries.reverse();
         }
-        Ok(Reply::Scan { entries, more, reflects: Reflects { lsn: barrier.lsn.max(lsn), ..barrier } })
+        Reply::Scan { entries, more, reflects: Reflects { lsn: barrier.lsn.max(lsn), ..barrier } }
     }
 
     async fn in_slices(&self, log: &ShardLog, account: &Account) -> Result<Option<Progress>, Error> {
@@ -87,6 +96,9 @@ impl Range {
         while !progress.is_complete {
             charge.raise_to((count * size_of::<Entry>() + progress.bytes) as u64)?;
             pace().await;
+            if log.is_fenced(self.shard.as_str()) {
+                log.ready().await;
+            }
             let slice = |now, all: Entries<'_>| self.advance(&mut progress, now, all, SLICE_ENTRIES);
             if log.visit(self.shard.as_str(), Seqno::ZERO, slice) != Some(true) {
                 drop(progress);
@@ -96,16 +108,13 @@ impl Range {
         Ok(Some(progress))
     }
 
-    /// Starts to read the shard as it is now, and completes that if it takes at most `count` entries. `None` if the
-    /// shard has no entries.
+    /// Reads up to `count` entries of the shard as it is now. `None` if it has no entries.
     fn begin(&self, log: &ShardLog, count: usize) -> Option<Progress> {
         log.visit(self.shard.as_str(), Seqno::ZERO, |bounds, all| {
             let first = if let Start::From(from) = self.start { from.max(bounds.lo) } else { bounds.lo };
             let left = first.get()..bounds.head.get() + 1;
             let mut progress = Progress { bounds, left, entries: Vec::new(), bytes: 0, is_complete: false };
-            if self.wanted(&progress) <= count {
-                self.advance(&mut progress, bounds, all, count);
-            }
+            self.advance(&mut progress, bounds, all, count);
             progress
         })
     }

@@ -16,7 +16,7 @@ use super::{IN_FLIGHT_MAX, Session};
 use crate::codec::{self, Message, Size};
 use crate::operation::Kind;
 use crate::pace::Sliced;
-use crate::service::{traced, unsupported};
+use crate::service::{busy_log, traced, unsupported};
 use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, reserved, slice_is_over};
 
 /// Watches on one connection.
@@ -132,6 +132,10 @@ impl<S: Service> Session<S> {
                 self.reject(id, error);
                 return Ok(());
             }
+        }
+        if let Some(log) = busy_log(self.service.shard_log(), &operation) {
+            self.service.settle(false);
+            Box::pin(log.ready()).await;
         }
         let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
         let handled = traced(kind, || self.service.handle(operation, origin));

@@ -40,9 +40,17 @@ async fn serve_node(
     writer: impl AsyncWrite + Unpin,
     stop: Stop,
 ) -> io::Result<()> {
+    serve_service(Arc::new(Node::default()), reader, writer, stop).await
+}
+
+pub(crate) async fn serve_service(
+    service: Arc<impl Service>,
+    reader: impl AsyncRead + Unpin,
+    writer: impl AsyncWrite + Unpin,
+    stop: Stop,
+) -> io::Result<()> {
     let limits = Arc::new(Limits::new(1 << 10, Duration::from_millis(10)));
-    let mut session =
-        Session::new(Principal::anybody(), Account::unbounded(), Arc::new(Node::default()), limits);
+    let mut session = Session::new(Principal::anybody(), Account::unbounded(), service, limits);
     session.serve(reader, writer, false, stop).await
 }
 

@@ -27,11 +27,14 @@ impl ShardLog {
         indexes.sort_unstable();
         indexes.dedup();
         let (count, mut removed, mut watched) = (steps.len(), Vec::new(), Vec::new());
-        // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
-        // one change therefore finds all the others.
+        let busy = (count > LOCKED_STEPS_MAX).then(|| self.busy.begin());
         let mut names = self.names.write();
+        // A snapshot needs `names`, so it finds either the commit and its notes, or neither.
+        let notes = self.watches.plan_notes(&steps);
+        let busy = busy.or_else(|| (notes.count() > LOCKED_STEPS_MAX).then(|| self.busy.begin()));
+        notes.write();
         let mut apply = |step: Step, hash: u64, map: &mut Map| {
-            if watched.last() != Some(&step.shard) && self.watches.note(&step.shard) {
+            if self.watches.any() && watched.last() != Some(&step.shard) {
                 watched.push(step.shard.clone());
             }
             let name = &step.shard;
@@ -41,6 +44,8 @@ impl ShardLog {
             self.apply_step(step, lsn, hash, map, &mut names).map(|entries| removed.extend(entries))
         };
         let mut steps = steps.into_iter().zip(hashes.iter().copied());
+        // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
+        // one change therefore finds all the others.
         if count <= LOCKED_STEPS_MAX {
             let mut maps: Vec<_> = indexes.iter().map(|index| self.maps[*index].write()).collect();
             let place = |hash| indexes.partition_point(|index| *index < map_index(hash));
@@ -51,7 +56,7 @@ impl ShardLog {
             indexes.iter().for_each(|index| self.maps[*index].write().fence(&[]));
             applied?;
         }
-        drop(names);
+        drop((names, busy));
         watched.iter().for_each(|shard| self.watches.wake(shard));
         free(removed.iter().map(VecDeque::len).sum(), removed);
         Ok(())
@@ -162,6 +167,7 @@ impl ShardLog {
         }
         let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
         names.live.remove(name);
+        self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);
         self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
         self.uncount(shard.size());
         shard.into_older()

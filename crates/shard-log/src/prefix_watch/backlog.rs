@@ -81,6 +81,14 @@ impl Backlog {
         true
     }
 
+    /// Makes every subscriber list the prefix again.
+    pub(super) fn overflow(&mut self) {
+        while let Some(&(_, id)) = self.cursors.first() {
+            self.set_cursor(id, None);
+        }
+        self.restore_invariants();
+    }
+
     pub(super) fn waiting(&self, id: u64) -> u64 {
         self.subscribers[&id].cursor.map_or(u64::MAX, |cursor| self.next - cursor)
     }

@@ -73,3 +73,13 @@ fn later_appends_are_left_out_and_a_truncate_is_noticed() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_read_of_few_bytes_needs_no_memory_for_its_limit_on_entries() {
+    let (log, plan) = (ShardLog::new(), crate::memory::Plan { buffers: 64 << 10, ..Default::default() });
+    append(&log, 0..10_000);
+    let account = Memory::new(plan).account().unwrap();
+    let reply = Range::new(shard(), Start::Head, u32::MAX, 16).read(&log, BARRIER, &account).await;
+    let Ok(Reply::Scan { entries, more: true, .. }) = reply else { panic!("{reply:?}") };
+    assert_eq!(seqnos(&entries), [9998, 9999]);
+}

@@ -71,3 +71,13 @@ async fn a_superseded_rw_does_not_wait_for_a_lease_to_expire() {
     assert!(unknown(answer).await.contains("read lease holder"));
     assert_eq!(timeout(Duration::from_secs(20), test.commit.settled()).await, Ok(false));
 }
+
+#[test]
+fn c2_the_status_of_read_leases_does_not_wait_for_a_batch() {
+    let test = Test::new(CommitMode::Local, false);
+    let (_holder, commit, (sender, status)) =
+        (holder(&test), test.commit.clone(), std::sync::mpsc::channel());
+    let _batch = test.commit.steps.lock();
+    std::thread::spawn(move || sender.send(commit.read_leases().status()));
+    assert_eq!(status.recv_timeout(Duration::from_secs(20)).unwrap().holders.len(), 1);
+}

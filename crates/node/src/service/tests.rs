@@ -1,0 +1,134 @@
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName};
+use headwater_shard_log::{Step, StepKind};
+use parking_lot::Mutex;
+
+use super::*;
+use crate::session::tests::{ask, serve_service};
+use crate::{Current, Stop, stream_changes, stream_entries};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+struct Reader(Arc<ShardLog>, Arc<Counters>);
+
+impl Service for Reader {
+    fn handle(self: &Arc<Self>, operation: Operation, Origin { account, .. }: Origin<'_>) -> Handled {
+        let log = self.0.clone();
+        match operation {
+            Operation::Read(read, _) => read
+                .execute(&log, account, |lookup| Handled::Now(lookup.execute(&log, Lsn::ZERO, Served::Rw).0)),
+            Operation::Watch { shard, from } => Handled::Stream(stream_entries(log, shard, from, account)),
+            Operation::WatchPrefix { prefix } => {
+                Handled::Stream(stream_changes(log, prefix, || Some(Lsn::ZERO), account))
+            }
+            _ => Handled::unsupported(),
+        }
+    }
+
+    fn attach(self: &Arc<Self>, _: Wire) {}
+
+    fn counters(&self) -> &Arc<Counters> {
+        &self.1
+    }
+
+    fn shard_log(&self) -> Option<&Arc<ShardLog>> {
+        Some(&self.0)
+    }
+}
+
+fn shard(number: usize) -> ShardName {
+    ShardName::new(&number.to_string()).unwrap()
+}
+
+fn create(log: &ShardLog, shards: usize) {
+    let steps =
+        (0..shards).map(|number| Step::adding(StepKind::Append, shard(number), Seqno::ZERO, Bytes::new()));
+    log.apply_commit(steps.collect(), Lsn::new(8)).unwrap();
+}
+
+/// Starts a large commit, which pauses at its second step until the sender is used.
+fn paused_commit(log: Arc<ShardLog>) -> mpsc::Sender<()> {
+    let ((pause, paused), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let resumed = Mutex::new(Some(resumed));
+    let covers = move |name: &str| {
+        if let Some(resumed) = resumed.lock().take_if(|_| name == "1") {
+            pause.send(()).unwrap();
+            let _ = resumed.recv_timeout(TIMEOUT);
+        }
+        false
+    };
+    thread::spawn(move || {
+        let _pin = log.pin(covers, |_| true);
+        create(&log, 300);
+    });
+    paused.recv().unwrap();
+    resume
+}
+
+#[tokio::test]
+async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
+    let (service, current) = (Arc::new(Reader::default()), Current::default());
+    current.begin(service.clone());
+    let resume = paused_commit(service.0.clone());
+    let read = |read| Operation::Read(read, Consistency::Strong);
+    let mut waiting = [
+        read(Read::Head { shard: shard(0) }),
+        read(Read::Tail { shard: shard(299), limit: 1, bytes_max: 1 }),
+        read(Read::Heads { shards: vec![shard(0)], with_data: false }),
+        read(Read::Names { prefix: "299".into(), after: String::new(), limit: 1 }),
+        Operation::Watch { shard: shard(0), from: Seqno::ZERO },
+        Operation::WatchPrefix { prefix: "299".into() },
+    ]
+    .map(|operation| current.call_now(operation, TIMEOUT).boxed());
+    for reply in &mut waiting {
+        assert_eq!(reply.now_or_never(), None);
+    }
+    let ((mut client, node), mut responses) = (tokio::io::duplex(1 << 10), BytesMut::new());
+    let (reader, writer) = tokio::io::split(node);
+    let mut session = serve_service(service.clone(), reader, writer, Stop::default()).boxed();
+    let head = Request::Head { shard: shard(299), consistency: Consistency::Strong };
+    let mut native = ask(&mut client, &mut responses, head).boxed();
+    assert!((&mut native).now_or_never().is_none() && (&mut session).now_or_never().is_none());
+
+    let other = current.call_now(read(Read::Head { shard: shard(300) }), TIMEOUT).now_or_never();
+    assert!(matches!(other, Some(Reply::Head { entry: None, .. })), "{other:?}");
+    assert_eq!(service.0.shard_count(), 1);
+
+    resume.send(()).expect("nothing has blocked until the commit ended");
+    for reply in waiting {
+        let reply = reply.await;
+        let (Reply::Watched { lsn, .. } | Reply::Changed { lsn, .. }) = reply else {
+            assert_eq!(reply.reflects().unwrap().lsn, Lsn::new(8), "{reply:?}");
+            continue;
+        };
+        assert_eq!(lsn, Lsn::new(8));
+    }
+    tokio::spawn(session);
+    assert!(matches!(native.await, Response::Head { entry: Some(_), .. }));
+}
+
+#[test]
+#[allow(deprecated)]
+fn the_deprecated_reads_need_no_runtime() {
+    let log = Arc::new(ShardLog::new());
+    let mut watch = compat::watch_prefix(log.clone(), String::new(), || Some(Lsn::ZERO));
+    let mut next = || std::iter::repeat_with(|| watch.next().now_or_never()).flatten().next().flatten();
+    next();
+    create(&log, 2000);
+    assert!(matches!(next(), Some(v2::Response::Changed { shards, .. }) if shards.len() == 2000));
+
+    let shards = (0..2000).map(shard).collect();
+    let heads = v2::Request::Heads { shards, with_data: false, consistency: Consistency::Strong };
+    let serve = |barrier: compat::Query| compat::Answer::Now(barrier.answer(&log, Lsn::ZERO, Served::Rw).0);
+    let answer = compat::SnapshotQuery::of(heads).unwrap().0.answer(&log, serve);
+    assert!(
+        matches!(answer, compat::AnswerV2::Now(v2::Response::Heads { shards, .. }) if shards.len() == 2000)
+    );
+}
