@@ -14,6 +14,7 @@ mod listing;
 use headwater_node::memory::Account;
 use pgwire::api::Type;
 
+use crate::cost::ALLOCATION_BYTES;
 use crate::error::SqlError;
 use crate::rows::Rows;
 use crate::value::Value;
@@ -23,18 +24,27 @@ pub(crate) use object::Inventory;
 
 /// The clients' longest query has about 1 KiB. Longer statements are not tokenized a second time.
 const QUERY_BYTES_MAX: usize = 8 << 10;
+/// A longer query is recognized on another thread.
+const INLINE_BYTES_MAX: usize = 2 << 10;
 
 /// A recognized query. All its parameters are `text`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Introspection {
     pub(crate) columns: Vec<(String, Type)>,
     pub(crate) parameters: usize,
+    /// An estimate of its memory.
+    pub(crate) bytes: usize,
     bindings: Bindings,
     /// `None` if the query lists a kind of object that Headwater does not have.
     listing: Option<Listing>,
 }
 
 impl Introspection {
+    /// Whether [`Introspection::recognize`] could delay other sessions.
+    pub(crate) fn is_costly(sql: &str) -> bool {
+        (INLINE_BYTES_MAX..=QUERY_BYTES_MAX).contains(&sql.len()) && sql.contains("pg_")
+    }
+
     /// Returns `None` for other SQL. An unknown query on `pg_catalog` is an error here, because the parser would
     /// report many of psql's as syntax errors.
     pub(crate) fn recognize(sql: &str) -> Result<Option<Introspection>, SqlError> {
@@ -54,7 +64,8 @@ impl Introspection {
         let Some((columns, bindings, listing)) = recognized else {
             return if is_qualified { Err(unsupported()) } else { Ok(None) };
         };
-        Ok(Some(Introspection { columns, parameters: lexeme::parameters(&query), bindings, listing }))
+        let bytes = sql.len() + query.len() * ALLOCATION_BYTES;
+        Ok(Some(Introspection { bytes, columns, parameters: lexeme::parameters(&query), bindings, listing }))
     }
 
     pub(crate) async fn rows(

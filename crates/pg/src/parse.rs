@@ -120,7 +120,9 @@ impl<'a> Script<'a> {
     /// Parses the next statement that is not empty. After the first, a cancel request or a shutdown ends the script.
     pub(crate) async fn next(&mut self, node: &Node) -> Result<Option<Parsed<'a>>, SqlError> {
         if self.characters == 0
-            && let Some(query) = Introspection::recognize(self.rest)?
+            && let Some(query) =
+                offload_if(Introspection::is_costly(self.rest), || Introspection::recognize(self.rest))
+                    .await?
         {
             self.rest = "";
             return Ok(Some(Parsed::Introspection(Box::new(query))));

@@ -228,6 +228,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         let select = Batch::query(format!("SELECT data FROM consensus WHERE shard = '{}'", i.unique));
         Request { setup: Some(i.append_large_entry()), ..request(select, "SELECT 1") }
     }),
+    read("SQL large values, sorted", ENTRY_BYTES / 2, |i| {
+        let (unique, keys) = (&i.unique, ["data"; 50].join(", "));
+        let select =
+            format!("SELECT sequence_number FROM consensus WHERE shard = '{unique}' ORDER BY {keys}");
+        let entries = vec![(unique.clone(), vec![b'x'; i.size - 100].into()); 2];
+        Request { setup: Some(Batch::append(entries)), ..request(Batch::query(select), "SELECT 2") }
+    }),
     write("large entry, write", ENTRY_BYTES, |i| request(i.append_large_entry(), COMMITTED)),
     write("SQL large value, write", ENTRY_BYTES, |i| {
         let insert =

@@ -134,7 +134,8 @@ impl Executor<'_> {
         self.node.permit(Role::Writer, catalog::SHARD.as_str())?;
         self.node.check_writable().await?;
         pace().await;
-        self.transaction.change(change)
+        self.transaction.change(change)?;
+        self.transaction.charge(&self.node.account)
     }
 
     /// Defines a table. It is a standard one if possible, so that release 0.1.0 can use it. Otherwise it gets a

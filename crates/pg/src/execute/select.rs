@@ -12,6 +12,7 @@ use headwater_node::pace;
 use headwater_security::Role;
 
 use super::{Executor, Groups, Outcome};
+use crate::cost::offload_if;
 use crate::error::{SqlError, sqlstate};
 use crate::rows::{Cursor, Reading, Rows, SCAN_ROWS, Sorter, Span, Stream, Totals};
 use crate::scalar::Arguments;
@@ -87,7 +88,7 @@ impl Executor<'_> {
             if select.grouping == Grouping::None {
                 cursor.push(&group, groups.range, self.transaction)?;
                 while let Some(record) = cursor.next(self.node, u64::MAX, groups.pin()).await? {
-                    sorter.push(&record)?;
+                    offload_if(sorter.is_costly(&record), || sorter.push(&record)).await?;
                     if cursor.rows() % SCAN_ROWS == 1 {
                         self.node.check_interrupts()?;
                     }

@@ -9,6 +9,9 @@ use crate::value::Value;
 
 /// Bounds the memory and the matching time of a pattern.
 const REGEX_BYTES_MAX: usize = 64 << 10;
+/// That limit does not cover a pattern's syntax tree, or the matcher's slots for its groups.
+const PATTERN_BYTES_MAX: usize = 8 << 10;
+const GROUPS_MAX: usize = 256;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Filter {
@@ -67,11 +70,11 @@ impl Filter {
     pub(super) fn bind<'a>(&'a self, parameters: &'a [Option<Value>]) -> Result<Test<'a>, SqlError> {
         Ok(match self {
             Filter::IsTrue => Box::new(|value| value == "true"),
-            Filter::In(operands) => {
-                Box::new(|value| operands.iter().any(|operand| operand.get(parameters) == Some(value)))
-            }
+            Filter::In(operands) => Box::new(|value| {
+                operands.iter().any(|operand| operand.get(parameters) == Some(value.as_bytes()))
+            }),
             Filter::Differs(operand) => {
-                Box::new(|value| operand.get(parameters).is_some_and(|other| other != value))
+                Box::new(|value| operand.get(parameters).is_some_and(|other| other != value.as_bytes()))
             }
             Filter::Matches(pattern) | Filter::DoesNotMatch(pattern) => {
                 let regex = pattern.get(parameters).map(regex).transpose()?;
@@ -84,7 +87,14 @@ impl Filter {
 }
 
 /// Compiles a pattern. Letter escapes and `(?` are refused, because their meaning differs in PostgreSQL.
-fn regex(pattern: &str) -> Result<Regex, SqlError> {
+fn regex(pattern: &[u8]) -> Result<Regex, SqlError> {
+    if pattern.len() > PATTERN_BYTES_MAX || pattern.iter().filter(|byte| **byte == b'(').count() > GROUPS_MAX
+    {
+        let why =
+            format!("a name pattern can have at most {PATTERN_BYTES_MAX} bytes and {GROUPS_MAX} groups");
+        return Err(SqlError::unsupported(why));
+    }
+    let pattern = String::from_utf8_lossy(pattern);
     let unsupported =
         |why: &str| SqlError::unsupported(format!("unsupported name pattern \"{pattern}\": {why}"));
     let mut portable = String::new();

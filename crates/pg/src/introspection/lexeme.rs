@@ -38,11 +38,11 @@ impl Lexeme {
 
 impl Operand {
     /// `None` is NULL.
-    pub(super) fn get<'a>(&'a self, parameters: &'a [Option<Value>]) -> Option<&'a str> {
+    pub(super) fn get<'a>(&'a self, parameters: &'a [Option<Value>]) -> Option<&'a [u8]> {
         match self {
-            Operand::Literal(text) => Some(text),
+            Operand::Literal(text) => Some(text.as_bytes()),
             Operand::Parameter(index) => match parameters.get(usize::from(*index))? {
-                Some(Value::Text(text)) => std::str::from_utf8(text).ok(),
+                Some(Value::Text(text)) => Some(text),
                 _ => None,
             },
         }
@@ -84,7 +84,7 @@ impl Bindings {
     }
 
     pub(super) fn hold(&self, parameters: &[Option<Value>]) -> bool {
-        self.assumed.iter().all(|(operand, text)| operand.get(parameters) == Some(text))
+        self.assumed.iter().all(|(operand, text)| operand.get(parameters) == Some(text.as_bytes()))
     }
 }
 

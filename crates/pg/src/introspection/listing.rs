@@ -18,6 +18,8 @@ use crate::value::Value;
 const ENTRY_BYTES: usize = 3 << 10;
 /// A larger catalog is listed on another thread.
 const INLINE_ENTRIES_MAX: usize = 50;
+/// So is a query with more filters and sort keys.
+const INLINE_CLAUSES_MAX: usize = 16;
 
 /// Sources and fields are identified by their positions in [`SOURCES`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,8 +91,9 @@ impl Listing {
             .iter()
             .any(|(_, filter)| matches!(filter, Filter::Matches(_) | Filter::DoesNotMatch(_)));
         let select = || self.select(inventory, parameters);
-        let objects =
-            if has_pattern || size > INLINE_ENTRIES_MAX { offload(select).await } else { select() }?;
+        let is_large =
+            size > INLINE_ENTRIES_MAX || self.filters.len() + self.order.len() > INLINE_CLAUSES_MAX;
+        let objects = if has_pattern || is_large { offload(select).await } else { select() }?;
         let fields = SOURCES[self.source].fields;
         let row = |object: Object| self.outputs.iter().map(|field| fields[*field].1.of(&object)).collect();
         Rows::listed(objects.into_iter().map(row), account).await

@@ -7,11 +7,14 @@ use headwater_node::memory::Account;
 use headwater_node::pace;
 
 use super::held::{Held, Item};
-use super::{Ready, Rows, allocation};
+use super::{Ready, Rows, allocation, payload};
 use crate::error::SqlError;
 use crate::scalar::{Arguments, Scalar};
 use crate::statement::SortKey;
 use crate::value::Value;
+
+/// The size of the sort keys that an insertion compares with dozens of other rows in about a millisecond.
+const INLINE_KEY_BYTES_MAX: usize = 512 << 10;
 
 /// A sort key is NULL in all rows or in none, so the place of NULLs does not matter.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +45,11 @@ impl<'a> Sorter<'a> {
         account: &Account,
     ) -> Sorter<'a> {
         Sorter { keys, outputs, arguments, limit, inputs: 0, rows: BTreeMap::new(), held: Held::new(account) }
+    }
+
+    /// Whether [`Sorter::push`] could delay other sessions.
+    pub(crate) fn is_costly(&self, input: &[Option<Value>]) -> bool {
+        self.keys.len() * payload(input) > INLINE_KEY_BYTES_MAX
     }
 
     pub(crate) fn push(&mut self, input: &[Option<Value>]) -> Result<(), SqlError> {

@@ -19,8 +19,8 @@ use crate::value::Kind;
 const PREPARED_BYTES: usize = size_of::<Prepared>() + 12 * ALLOCATION_BYTES;
 /// The memory of a result column: its expression, and its name and type in the statement and in the description.
 const COLUMN_BYTES: usize = size_of::<Scalar>() + 2 * (size_of::<(String, Type)>() + ALLOCATION_BYTES);
-/// The memory of a recognized catalog query, whose text is no longer.
-const INTROSPECTION_BYTES: usize = 8 << 10;
+/// The memory of a parameter's kind and type.
+const PARAMETER_BYTES: usize = size_of::<(Kind, u32)>();
 
 /// A statement that was matched once and can run often.
 pub(crate) struct Prepared {
@@ -70,12 +70,13 @@ impl Session {
                     self.prepare_tree(tree, declared).await?
                 }
                 Parsed::Introspection(query) => {
-                    charge.raise_to(INTROSPECTION_BYTES as u64)?;
+                    charge_statement(&mut charge, PREPARED_BYTES + query.bytes)?;
                     self.prepare_introspection(query, declared)?
                 }
             };
-            let bytes =
-                charge.bytes() as usize + prepared.columns.as_ref().map_or(0, Vec::len) * COLUMN_BYTES;
+            let bytes = charge.bytes() as usize
+                + prepared.types.len() * PARAMETER_BYTES
+                + prepared.columns.as_ref().map_or(0, Vec::len) * COLUMN_BYTES;
             charge_statement(&mut charge, bytes)?;
             Ok(prepared)
         };

@@ -4,6 +4,7 @@ use futures_util::SinkExt;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 
 use super::*;
@@ -111,6 +112,19 @@ async fn copy_rows(client: &Client, lines: impl Iterator<Item = String>) {
     sink.finish().await.unwrap();
 }
 
+/// Runs a write in many transactions that are refused or roll back, and then alone. Returns its number of rows.
+async fn run_concurrently(rw: &Node, sessions: usize, write: &str) -> u64 {
+    let (script, mut clients) = (format!("BEGIN; {write}; ROLLBACK"), Vec::new());
+    for _ in 0..sessions {
+        clients.push(session(rw).await.0);
+    }
+    for result in join_all(clients.iter().map(|client| client.batch_execute(&script))).await {
+        let code = result.as_ref().err().map(|error| error.code().map(SqlState::code));
+        assert!(matches!(code, None | Some(Some("40001" | "53200"))), "{result:?}");
+    }
+    session(rw).await.0.execute(write, &[]).await.unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_deletes_are_charged_while_they_run() {
     let dir = tempfile::tempdir().unwrap();
@@ -119,16 +133,7 @@ async fn concurrent_deletes_are_charged_while_they_run() {
     for part in 0..9 {
         copy_rows(&first, (0..1000).map(|number| format!("s/{part}/{number}\t0\tx\n"))).await;
     }
-    let (delete, mut clients) = ("DELETE FROM consensus WHERE shard LIKE 's/%'", Vec::new());
-    for _ in 0..60 {
-        clients.push(session(&rw).await.0);
-    }
-    let script = format!("BEGIN; {delete}; ROLLBACK");
-    for result in join_all(clients.iter().map(|client| client.batch_execute(&script))).await {
-        let code = result.as_ref().err().map(|error| error.code().map(SqlState::code));
-        assert!(matches!(code, None | Some(Some("40001" | "53200"))), "{result:?}");
-    }
-    assert_eq!(first.execute(delete, &[]).await.unwrap(), 9000);
+    assert_eq!(run_concurrently(&rw, 60, "DELETE FROM consensus WHERE shard LIKE 's/%'").await, 9000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,4 +187,44 @@ async fn large_statements_that_wait_for_the_log_do_not_block_others() {
     let ((client, _), query) = (session(&ro).await, format!("SELECT '{literal}'"));
     let row = tokio::time::timeout(PATIENCE, client.query_one(&query, &[])).await.unwrap().unwrap();
     assert!(row.get::<_, &str>(0) == literal);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_drops_of_empty_tables_are_charged_while_they_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited(dir.path(), 96, "2MiB").await;
+    let schema = "s".repeat(63);
+    let tables = Vec::from_iter((0..1500).map(|number| (&schema, format!("t{number:062}"))));
+    let catalog = serde_json::json!({ "schemas": [schema], "tables": tables }).to_string();
+    connect(&rw).await.compare_and_set(&name("@pg/tables"), None, catalog.into(), PATIENCE).await.unwrap();
+    run_concurrently(&rw, 100, &format!("DROP SCHEMA {schema} CASCADE")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_catalog_query_limits_its_pattern() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited(dir.path(), 96, "2MiB").await;
+    let (client, _) = session(&rw).await;
+    let query = "SELECT n.nspname FROM pg_namespace n WHERE n.nspname !~ $1";
+    for pattern in ["a".repeat(2 << 20), "()".repeat(400)] {
+        let error = client.query(query, &[&pattern]).await.unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::FEATURE_NOT_SUPPORTED), "{error:?}");
+    }
+    assert_eq!(client.query(query, &[&"^(a|b)$"]).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_catalog_query_is_charged_for_its_parameters_and_operands() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited(dir.path(), 96, "2MiB").await;
+    let ((client, _), mut statements) = (session(&rw).await, Vec::new());
+    for (operands, types) in [(1, 15_000), (2500, 1)] {
+        let operands = vec!["$1"; operands].join(",");
+        let query = format!("SELECT n.nspname FROM pg_namespace n WHERE n.nspname IN ({operands})");
+        let before = memory(&rw).await.client_bytes;
+        for _ in 0..20 {
+            statements.push(client.prepare_typed(&query, &vec![Type::TEXT; types]).await.unwrap());
+        }
+        assert!(memory(&rw).await.client_bytes > before + MIB, "{types} types");
+    }
 }
