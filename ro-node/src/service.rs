@@ -136,7 +136,10 @@ impl Ro {
         let state = self.state.clone();
         let read = async move {
             match tokio::time::timeout_at(deadline.into(), state.reaches(lsn)).await {
-                Ok(()) => state.answer(&query, Served::Waited),
+                Ok(()) => {
+                    state.log.ready_for(query.shard()).await;
+                    state.answer(&query, Served::Waited)
+                }
                 Err(_) => timed_out(&state),
             }
         };

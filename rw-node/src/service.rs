@@ -137,7 +137,10 @@ impl Rw {
         let rw = self.clone();
         let wait = async move {
             match tokio::time::timeout_at(deadline.into(), rw.commit.visible().reached(lsn)).await {
-                Ok(()) => rw.answer(&lookup),
+                Ok(()) => {
+                    rw.commit.log.ready_for(lookup.shard()).await;
+                    rw.answer(&lookup)
+                }
                 Err(_) => {
                     rw.counters.timed_out.fetch_add(1, Ordering::Relaxed);
                     let applied = rw.commit.visible().get();

@@ -16,7 +16,7 @@ use headwater_shard_log::{Bounds, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
-use crate::{Handled, Read, Reply, next_slice};
+use crate::{Handled, Read, Reply, next_slice, pace};
 use entries::{Range, Start};
 
 /// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
@@ -137,6 +137,10 @@ impl Read {
                 Reply::Passed(barrier) => barrier,
                 failed => return failed,
             };
+            if !has_passed {
+                // Thousands of a connection's reads can pass their barriers at once.
+                pace().await;
+            }
             let reply = self.read(&log, barrier, &account).await.unwrap_or_else(Reply::Error);
             let is_valid = loads == log.loads() || !(needs_one_lsn || log.format() > 1);
             if is_valid { reply } else { loading(barrier.lsn).into() }

@@ -26,7 +26,7 @@ pub fn stream_entries(
     stream::unfold(Some((log, shard, account.clone(), changes, from)), |state| async move {
         let (log, shard, account, mut changes, from) = state?;
         loop {
-            log.ready().await;
+            log.ready_for(Some(&shard)).await;
             // When memory is short, the replies get smaller.
             let bytes_max = (account.room() / 8).min(DATA_BYTES_MAX);
             let limit = (bytes_max / 16).clamp(1, ENTRIES_MAX);
@@ -38,8 +38,11 @@ pub fn stream_entries(
                     let next = last.seqno.next().map(|next| (log, shard, account, changes, next));
                     return Some((Reply::Watched { entries: scan.entries, lsn: scan.bounds.lsn }, next));
                 }
-            } else if let Some(tombstone) = log.tombstone(shard.as_str()) {
-                return Some((Error::shard_deleted(&shard, tombstone.head).into(), None));
+            } else {
+                log.ready().await;
+                if let Some(tombstone) = log.tombstone(shard.as_str()) {
+                    return Some((Error::shard_deleted(&shard, tombstone.head).into(), None));
+                }
             }
             changes.changed().await;
         }

@@ -138,16 +138,18 @@ mod tests {
     fn the_largest_commit_overflows_only_deeply_nested_prefixes() {
         let (log, deep) = (ShardLog::new(), "a".repeat(10));
         let nested = Vec::from_iter((1..=10).map(|bytes| log.watch_prefix(&deep[..bytes])));
-        let others =
-            [format!("{deep}/100"), format!("{deep}/x"), "b".into()].map(|prefix| log.watch_prefix(&prefix));
-        let steps = (0..5000).flat_map(|n| [append(&format!("{deep}/{n}")), append(&format!("b/{n}"))]);
-        log.apply_commit(steps.collect(), Lsn::new(8)).unwrap();
+        let others = [format!("{deep}/1/100"), format!("{deep}/x"), "b".into()]
+            .map(|prefix| log.watch_prefix(&prefix));
+        let commit = |lsn, deep_shards| {
+            let name = |n| format!("{}/{lsn}/{n}", if n < deep_shards { &deep } else { "b" });
+            log.apply_commit((0..10_000).map(|n| append(&name(n))).collect(), Lsn::new(lsn)).unwrap();
+        };
         let taken = |watch: &PrefixWatch| watch.take(usize::MAX).map(|names| names.len());
-        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [&[Some(5000); 8][..], &[None; 2]].concat());
-        assert_eq!(others.each_ref().map(taken), [Some(11), Some(0), Some(5000)]);
-
-        log.apply_commit((0..100).map(|n| append(&format!("{deep}/x{n}"))).collect(), Lsn::new(16)).unwrap();
-        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [Some(100); 10]);
+        commit(1, 9000);
+        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [&[Some(9000); 8][..], &[None; 2]].concat());
+        assert_eq!(others.each_ref().map(taken), [Some(11), Some(0), Some(1000)]);
+        commit(2, 7000);
+        assert_eq!(Vec::from_iter(nested.iter().map(taken)), [Some(7000); 10]);
     }
 
     /// Compares with one set of names per subscription. Every third has memory for no name.

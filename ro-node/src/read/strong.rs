@@ -93,6 +93,7 @@ impl State {
         let mut fetch: Option<FetchId> = None;
         let mut words_max = upstream.speculative_words_max();
         loop {
+            self.log.ready_for(query.shard()).await;
             let blocked = match self.attempt(upstream, &mut levels, arrival, source) {
                 Ok(response) => return Ok(response),
                 Err(blocked) => blocked,

@@ -22,6 +22,8 @@ const ON_DISK: u64 = progress::bit(progress::RECEIVED) | progress::bit(progress:
 
 /// The most unapplied log for which a reader runs a step.
 const HELPED_BYTES_MAX: u64 = 64 << 10;
+/// The limit falls with each such number of [observers](ShardLog::observers).
+const HELPED_OBSERVERS: u64 = 8;
 
 /// The RO's own region on one link, and what reads it.
 ///
@@ -89,7 +91,7 @@ impl ApplyPipeline {
         let Some(mut inner) = self.inner.try_lock() else { return };
         let waiting = self.word(log::TAIL).saturating_sub(inner.applier.applied().lsn.get());
         if !inner.closed
-            && waiting <= HELPED_BYTES_MAX
+            && waiting <= HELPED_BYTES_MAX / (1 + shards.observers() as u64 / HELPED_OBSERVERS)
             && inner.failed.is_none()
             && let Err(error) = self.locked_step(&mut inner, shards, positions)
         {

@@ -83,7 +83,9 @@ impl Rw {
             }
         }
         let is_large = commit.conditions.len() + commit.operations.len() > INLINE_ITEMS_MAX
-            || commit.bytes() > INLINE_BYTES_MAX;
+            || commit.bytes() > INLINE_BYTES_MAX
+            // Each prefix is compared with every shard that has an uncommitted write.
+            || prefixes.count() as u64 * self.wal.appended().since(self.wal.published()) > INLINE_BYTES_MAX as u64;
         self.sized(is_large, mode, deadline, move |writer, condition| {
             writer.commit(commit, prefixes, condition)
         })

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_node::{Handled, Reply};
+use headwater_node::{Handled, Reply, offload};
 use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::timeout_at;
 use tracing::debug_span;
@@ -95,7 +95,8 @@ impl Commit {
         let commit = self.clone();
         tokio::spawn(async move {
             if timeout_at(from.into(), commit.visible().reached(lsn)).await.is_err() {
-                commit.moved();
+                // This applies all the writes that waited behind the record (C3).
+                offload(|| commit.moved()).await;
             }
         });
     }

@@ -9,7 +9,7 @@ mod quota;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -158,6 +158,8 @@ pub(crate) struct Writer {
     memory: Memory,
     /// A copy of what `state` counts as uncommitted, so that a status needs no writer lock (C2).
     uncommitted: AtomicU64,
+    /// The last result of [`Writer::is_busy`], so that only the first of many waiting writes blocks to find out.
+    was_busy: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -193,6 +195,7 @@ impl Writer {
             entry_bytes_max,
             memory: Memory::default(),
             uncommitted: AtomicU64::new(0),
+            was_busy: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }
@@ -200,7 +203,10 @@ impl Writer {
     /// Whether the writer lock is held for long, as it is for a large write.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
-        self.state.is_locked() && self.state.try_lock_for(Duration::from_micros(200)).is_none()
+        let is_busy = self.state.is_locked()
+            && (self.was_busy.load(Relaxed) || self.state.try_lock_for(Duration::from_micros(200)).is_none());
+        self.was_busy.store(is_busy, Relaxed);
+        is_busy
     }
 
     /// Appends `data` iff `expected` is the head.

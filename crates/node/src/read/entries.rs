@@ -63,6 +63,7 @@ impl Range {
         barrier: Reflects,
         account: &Account,
     ) -> Result<Reply, Error> {
+        log.ready_for(Some(&self.shard)).await;
         let mut progress = self.begin(log, SLICE_ENTRIES);
         if progress.take_if(|progress| !progress.is_complete).is_some() {
             // Pipelined reads would otherwise all hold their entries at the same time.
@@ -89,6 +90,7 @@ impl Range {
     }
 
     async fn in_slices(&self, log: &ShardLog, account: &Account) -> Result<Option<Progress>, Error> {
+        log.ready_for(Some(&self.shard)).await;
         let Some(mut progress) = self.begin(log, 0) else { return Ok(None) };
         let (mut charge, count) = (account.charge(), self.wanted(&progress));
         charge.raise_to((count * size_of::<Entry>()) as u64)?;
@@ -96,9 +98,7 @@ impl Range {
         while !progress.is_complete {
             charge.raise_to((count * size_of::<Entry>() + progress.bytes) as u64)?;
             pace().await;
-            if log.is_fenced(self.shard.as_str()) {
-                log.ready().await;
-            }
+            log.ready_for(Some(&self.shard)).await;
             let slice = |now, all: Entries<'_>| self.advance(&mut progress, now, all, SLICE_ENTRIES);
             if log.visit(self.shard.as_str(), Seqno::ZERO, slice) != Some(true) {
                 drop(progress);

@@ -76,6 +76,7 @@ fn paused_commit(log: Arc<ShardLog>) -> mpsc::Sender<()> {
 async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     let (service, current) = (Arc::new(Reader::default()), Current::default());
     current.begin(service.clone());
+    service.0.install(shard(300), Seqno::ZERO, Lsn::new(1), [Bytes::new()].into());
     let resume = paused_commit(service.0.clone());
     let read = |read| Operation::Read(read, Consistency::Strong);
     let mut waiting = [
@@ -98,8 +99,11 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     assert!((&mut native).now_or_never().is_none() && (&mut session).now_or_never().is_none());
 
     let other = current.call_now(read(Read::Head { shard: shard(300) }), TIMEOUT).now_or_never();
-    assert!(matches!(other, Some(Reply::Head { entry: None, .. })), "{other:?}");
-    assert_eq!(service.0.shard_count(), 1);
+    assert!(matches!(other, Some(Reply::Head { entry: Some(_), .. })), "{other:?}");
+    let other =
+        current.call_now(Operation::Watch { shard: shard(300), from: Seqno::ZERO }, TIMEOUT).now_or_never();
+    assert!(matches!(other, Some(Reply::Watched { .. })), "{other:?}");
+    assert_eq!(service.0.shard_count(), 2);
 
     resume.send(()).expect("nothing has blocked until the commit ended");
     for reply in waiting {

@@ -14,6 +14,7 @@ use tracing::debug;
 use super::input::Next;
 use super::{IN_FLIGHT_MAX, Session};
 use crate::codec::{self, Message, Size};
+use crate::memory::BufferCharge;
 use crate::operation::Kind;
 use crate::pace::Sliced;
 use crate::service::{busy_log, traced, unsupported};
@@ -23,6 +24,8 @@ use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, re
 const WATCHES_MAX: usize = 16_384;
 /// The memory of a request in flight, apart from its names.
 const PENDING_BYTES: usize = 1536;
+/// The memory of a decoded condition or operation, beyond its size in the frame.
+const COMMIT_ITEM_BYTES: usize = 128;
 /// The memory of requests in flight that needs no charge.
 const UNCHARGED_BYTES: usize = 4 << 10;
 
@@ -123,6 +126,14 @@ impl<S: Service> Session<S> {
             self.reject(id, error);
             return Ok(());
         }
+        let charge = match self.charge_commit(&operation) {
+            Ok(charge) => charge,
+            Err(error) => {
+                self.release(started);
+                self.reject(id, error);
+                return Ok(());
+            }
+        };
         if let Operation::Write(write, _) = &operation
             && reserved::is_affected(write)
         {
@@ -138,9 +149,21 @@ impl<S: Service> Session<S> {
             Box::pin(log.ready()).await;
         }
         let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
-        let handled = traced(kind, || self.service.handle(operation, origin));
+        let mut handled = traced(kind, || self.service.handle(operation, origin));
+        if let (Some(charge), Handled::Preparing(_)) = (charge, &handled) {
+            handled = Handled::Preparing(handled.prepared().inspect(|_| drop(charge)).boxed());
+        }
         self.track(started, handled).await;
         Ok(())
+    }
+
+    /// Charges a decoded commit. Once it is decided, it counts toward the memory quota instead.
+    #[inline]
+    fn charge_commit(&self, operation: &Operation) -> Result<Option<BufferCharge>, Error> {
+        let Operation::Write(Write::Commit(commit), _) = operation else { return Ok(None) };
+        let mut charge = self.account.charge();
+        charge.raise_to(((commit.conditions.len() + commit.operations.len()) * COMMIT_ITEM_BYTES) as u64)?;
+        Ok(Some(charge))
     }
 
     /// Sends a request's reply, or keeps the request until it has one.

@@ -3,9 +3,10 @@ use std::task::{Context, Poll};
 
 use bytes::BytesMut;
 use futures_util::stream;
+use headwater_protocol::commit::Commit;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Error, Seqno, ShardName, frame};
+use headwater_protocol::{Consistency, Error, Seqno, ShardName, frame, v2};
 use headwater_security::Wire;
 use tokio::io::{AsyncReadExt, ReadBuf};
 
@@ -24,6 +25,9 @@ impl Service for Node {
             }
             Operation::Watch { .. } => Handled::Stream(stream::pending().boxed()),
             Operation::Read(crate::Read::Scan { .. }, _) => Handled::Later(std::future::pending().boxed()),
+            Operation::Write(crate::Write::Commit(_), _) => {
+                Handled::Preparing(std::future::ready(Handled::Now(Reply::Status("{}".into()))).boxed())
+            }
             _ => Handled::Now(Reply::Status("{}".into())),
         }
     }
@@ -163,4 +167,23 @@ async fn a_session_whose_requests_never_end_rejects_more_and_ends_with_its_clien
     assert!(matches!(rejected, Response::Error(Error::Overloaded(_))), "{rejected:?}");
     drop(client);
     served.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_commit_is_charged_until_it_is_decided() {
+    let memory = Memory::default();
+    let limits = Arc::new(Limits::new(1 << 20, Duration::from_secs(10)));
+    let mut session =
+        Session::new(Principal::anybody(), memory.account().unwrap(), Arc::new(Node::default()), limits);
+    let commit = (0..5000).fold(Commit::new(), |commit, _| commit.append(&ShardName::new("s").unwrap(), ""));
+    let mut bytes = BytesMut::new();
+    v2::RequestFrame::new(1, 0, v2::Request::Commit { commit, mode: None }).encode(&mut bytes);
+    let mut unread = &bytes[..];
+    while session.preparing.is_empty() {
+        assert!(session.input.read_some(&mut unread).await.unwrap() > 0);
+        session.take().await.unwrap();
+    }
+    let undecided = memory.client_bytes().0;
+    session.preparing.join_next().await.unwrap().unwrap();
+    assert!(undecided - memory.client_bytes().0 > 5000 * 64);
 }

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use headwater_protocol::ShardName;
 use tokio::sync::Notify;
 
 use super::ShardLog;
@@ -46,6 +47,15 @@ impl ShardLog {
     pub fn is_fenced(&self, shard: &str) -> bool {
         let hash = hash_of(shard);
         self.map(hash).read().is_fenced(hash)
+    }
+
+    /// Like [`ShardLog::ready`], but for a read of one `shard` it waits only if that is fenced.
+    #[inline]
+    pub async fn ready_for(&self, shard: Option<&ShardName>) {
+        if self.is_busy() && shard.is_none_or(|shard| self.is_fenced(shard.as_str())) {
+            // Boxed, because every waiting read would carry the space.
+            Box::pin(self.ready()).await;
+        }
     }
 
     /// Waits while the log [is busy](ShardLog::is_busy). Read without suspending in between. Cancel-safe.

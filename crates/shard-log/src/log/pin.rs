@@ -51,6 +51,11 @@ pub(super) struct Pins {
 }
 
 impl ShardLog {
+    /// The number of pins and prefix subscriptions. Each can add to the cost of every change.
+    pub fn observers(&self) -> usize {
+        self.pins.recorders.read().len() + self.prefix_watches()
+    }
+
     /// Pins the current state of the shards whose names satisfy `covers`. Hold it only while reading.
     ///
     /// Before an image is saved, `reserve` receives the memory of all images. Once it refuses, the pin is full. Both

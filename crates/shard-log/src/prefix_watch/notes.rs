@@ -43,18 +43,23 @@ impl<'a> Notes<'a> {
         names.sort_unstable();
         names.dedup();
         // In sorted order, a prefix follows all that enclose it. `enclosing` has the ends of their ranges.
-        let (mut groups, mut enclosing) = (Vec::new(), Vec::new());
+        let (mut affected, mut enclosing) = (Vec::new(), Vec::new());
         for (prefix, group) in &prefixes.lock().groups {
             let start = names.partition_point(|name| name.as_str().as_bytes() < &**prefix);
             let count = names[start..].partition_point(|name| name.as_str().as_bytes().starts_with(prefix));
             if count > 0 {
                 enclosing.truncate(enclosing.partition_point(|end| *end > start));
+                affected.push((enclosing.len(), group.clone(), start..start + count));
                 enclosing.push(start + count);
-                let fits = count <= EXEMPT_NAMES_MAX || enclosing.len() * names.len() <= NOTES_MAX;
-                groups.push((group.clone(), fits.then_some(start..start + count)));
             }
         }
-        Notes { names, groups }
+        affected.sort_by_key(|(depth, ..)| *depth);
+        let mut total = 0;
+        let groups = affected.into_iter().map(|(_, group, range)| {
+            total += range.len();
+            (group, (total <= NOTES_MAX || range.len() <= EXEMPT_NAMES_MAX).then_some(range))
+        });
+        Notes { names, groups: groups.collect() }
     }
 
     /// The number of notes to write.

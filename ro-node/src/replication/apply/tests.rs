@@ -187,3 +187,11 @@ fn closing_returns_the_error_of_a_readers_step() {
     assert_eq!(shards.head("a").unwrap().0.seqno, Seqno::ZERO);
     assert!(matches!(pipeline.close(), (_, _, Some(ApplyError::Violation { .. }))));
 }
+
+#[test]
+fn c3_a_reader_applies_nothing_that_many_watches_make_expensive() {
+    let (pipeline, shards, positions) = pipeline_with_a_violation();
+    let _watches = Vec::from_iter((0..10_000).map(|_| shards.watch_prefix("")));
+    pipeline.help(&shards, &positions);
+    assert_eq!(shards.entries(), 0);
+}

@@ -47,6 +47,10 @@ impl PrefixChecks {
         PrefixChecks { log: log.clone(), checks, completed: 0, after: None, visits: 0 }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.checks.len()
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         self.completed == self.checks.len()
     }
