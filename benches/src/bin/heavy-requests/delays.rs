@@ -161,6 +161,8 @@ impl Bench {
         while series.elapsed.len() < self.repetitions_min
             || (series.elapsed.len() < REPETITIONS_MAX && began.elapsed() < SCENARIO_TIME)
         {
+            // The previous run's watches count toward the node's limit until it has closed their connection.
+            self.target().node.until("the clients have left", |status| status.connections <= 1).await;
             let (mut requests, mut clients, mut others) = (Vec::new(), Vec::new(), Vec::new());
             for _ in 0..scenario.clients {
                 self.requests += 1;
