@@ -9,9 +9,10 @@ use crate::value::Value;
 
 /// Bounds the memory and the matching time of a pattern.
 const REGEX_BYTES_MAX: usize = 64 << 10;
-/// That limit does not cover a pattern's syntax tree, or the matcher's slots for its groups.
-const PATTERN_BYTES_MAX: usize = 8 << 10;
-const GROUPS_MAX: usize = 256;
+/// That limit does not cover the syntax tree, which takes up to this much for each byte of the pattern.
+const SYNTAX_BYTES: usize = 256;
+/// Nor does it cover the matcher's slots, which can reach it again for each group. More groups than this do not compile.
+const GROUPS_MAX: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Filter {
@@ -66,6 +67,19 @@ impl Filter {
             })
     }
 
+    /// An estimate of the peak memory of [`Filter::bind`] and its test.
+    pub(super) fn bytes(&self, parameters: &[Option<Value>]) -> usize {
+        let (Filter::Matches(pattern) | Filter::DoesNotMatch(pattern)) = self else { return 0 };
+        let pattern = pattern.get(parameters).unwrap_or_default();
+        // A long pattern is not scanned, because this runs on the session thread.
+        let groups = if pattern.len() > 8 * GROUPS_MAX {
+            GROUPS_MAX
+        } else {
+            pattern.iter().filter(|byte| **byte == b'(').take(GROUPS_MAX).count()
+        };
+        pattern.len() * SYNTAX_BYTES + groups * REGEX_BYTES_MAX
+    }
+
     /// Binds the parameters. A comparison with NULL rejects every value.
     pub(super) fn bind<'a>(&'a self, parameters: &'a [Option<Value>]) -> Result<Test<'a>, SqlError> {
         Ok(match self {
@@ -88,12 +102,6 @@ impl Filter {
 
 /// Compiles a pattern. Letter escapes and `(?` are refused, because their meaning differs in PostgreSQL.
 fn regex(pattern: &[u8]) -> Result<Regex, SqlError> {
-    if pattern.len() > PATTERN_BYTES_MAX || pattern.iter().filter(|byte| **byte == b'(').count() > GROUPS_MAX
-    {
-        let why =
-            format!("a name pattern can have at most {PATTERN_BYTES_MAX} bytes and {GROUPS_MAX} groups");
-        return Err(SqlError::unsupported(why));
-    }
     let pattern = String::from_utf8_lossy(pattern);
     let unsupported =
         |why: &str| SqlError::unsupported(format!("unsupported name pattern \"{pattern}\": {why}"));

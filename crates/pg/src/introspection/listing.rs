@@ -84,7 +84,9 @@ impl Listing {
         account: &Account,
     ) -> Result<Rows, SqlError> {
         let (size, mut held) = (inventory.size().await, Held::new(account));
-        held.add(size * ENTRY_BYTES)?;
+        // The filters are bound one at a time.
+        let filter_bytes = self.filters.iter().map(|(_, filter)| filter.bytes(parameters)).max();
+        held.add(size * ENTRY_BYTES + filter_bytes.unwrap_or(0))?;
         // A pattern can take a millisecond for one name.
         let has_pattern = self
             .filters

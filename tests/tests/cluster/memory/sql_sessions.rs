@@ -201,16 +201,16 @@ async fn concurrent_drops_of_empty_tables_are_charged_while_they_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_catalog_query_limits_its_pattern() {
+async fn a_catalog_query_is_charged_for_its_pattern() {
     let dir = tempfile::tempdir().unwrap();
-    let rw = limited(dir.path(), 96, "2MiB").await;
+    let rw = limited(dir.path(), 256, "2MiB").await;
     let (client, _) = session(&rw).await;
     let query = "SELECT n.nspname FROM pg_namespace n WHERE n.nspname !~ $1";
-    for pattern in ["a".repeat(2 << 20), "()".repeat(400)] {
+    for pattern in ["a".repeat(2 << 20), "()".repeat(1000)] {
         let error = client.query(query, &[&pattern]).await.unwrap_err();
-        assert_eq!(error.code(), Some(&SqlState::FEATURE_NOT_SUPPORTED), "{error:?}");
+        assert_out_of_memory(&error);
     }
-    assert_eq!(client.query(query, &[&"^(a|b)$"]).await.unwrap().len(), 1);
+    assert_eq!(client.query(query, &[&"(a)".repeat(300)]).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
