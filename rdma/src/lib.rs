@@ -238,6 +238,14 @@ pub trait Link: Send + Sync {
         ReadMany::separate(words.iter().map(|word| self.read(region, *word)).collect())
     }
 
+    /// Lets the caller's Tokio task receive the results of reads, which saves a thread hand-off for each. Reads then
+    /// complete only while the future is polled, and it ends with the link.
+    ///
+    /// Only a link from [`tcp::link_on_demand`] returns one: once, and before its first read.
+    fn take_receiver(&self) -> Option<Pin<Box<dyn Future<Output = LinkError> + Send + '_>>> {
+        None
+    }
+
     /// Whether the link is closed.
     fn closed(&self) -> bool;
 

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use rustix::mm::{Advice, MapFlags, ProtFlags};
 use rustix::thread::{Timespec, futex};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// Bytes of a word.
 pub(crate) const WORD_BYTES: usize = size_of::<u64>();
@@ -143,6 +145,13 @@ pub(crate) fn receive(
     // SAFETY: the first part lies within atomics, which may be written through a shared reference and for which every
     // bit pattern is valid. The second is borrowed exclusively.
     byte_count(unsafe { libc::readv(socket.as_raw_fd(), parts.as_ptr(), 2) })
+}
+
+/// Registers a duplicate of a blocking socket with the current Tokio runtime.
+pub(crate) fn watch_readable(socket: &TcpStream) -> io::Result<AsyncFd<TcpStream>> {
+    let duplicate = socket.try_clone()?;
+    // SAFETY: the `AsyncFd` owns the duplicate, so the descriptor stays open and unchanged until it is dropped.
+    Ok(unsafe { AsyncFd::register_with_interest(duplicate, Interest::READABLE) }?)
 }
 
 /// Fills `words` from `file`, starting at byte `offset`. The stores are as those of [`receive`].

@@ -19,8 +19,9 @@ mod frame;
 mod send;
 
 use std::io::{self, Read as _, Write as _};
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use headwater_security::Wire;
@@ -56,7 +57,23 @@ pub fn link(
     exports: Vec<Export>,
     silence_max: Duration,
 ) -> io::Result<Arc<dyn Link>> {
-    let (out, agent) = (out.into(), agent.into());
+    let link = open(out.into(), agent.into(), exports, silence_max)?;
+    link.ensure_receiver()?;
+    Ok(Arc::new(link))
+}
+
+/// Like [`link`], but the thread that receives the results of reads starts at the first read, unless the caller has
+/// [taken its job](Link::take_receiver).
+pub fn link_on_demand(
+    out: Wire,
+    agent: Wire,
+    exports: Vec<Export>,
+    silence_max: Duration,
+) -> io::Result<Arc<dyn Link>> {
+    Ok(Arc::new(open(out, agent, exports, silence_max)?))
+}
+
+fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> io::Result<TcpLink> {
     for socket in [out.socket(), agent.socket()] {
         socket.set_nonblocking(false)?;
         socket.set_nodelay(true)?;
@@ -85,20 +102,37 @@ pub fn link(
         sends: AtomicU64::new(0),
         staged_bytes: AtomicU64::new(0),
     });
-    let mut link = TcpLink { shared, threads: Threads::default() };
-    for (name, body) in [("rdma-agent", agent::run as fn(&Shared) -> Why), ("rdma-answers", answers::run)] {
-        let shared = link.shared.clone();
-        link.threads.spawn(name, move || {
-            shared.close(body(&shared));
-        })?;
-    }
-    Ok(Arc::new(link))
+    let link = TcpLink { shared, threads: Mutex::default(), has_receiver: AtomicBool::new(false) };
+    link.spawn("rdma-agent", agent::run)?;
+    Ok(link)
 }
 
 /// The handle. Only it owns the threads, and they do not own it: so its end can be theirs.
 struct TcpLink {
     shared: Arc<Shared>,
-    threads: Threads,
+    threads: Mutex<Threads>,
+    /// Whether a thread or a task receives the results of reads.
+    has_receiver: AtomicBool,
+}
+
+impl TcpLink {
+    fn spawn(&self, name: &str, body: fn(&Shared) -> Why) -> io::Result<()> {
+        let shared = self.shared.clone();
+        self.threads.lock().spawn(name, move || drop(shared.close(body(&shared))))
+    }
+
+    fn ensure_receiver(&self) -> io::Result<()> {
+        if self.has_receiver.swap(true, Ordering::Relaxed) {
+            Ok(())
+        } else {
+            self.spawn("rdma-answers", answers::run)
+        }
+    }
+
+    fn send_read(&self, region: RegionId, words: &[usize], read: PendingRead) -> Result<(), LinkError> {
+        self.ensure_receiver().map_err(|error| self.shared.close(Why::Io(Arc::new(error))))?;
+        self.shared.send_read(region, words, read)
+    }
 }
 
 impl Drop for TcpLink {
@@ -208,7 +242,7 @@ impl Link for TcpLink {
 
     fn read(&self, region: RegionId, word: usize) -> Read {
         let (answer, answered) = oneshot::channel();
-        match self.shared.send_read(region, &[word], PendingRead::One(answer)) {
+        match self.send_read(region, &[word], PendingRead::One(answer)) {
             Ok(()) => Read::waiting(answered),
             Err(e) => Read::ready(Err(e)),
         }
@@ -219,10 +253,17 @@ impl Link for TcpLink {
             return ReadMany::separate(Vec::new());
         }
         let (answer, answered) = oneshot::channel();
-        match self.shared.send_read(region, words, PendingRead::Many(answer)) {
+        match self.send_read(region, words, PendingRead::Many(answer)) {
             Ok(()) => ReadMany::batched(answered),
             Err(e) => ReadMany::separate(vec![Read::ready(Err(e))]),
         }
+    }
+
+    fn take_receiver(&self) -> Option<Pin<Box<dyn Future<Output = LinkError> + Send + '_>>> {
+        if self.has_receiver.swap(true, Ordering::Relaxed) {
+            return None;
+        }
+        Some(Box::pin(async { self.shared.close(answers::run_as_task(&self.shared).await) }))
     }
 
     fn closed(&self) -> bool {

@@ -2,25 +2,16 @@
 //!
 //! [`run`] runs the role until the node shuts down, is promoted or must resynchronize. `headwater-server`
 //! decides what follows, `headwater-node` runs the client sessions, and `headwater-attach` opens the link.
+//! `headwater-replica` applies the log, and decides when the state is current for a read.
 //!
 //! | Module | Job |
 //! | --- | --- |
 //! | `service` | Routes client requests and serves each read at its consistency level. |
-//! | `read` | Decides when the state is current for a strong read; queues and paces fetches. |
-//! | `lease` | Requests the read lease and tracks the received records for it. |
-//! | `replication` | Finds the RW, applies its log, rebuilds the state and executes control commands. |
-//! | `state`, `positions` | Hold the state shared by the follower thread and client sessions. |
-//!
-//! ```text
-//! log    RW -> ring buffer -> replication::pipeline -> shard log, and the local WAL
-//! read   service -> read::strong -> replication::upstream (timestamps, leases) -> shard log
-//! ```
+//! | `replication` | Finds the RW, stores its log, rebuilds the state and executes control commands. |
+//! | `state` | Holds the state shared by the follower thread and client sessions. |
 //!
 //! # Invariants
 //!
-//! - The follower thread or a reader applies records, in order, under one lock and never past the commit LSN
-//!   (S3). An RO therefore needs no undo.
-//! - Commit LSNs, timestamps and leases are valid only on the link that delivered them (R6).
 //! - An RO with a data directory writes the received log to it, and restarts from it.
 //! - Log targets are stable names (`LOG_TARGET`), and can differ from the module path.
 //!
@@ -39,12 +30,8 @@
 
 mod config;
 mod initial_state;
-mod positions;
 mod state;
-mod lease;
 mod replication;
-mod read;
-mod ablations;
 mod service;
 mod compat;
 
@@ -57,6 +44,7 @@ use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
+use headwater_replica::{Held, SeedAddresses};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
 use headwater_wal::{AnyRecord, DataDir, OpenError, Standing};
 use thiserror::Error;
@@ -67,10 +55,8 @@ pub use crate::compat::{follow, follow_v2};
 pub use crate::config::Config;
 use crate::config::Switch;
 pub use crate::initial_state::{Beginning, Kept};
-use crate::replication::apply::Held;
 use crate::replication::follower::{FollowError, Follower, FollowerTask};
 use crate::replication::rebuild::ArchiveSource;
-use crate::replication::seeds::SeedAddresses;
 use crate::service::Ro;
 use crate::state::State;
 
@@ -196,7 +182,7 @@ pub fn run(
         None => None,
     };
     // With the sessions, so that a strong read needs no other thread.
-    let fetcher = host.runtime.spawn(state.clone().run_fetcher());
+    let fetcher = host.runtime.spawn(state.replica.clone().run_fetcher());
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
     let stopped = follower.stop();

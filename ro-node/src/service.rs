@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes, stream_entries,
+    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Read, Reply, Service, stream_changes,
+    stream_entries,
 };
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
-    SERVED_BY_LEASE, UpstreamStatus,
+    UpstreamStatus,
 };
 use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served};
+use headwater_replica::Arrival;
 use headwater_security::Wire;
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::Nanos;
@@ -21,7 +24,6 @@ use headwater_wal::flushing_is_off;
 use tracing::debug;
 use uuid::Uuid;
 
-use crate::ablations;
 use crate::state::State;
 
 /// The RO as its clients see it.
@@ -42,11 +44,10 @@ pub(crate) struct Ro {
 
 impl Service for Ro {
     fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
-        let (log, Origin { arrival, deadline, account, .. }) = (&self.state.log, origin);
+        let (log, Origin { deadline, account, .. }) = (&self.state.log, origin);
         let replies = match operation {
             Operation::Read(read, consistency) => {
-                return read
-                    .execute(log, account, |lookup| self.read(lookup, consistency, arrival, deadline));
+                return read.execute(log, account, |lookup| self.read(lookup, consistency, origin));
             }
             Operation::Write(..) => return self.not_writable().into(),
             Operation::Status => return Handled::Now(self.status()),
@@ -59,6 +60,18 @@ impl Service for Ro {
             _ => return Handled::unsupported(),
         };
         Handled::Stream(replies.take_until(self.state.clone().is_left_alone()).boxed())
+    }
+
+    fn defers_strong_reads(&self, arrival: Instant) -> bool {
+        self.state.needs_fetch(arrival)
+    }
+
+    fn prefetch(
+        &self,
+        reads: &mut dyn Iterator<Item = &Read>,
+        deadline: Instant,
+    ) -> BoxFuture<'static, bool> {
+        self.state.prefetch(reads.map(Read::scope), deadline)
     }
 
     fn attach(self: &Arc<Self>, mut stream: Wire) {
@@ -86,15 +99,8 @@ impl Ro {
         Error::NotWritable { rw: self.state.about.lock().rw_address.clone() }
     }
 
-    fn read(
-        self: &Arc<Self>,
-        query: Lookup,
-        consistency: Consistency,
-        arrival: Instant,
-        deadline: Instant,
-    ) -> Handled {
-        let state = &self.state;
-        let arrived = state.timer.nanos(arrival);
+    fn read(self: &Arc<Self>, query: Lookup, consistency: Consistency, origin: Origin<'_>) -> Handled {
+        let (state, deadline) = (&self.state, origin.deadline);
         let has_it = match consistency {
             Consistency::Strong => false,
             Consistency::AtLeast(lsn) => state.positions.applied.get() >= lsn,
@@ -111,22 +117,24 @@ impl Ro {
             }
             return Handled::Now(state.answer(&query, Served::Local));
         }
+        let arrived = state.nanos(origin.arrival);
         match consistency {
             Consistency::AtLeast(lsn) => self.at_least(query, lsn, deadline),
             // A strong read that arrived `age` earlier, so both share one implementation and one proof.
             Consistency::Bounded(age) => {
                 let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
-                self.strong(query, Nanos(arrived.saturating_sub(age)), deadline)
+                self.strong(query, Nanos(arrived.0.saturating_sub(age)), origin)
             }
-            Consistency::Strong | Consistency::Eventual => self.strong(query, Nanos(arrived), deadline),
+            Consistency::Strong | Consistency::Eventual => self.strong(query, arrived, origin),
         }
     }
 
-    fn strong(&self, query: Lookup, arrival: Nanos, deadline: Instant) -> Handled {
-        if let Some(response) = self.state.strong_at_once(&query, arrival) {
+    fn strong(&self, query: Lookup, arrival: Nanos, origin: Origin<'_>) -> Handled {
+        let since = if origin.has_fetched { Arrival::Fetched(arrival) } else { Arrival::At(arrival) };
+        if let Some(response) = self.state.strong_at_once(&query, since) {
             return Handled::Now(response);
         }
-        let state = self.state.clone();
+        let (state, deadline) = (self.state.clone(), origin.deadline);
         let read =
             async move { state.strong(&query, arrival, deadline).await.unwrap_or_else(|| timed_out(&state)) };
         Handled::Later(read.boxed())
@@ -214,7 +222,7 @@ impl Ro {
             strong_reads: 0,
             fetches: 0,
             errors: Default::default(),
-            timings: state.stages.timings(),
+            timings: Default::default(),
             ring_bytes: state.identity.lock().as_ref().map_or(0, |identity| identity.ring_bytes),
             disk_full: state.dir.as_ref().is_some_and(|dir| dir.health().is_full()),
             fsync_off: flushing_is_off(),
@@ -239,11 +247,7 @@ impl Ro {
             upstream.lag_ms = Some(0);
         }
         state.counters.report(&mut status);
-        if ablations::BUILT {
-            let false_waits = ablations::FALSE_WAITS.load(Ordering::Relaxed);
-            status.served.insert("waited-falsely".into(), false_waits);
-        }
-        status.served.insert(SERVED_BY_LEASE.into(), state.lease_reads.load(Ordering::Relaxed));
+        state.stats.report(&mut status);
         let mut lease = ReadLeaseStatus::default();
         if self.read_lease {
             (lease.state, lease.remaining_ms) =

@@ -1,18 +1,19 @@
 //! The state shared by the follower thread and client sessions.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
 use headwater_node::memory::Memory;
-use headwater_node::{Counters, Stop, Timer, lease_clock_us};
+use headwater_node::{Counters, Stop, Timer};
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, Stand};
 use headwater_protocol::status::FailoverStatus;
 use headwater_protocol::{CommitMode, LastRecord, Lsn};
-use headwater_shard_log::ShardLog;
+use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -20,19 +21,14 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::initial_state::Beginning;
-use crate::positions::Positions;
-use crate::read::stages::Stages;
 use crate::replication::control::Control;
-use crate::replication::seeds::SeedAddresses;
-use crate::replication::upstream::Upstream;
 
 /// How long a node may be without its RW before whoever waits for entries there is sent elsewhere.
 const ALONE_MAX: Duration = Duration::from_secs(5);
 
 /// The RO's state: what reads see, how far it has come, and the RW it follows.
 pub(crate) struct State {
-    pub(crate) log: Arc<ShardLog>,
-    pub(crate) positions: Positions,
+    pub(crate) replica: Arc<ReplicaState>,
     /// The log that the state is of.
     pub(crate) identity: Mutex<Option<LogIdentity>>,
     /// Where this node keeps its log, if it does.
@@ -54,14 +50,8 @@ pub(crate) struct State {
     wake_up: AtomicBool,
     /// Whether some of what this node received may still be on its way to its own disk, though it follows nobody; or was given up when the role ended.
     pub(crate) copying: watch::Sender<bool>,
-    /// The RW while the RO is attached to it.
-    pub(crate) upstream: watch::Sender<Option<Arc<Upstream>>>,
     pub(crate) about: Mutex<About>,
     pub(crate) counters: Arc<Counters>,
-    /// Strong reads served under a read lease without waiting.
-    pub(crate) lease_reads: AtomicU64,
-    /// How long reads take, and with what.
-    pub(crate) stages: Stages,
     pub(crate) timer: Timer,
     pub(crate) memory: Memory,
     /// Replication has stopped because the data does not fit in memory.
@@ -94,9 +84,9 @@ impl State {
         let applied = beginning.applied.lsn;
         let received = beginning.tail.back().map_or(beginning.applied, Received::last_record);
         let stand = Stand { applied: beginning.applied, received };
+        let positions = Positions::new(applied, received.lsn, beginning.whole);
         State {
-            log: beginning.log.clone(),
-            positions: Positions::new(applied, received.lsn, beginning.whole),
+            replica: Arc::new(ReplicaState::new(beginning.log.clone(), positions)),
             identity: Mutex::new(beginning.kept.as_ref().and_then(|kept| kept.identity.clone())),
             dir: beginning.kept.as_ref().map(|kept| kept.dir.clone()),
             control: Control::new(pledge, stand),
@@ -107,12 +97,9 @@ impl State {
             role_stop,
             follower: OnceLock::new(),
             wake_up: AtomicBool::new(false),
-            upstream: watch::Sender::new(None),
             copying: watch::Sender::new(false),
             about: Mutex::new(About { cluster_id, rw_address, commit: None, why: "not attached yet".into() }),
             counters: Arc::default(),
-            lease_reads: AtomicU64::new(0),
-            stages: Stages::default(),
             timer,
             memory: Memory::default(),
             too_small: AtomicBool::new(false),
@@ -124,23 +111,7 @@ impl State {
     pub(crate) fn turn_to(&self, upstream: Option<Arc<Upstream>>, tell: impl FnOnce(&mut About)) {
         let mut about = self.about.lock();
         tell(&mut about);
-        if let Some(previous) = self.upstream.send_replace(upstream) {
-            previous.queue.close();
-        }
-    }
-
-    /// Waits for a link to the RW.
-    pub(crate) async fn attached(&self) -> Arc<Upstream> {
-        let mut upstreams = self.upstream.subscribe();
-        let upstream = upstreams.wait_for(Option::is_some).await.ok().and_then(|upstream| upstream.clone());
-        upstream.expect("`self` owns the sender")
-    }
-
-    /// Returns when the RO is no longer attached by `upstream`.
-    pub(crate) async fn replaced(&self, upstream: &Arc<Upstream>) {
-        let other = |now: &Option<Arc<Upstream>>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, upstream));
-        // It fails only without a sender, which is `self`.
-        let _ = self.upstream.subscribe().wait_for(other).await;
+        self.set_upstream(upstream);
     }
 
     /// Returns when this node has been without its RW for so long that a client that waits for entries should look elsewhere.
@@ -242,12 +213,12 @@ impl State {
             upstream.link.close();
         }
     }
+}
 
-    /// How old the state may be: µs since it was certainly the RW's; none if it never was.
-    pub(crate) fn age_us(&self) -> Option<u64> {
-        match self.positions.fresh_as_of_us.load(Ordering::Acquire) {
-            0 => None,
-            as_of => Some(lease_clock_us().saturating_sub(as_of)),
-        }
+impl Deref for State {
+    type Target = Arc<ReplicaState>;
+
+    fn deref(&self) -> &Arc<ReplicaState> {
+        &self.replica
     }
 }

@@ -17,7 +17,7 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
 use headwater_protocol::{Consistency, Error, Served};
 use headwater_security::{Identity, Wire};
-use headwater_shard_log::ShardLog;
+use headwater_shard_log::{Query, ShardLog};
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
@@ -153,7 +153,7 @@ impl Rw {
     }
 
     fn answer(&self, lookup: &Lookup) -> Reply {
-        self.counters.served(Served::Rw);
+        self.counters.count_read(Served::Rw);
         let visible = self.commit.visible().get();
         lookup.execute(&self.commit.log, visible, Served::Rw).0
     }
@@ -176,7 +176,7 @@ impl Rw {
         }
         match self.commit.quorum_lease.lacks(age) {
             None => {
-                self.counters.served(Served::Rw);
+                self.counters.count_read(Served::Rw);
                 response
             }
             Some(why) => {

@@ -32,7 +32,7 @@ impl<F: Future> Lamport<F> {
         loop {
             let (sent_at, under_way, leads) = {
                 let mut state = self.state.lock();
-                if let Some(stamp) = state.cached_since(arrival) {
+                if let Some(stamp) = self.cached_under(&state).filter(|stamp| stamp.sent_at >= arrival) {
                     return Ok((stamp, true));
                 }
                 match (&state.fetch, fetch.take()) {
@@ -66,7 +66,7 @@ impl<F: Future> Lamport<F> {
             let mut state = self.state.lock();
             let ended = state.fetch.take_if(|(_, under_way)| under_way.ptr_eq(fetch));
             if let Some(stamp) = stamp.filter(|_| ended.is_some()) {
-                state.cache(*stamp);
+                self.cache(&mut state, *stamp);
             }
             ended
         };

@@ -3,6 +3,7 @@ use std::future::Future;
 use futures_util::future::Shared;
 use headwater_protocol::Lsn;
 use headwater_sync::Mutex;
+use headwater_sync::atomic::{AtomicU64, Ordering, fence};
 
 /// Nanoseconds on a monotonic clock of this node. All users of one [`Lamport`] must use the same clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -35,38 +36,58 @@ pub struct Stamp {
 ///
 /// It is valid for one epoch only (R6). It is kept small, because there is one per table slot.
 pub struct Lamport<F: Future> {
+    /// Held to change the cached stamp.
     pub(crate) state: Mutex<State<F>>,
+    /// A sequence lock over the next two words, so that reads write nothing: 0 before the first stamp, and odd during
+    /// a change.
+    version: AtomicU64,
+    lsn: AtomicU64,
+    sent_at: AtomicU64,
 }
 
 #[cfg(not(headwater_loom))]
 const _: () = assert!(size_of::<Lamport<std::future::Ready<()>>>() <= 64);
 
 pub(crate) struct State<F: Future> {
-    cached: Option<Stamp>,
     /// The fetch that `Lamport::get` has in flight, and when it was sent.
     pub(crate) fetch: Option<(Nanos, Shared<F>)>,
-}
-
-impl<F: Future> State<F> {
-    pub(crate) fn cached_since(&self, arrival: Nanos) -> Option<Stamp> {
-        self.cached.filter(|stamp| stamp.sent_at >= arrival)
-    }
-
-    pub(crate) fn cache(&mut self, stamp: Stamp) {
-        debug_assert!(self.cached.is_none_or(|cached| cached.sent_at <= stamp.sent_at));
-        self.cached = Some(stamp);
-    }
 }
 
 impl<F: Future> Lamport<F> {
     /// Creates a timestamp that has never been fetched.
     pub fn new() -> Lamport<F> {
-        Lamport { state: Mutex::new(State { cached: None, fetch: None }) }
+        let [version, lsn, sent_at] = [0; 3].map(AtomicU64::new);
+        Lamport { state: Mutex::new(State { fetch: None }), version, lsn, sent_at }
     }
 
     /// The result of the last completed fetch.
+    #[inline]
     pub fn cached(&self) -> Option<Stamp> {
-        self.state.lock().cached
+        let version = self.version.load(Ordering::Acquire);
+        let stamp = self.stamp(version);
+        fence(Ordering::Acquire);
+        if version.is_multiple_of(2) && self.version.load(Ordering::Relaxed) == version {
+            return stamp;
+        }
+        self.cached_under(&self.state.lock())
+    }
+
+    pub(crate) fn cached_under(&self, _lock: &State<F>) -> Option<Stamp> {
+        self.stamp(self.version.load(Ordering::Relaxed))
+    }
+
+    fn stamp(&self, version: u64) -> Option<Stamp> {
+        let (lsn, sent_at) = (self.lsn.load(Ordering::Relaxed), self.sent_at.load(Ordering::Relaxed));
+        (version > 0).then_some(Stamp { lsn: Lsn::new(lsn), sent_at: Nanos(sent_at) })
+    }
+
+    pub(crate) fn cache(&self, _lock: &mut State<F>, stamp: Stamp) {
+        let version = self.version.load(Ordering::Relaxed);
+        self.version.store(version + 1, Ordering::Relaxed);
+        fence(Ordering::Release);
+        self.lsn.store(stamp.lsn.get(), Ordering::Relaxed);
+        self.sent_at.store(stamp.sent_at.0, Ordering::Relaxed);
+        self.version.store(version + 2, Ordering::Release);
     }
 
     /// Caches the result of a fetch that the caller sent itself, unless the cached one was sent later (R2).
@@ -74,14 +95,14 @@ impl<F: Future> Lamport<F> {
     /// This allows several fetches in flight, and several words in one fetch.
     pub fn publish(&self, stamp: Stamp) {
         let mut state = self.state.lock();
-        if state.cached.is_none_or(|cached| cached.sent_at <= stamp.sent_at) {
-            state.cache(stamp);
+        if self.cached_under(&state).is_none_or(|cached| cached.sent_at <= stamp.sent_at) {
+            self.cache(&mut state, stamp);
         }
     }
 
     /// The cached timestamp, if its fetch was sent at or after `arrival` (R1).
     pub fn cached_since(&self, arrival: Nanos) -> Option<Stamp> {
-        self.state.lock().cached_since(arrival)
+        self.cached().filter(|stamp| stamp.sent_at >= arrival)
     }
 
     /// Returns a timestamp that was loaded at or after `arrival` (R1), and whether it was cached. For a word in local
@@ -95,12 +116,12 @@ impl<F: Future> Lamport<F> {
         load: impl FnOnce() -> Result<u64, E>,
     ) -> Result<(Stamp, bool), E> {
         let mut state = self.state.lock();
-        if let Some(stamp) = state.cached_since(arrival) {
+        if let Some(stamp) = self.cached_under(&state).filter(|stamp| stamp.sent_at >= arrival) {
             return Ok((stamp, true));
         }
         let sent_at = now();
         let stamp = Stamp { lsn: Lsn::new(load()?), sent_at };
-        state.cache(stamp);
+        self.cache(&mut state, stamp);
         Ok((stamp, false))
     }
 }

@@ -1,5 +1,5 @@
 //! Modification timestamps, by which a read replica (RO) knows that it has applied enough log for a strong
-//! read. The crate has no I/O and no clock: the caller supplies the fetch and the time.
+//! read. Its types do no I/O and read no clock: the caller supplies the fetch and the time.
 //!
 //! Once a change is durable, and before it is visible, the primary (RW) stamps its LSN into the words of its
 //! pages, its shard and the whole log ([`Table`], W3). An RO serves a strong read that arrived at time `a` as
@@ -17,12 +17,14 @@
 //!
 //! Words are shared by hash and only grow, so a collision can delay a read but cannot make it stale (R4).
 
+mod clock;
 mod layout;
 mod table;
 mod lamport;
 mod position;
 mod compat;
 
+pub use clock::lease_clock_us;
 pub use lamport::{Lamport, Nanos, Stamp};
 pub use layout::{InvalidLayout, Layout, SLOTS_MAX};
 pub use position::{Position, Reached};

@@ -126,7 +126,8 @@ pub fn attach_with_tos(
     let conversation::Conversation { address, stream, welcome, formats } = conversation;
     let second = join(peer, token)?;
     let silence_max = welcome.lease() * SILENT_LEASES;
-    let link = tcp::link(second, stream, exports, silence_max).map_err(AttachError::io(&address))?;
+    let link =
+        tcp::link_on_demand(second, stream, exports, silence_max).map_err(AttachError::io(&address))?;
     Ok((Attached { link, log_region, welcome, keeps, why, better }, formats))
 }
 

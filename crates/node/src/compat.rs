@@ -12,7 +12,7 @@ use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SH
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName, v2};
-use headwater_shard_log::{Bounds, ShardLog};
+use headwater_shard_log::{Bounds, Query as _, ShardLog};
 
 use crate::codec::{self, Message};
 use crate::memory::{Account, BufferCharge, Memory};
@@ -301,4 +301,16 @@ pub fn watch_prefix(
     position: impl Fn() -> Option<Lsn> + Send + 'static,
 ) -> BoxStream<'static, v2::Response> {
     stream_changes(log, prefix, position, &Account::unbounded()).map(codec::response).boxed()
+}
+
+impl crate::Counters {
+    #[deprecated(note = "use `count_read`")]
+    #[doc(hidden)]
+    pub fn served(&self, served: headwater_protocol::Served) -> u64 {
+        // Concurrent calls return distinct counts.
+        static CALLS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _call = CALLS.lock();
+        self.count_read(served);
+        self.reads_served(served) - 1
+    }
 }

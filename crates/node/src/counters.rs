@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Error, Served};
+use headwater_stats::Counts;
 use parking_lot::Mutex;
 
 use crate::Histogram;
@@ -26,7 +27,7 @@ pub(crate) const TOO_MANY_CONNECTIONS: &str = "too-many-connections";
 /// A node's request counters and latencies, reported in its status.
 #[derive(Debug, Default)]
 pub struct Counters {
-    served: [AtomicU64; Served::ALL.len()],
+    served: Counts<{ Served::ALL.len() }>,
     /// Reads that were not served in time.
     pub timed_out: AtomicU64,
     /// Strong reads served by an RO.
@@ -44,9 +45,14 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Counts a read by the path that served it. Returns that path's previous count.
-    pub fn served(&self, served: Served) -> u64 {
-        self.served[served as usize].fetch_add(1, Relaxed)
+    /// Counts a read by the path that served it.
+    #[inline]
+    pub fn count_read(&self, served: Served) {
+        self.served.add(served as usize, 1);
+    }
+
+    pub(crate) fn reads_served(&self, served: Served) -> u64 {
+        self.served.get(served as usize)
     }
 
     /// Counts a request's latency, or its error.
@@ -82,7 +88,7 @@ impl Counters {
     pub fn report(&self, status: &mut NodeStatus) {
         status.served = Served::ALL
             .iter()
-            .map(|way| (way.name().to_owned(), self.served[*way as usize].load(Relaxed)))
+            .map(|way| (way.name().to_owned(), self.reads_served(*way)))
             .collect::<BTreeMap<_, _>>();
         status.timed_out = self.timed_out.load(Relaxed);
         status.strong_reads = self.strong_reads.load(Relaxed);
@@ -98,8 +104,7 @@ impl Counters {
     }
 }
 
-/// A monotonic clock that starts with the process. It orders an RO's reads and fetches (R1), and measures
-/// uptime.
+/// A monotonic clock that starts with the process. It measures uptime.
 #[derive(Clone, Copy, Debug)]
 pub struct Timer(Instant);
 

@@ -30,9 +30,9 @@ const SMALL_STACK_BYTES: usize = 2 << 20;
 /// How long all runtimes together may take to end.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
-/// The price is that a two-core node that only serves reads uses one core. There is no setting, for lack of a
-/// known need. The threads share one runtime: a runtime per thread makes the slowest reads much slower.
+/// The default number. One core is left to the threads that flush, ship and apply the log, because every session waits for them.
+/// The price is that a two-core node that only serves reads uses one core.
+/// The threads share one runtime: a runtime per thread makes the slowest reads much slower.
 pub(crate) fn session_threads() -> usize {
     (std::thread::available_parallelism().map_or(1, NonZero::get) - 1).max(1)
 }
@@ -77,7 +77,15 @@ impl Host {
     /// Starts the runtimes, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
-    pub fn start(mut common: Common) -> Result<(Host, Server, Doors), ServerError> {
+    pub fn start(common: Common) -> Result<(Host, Server, Doors), ServerError> {
+        Host::start_with_threads(common, None)
+    }
+
+    /// Like [`Host::start`], with this number of session threads unless it is `None`.
+    pub fn start_with_threads(
+        mut common: Common,
+        threads: Option<NonZero<usize>>,
+    ) -> Result<(Host, Server, Doors), ServerError> {
         // Installing an RDMA device must not disable encryption.
         if common.rdma == "auto" && (common.tls_cert.is_some() || common.tls_ca.is_some()) {
             info!("RDMA disabled because it bypasses TLS; set `rdma` to a device to enable it");
@@ -85,8 +93,9 @@ impl Host {
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
-        let runtime = start_runtime("sessions", session_threads(), STACK_BYTES)
-            .map_err(failed("cannot start the session threads"))?;
+        let runtime =
+            start_runtime("sessions", threads.map_or_else(session_threads, NonZero::get), STACK_BYTES)
+                .map_err(failed("cannot start the session threads"))?;
         let control = start_runtime("control", 1, SMALL_STACK_BYTES)
             .map_err(failed("cannot start the control thread"))?;
         let listener = start_runtime("listener", 1, SMALL_STACK_BYTES)

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, Seqno, Served, ShardInfo, ShardName};
-use headwater_shard_log::{Bounds, ShardLog};
+use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
@@ -50,33 +50,35 @@ pub enum Lookup {
 impl Lookup {
     /// The only shard on which the result depends, if there is one.
     pub fn shard(&self) -> Option<&ShardName> {
+        self.scope().shard()
+    }
+}
+
+impl Query for Lookup {
+    type Output = Reply;
+
+    #[inline]
+    fn scope(&self) -> Scope<'_> {
         match self {
-            Lookup::Head(shard) | Lookup::Scan { shard, .. } => Some(shard),
-            Lookup::Barrier(shard) => shard.as_ref(),
-            Lookup::Names { .. } | Lookup::NamesBarrier => None,
+            Lookup::Head(shard) => Scope::Head(shard),
+            Lookup::Scan { shard, from, limit, .. } => Scope::Scan(shard, *from, *limit),
+            Lookup::Barrier(shard) => shard.as_ref().map_or(Scope::All, Scope::Shard),
+            Lookup::Names { .. } | Lookup::NamesBarrier => Scope::Names,
         }
     }
 
-    /// Executes the lookup on the current `log`. Also returns the shard's bounds in the state that was read.
-    ///
-    /// The caller must load `position` first, so that `log` contains every record up to it.
-    pub fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Reply, Option<Bounds>) {
-        // A shard may be ahead of the position, which moves after it; what was seen is then reflected too.
-        let reflects = |bounds: Option<&Bounds>| Reflects {
-            lsn: bounds.map_or_else(|| log.deleted(), |bounds| bounds.lsn).max(position),
-            served,
-        };
+    fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Reply, Option<Bounds>) {
         match self {
             Lookup::Head(shard) => {
                 let (entry, bounds) = log.head(shard.as_str()).unzip();
-                (Reply::Head { entry, reflects: reflects(bounds.as_ref()) }, bounds)
+                (Reply::Head { entry, reflects: log.reflects(bounds, position, served) }, bounds)
             }
             Lookup::Scan { shard, from, limit, bytes_max } => {
                 let (entries, more, bounds) = match log.scan(shard.as_str(), *from, *limit, *bytes_max) {
                     Some(scan) => (scan.entries, scan.more, Some(scan.bounds)),
                     None => (Vec::new(), false, None),
                 };
-                (Reply::Scan { entries, more, reflects: reflects(bounds.as_ref()) }, bounds)
+                (Reply::Scan { entries, more, reflects: log.reflects(bounds, position, served) }, bounds)
             }
             Lookup::Names { prefix, after, limit } => {
                 let (names, more) = log.shards(prefix, Some(after), *limit);
@@ -91,6 +93,15 @@ impl Lookup {
 }
 
 impl Read {
+    /// The scope whose timestamps are worth fetching ahead of the read.
+    pub fn scope(&self) -> Scope<'_> {
+        match self {
+            Read::Head { shard } => Scope::Head(shard),
+            Read::Scan { shard, from, limit, .. } => Scope::Scan(shard, *from, *limit),
+            _ => Scope::All,
+        }
+    }
+
     /// Executes the read on `log`. `serve` serves one lookup at the read's consistency level.
     #[inline]
     pub fn execute(

@@ -24,12 +24,14 @@ pub struct Origin<'a> {
     pub deadline: Instant,
     /// The connection's memory.
     pub account: &'a Account,
+    /// Whether this read caused the fetch of [`Service::prefetch`].
+    pub has_fetched: bool,
 }
 
 impl<'a> Origin<'a> {
     /// An origin with these fields.
     pub fn new(arrival: Instant, deadline: Instant, account: &'a Account) -> Origin<'a> {
-        Origin { arrival, deadline, account }
+        Origin { arrival, deadline, account, has_fetched: false }
     }
 }
 
@@ -108,6 +110,11 @@ pub(crate) fn busy_log(log: Option<&Arc<ShardLog>>, operation: &Operation) -> Op
     log.filter(|log| log.is_busy() && blocks(log)).cloned()
 }
 
+/// Whether [`traced`] opens spans.
+pub(crate) fn is_traced() -> bool {
+    tracing::span_enabled!(tracing::Level::DEBUG)
+}
+
 /// Handles a read or a write within a span that lasts until its reply.
 #[inline]
 pub(crate) fn traced(kind: Kind, handle: impl FnOnce() -> Handled) -> Handled {
@@ -127,6 +134,21 @@ pub trait Service: Send + Sync + 'static {
     /// The default calls the deprecated methods.
     fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
         compat::handle_with_calls(self, operation, origin)
+    }
+
+    /// Whether the strong reads that arrived at `arrival` should wait for [`Service::prefetch`] before they are handled.
+    fn defers_strong_reads(&self, _arrival: Instant) -> bool {
+        false
+    }
+
+    /// Fetches timestamps for reads that arrived together. The future ends by `deadline`, and returns whether they
+    /// caused a fetch. The connection's other requests continue meanwhile.
+    fn prefetch(
+        &self,
+        _reads: &mut dyn Iterator<Item = &Read>,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, bool> {
+        async { false }.boxed()
     }
 
     /// Ends a batch of requests, so that work such as a flush is done once for all of them.

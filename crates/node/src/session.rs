@@ -3,6 +3,7 @@
 //! One `select` loop reads, executes and responds, with a bounded send buffer. An RPC framework would hide
 //! the arrival time that strong reads need (R1), and would queue requests that W6 requires to be rejected.
 
+mod deferred;
 mod in_flight;
 mod input;
 mod lane;
@@ -24,6 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::memory::{Account, BufferCharge, Memory};
 use crate::{Handled, Service, Stop, pace};
+use deferred::Deferred;
 use in_flight::InFlight;
 use input::Input;
 pub(crate) use lane::Lane;
@@ -71,10 +73,13 @@ pub(crate) struct Session<S> {
     output: Output,
     /// Invariant: it has one item for each of `watches`.
     pending: InFlight<Pending>,
+    deferred: Deferred,
+    /// Whether the strong reads that are being taken are deferred, once the service has decided.
+    defers: Option<bool>,
     watches: HashMap<u64, AbortHandle>,
     /// At most one request that the following ones wait for. On its own task, it runs whatever the session awaits.
     preparing: JoinSet<(Started, Handled)>,
-    /// The memory of `pending`, which `pending_charge` covers unless it is small.
+    /// The memory of `pending` and `deferred`, which `pending_charge` covers unless it is small.
     pending_bytes: usize,
     pending_charge: BufferCharge,
     /// The requests in flight are at their limit and make no progress. Further ones are read and rejected, so that
@@ -99,6 +104,8 @@ impl<S: Service> Session<S> {
             input: Input::new(&account),
             output: Output::new(&account),
             pending: InFlight::default(),
+            deferred: Deferred::default(),
+            defers: None,
             watches: HashMap::new(),
             preparing: JoinSet::new(),
             pending_bytes: 0,
@@ -152,6 +159,7 @@ impl<S: Service> Session<S> {
 
         loop {
             let taken = self.take().await;
+            self.deferred.submit(&*self.service);
             // A response that is ready must not wait for another request's flush.
             let unsent = !self.output.is_empty() || held_back;
             // Only this lane writes, and the listener thread must not flush for others.
@@ -162,7 +170,7 @@ impl<S: Service> Session<S> {
             if self.is_paused() {
                 return Ok(());
             }
-            let holds_memory = self.input.is_large() || self.output.is_large() || self.pending.len() > 1;
+            let holds_memory = self.input.is_large() || self.output.is_large() || self.in_flight() > 1;
             if has_more || holds_memory {
                 pace().await;
             }
@@ -191,6 +199,7 @@ impl<S: Service> Session<S> {
                     (quiet_at, stall_at) = (now + QUIET, now + stall_max);
                     continue;
                 }
+                () = self.deferred.fetched(), if self.deferred.is_waiting() => {}
                 // What is in flight at shutdown has short responses.
                 Some(done) = self.pending.next(), if room || self.stopping => self.finish_ready(done).await,
                 Some(prepared) = self.preparing.join_next(), if !self.preparing.is_empty() => {
@@ -228,12 +237,16 @@ impl<S: Service> Session<S> {
         }
     }
 
+    fn in_flight(&self) -> usize {
+        self.pending.len() + self.deferred.len()
+    }
+
     fn is_idle(&self) -> bool {
-        self.pending.len() == 0 && self.preparing.is_empty()
+        self.in_flight() == 0 && self.preparing.is_empty()
     }
 
     fn is_saturated(&self) -> bool {
-        self.pending.len() - self.watches.len() >= IN_FLIGHT_MAX
+        self.in_flight() - self.watches.len() >= IN_FLIGHT_MAX
     }
 
     fn takes_requests(&self) -> bool {

@@ -1,31 +1,33 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// A stop signal, shared by all its clones.
-#[derive(Clone, Debug)]
-pub struct Stop(watch::Sender<bool>);
-
-impl Default for Stop {
-    fn default() -> Stop {
-        Stop(watch::Sender::new(false))
-    }
+#[derive(Clone, Debug, Default)]
+pub struct Stop {
+    /// Reads check this, because borrowing `signal` writes its lock.
+    is_stopped: Arc<AtomicBool>,
+    signal: watch::Sender<bool>,
 }
 
 impl Stop {
     /// Triggers the signal.
     pub fn stop(&self) {
-        self.0.send_replace(true);
+        self.is_stopped.store(true, Ordering::SeqCst);
+        self.signal.send_replace(true);
     }
 
     /// Whether the signal was triggered.
     pub fn is_stopped(&self) -> bool {
-        *self.0.borrow()
+        self.is_stopped.load(Ordering::SeqCst)
     }
 
     /// Waits until the signal is triggered.
     pub async fn stopped(&self) {
         // It ends only by the value: the sender is `self`.
-        let _ = self.0.subscribe().wait_for(|stopped| *stopped).await;
+        let _ = self.signal.subscribe().wait_for(|stopped| *stopped).await;
     }
 }
 

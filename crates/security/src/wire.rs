@@ -7,6 +7,8 @@ use rustls::Connection;
 /// Bytes taken from the socket at once: a whole record of TLS, which it could not decrypt in parts.
 const TAKEN_BYTES: usize = 18 << 10;
 
+type Receive = fn(&TcpStream, &mut [u8]) -> io::Result<usize>;
+
 /// A blocking connection, with or without TLS. One thread may read while others write.
 pub struct Wire {
     socket: TcpStream,
@@ -48,6 +50,14 @@ impl Wire {
         self.tls.is_none().then_some(&self.socket)
     }
 
+    /// Like `read`, but `receive` reads the socket. If that fails with `WouldBlock`, the call can be repeated.
+    pub fn read_with(&self, buffer: &mut [u8], receive: Receive) -> io::Result<usize> {
+        match &self.tls {
+            None => receive(&self.socket, buffer),
+            Some(tls) => tls.read(&self.socket, buffer, receive),
+        }
+    }
+
     /// Shuts the connection down and wakes blocked calls. Fails if it is already closed.
     pub fn shutdown(&self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Both)
@@ -56,10 +66,7 @@ impl Wire {
 
 impl Read for &Wire {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match &self.tls {
-            None => (&self.socket).read(buffer),
-            Some(tls) => tls.read(&self.socket, buffer),
-        }
+        self.read_with(buffer, |mut socket, buffer| socket.read(buffer))
     }
 }
 
@@ -97,7 +104,7 @@ impl Write for Wire {
 }
 
 impl Tls {
-    fn read(&self, mut socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read(&self, socket: &TcpStream, buffer: &mut [u8], receive: Receive) -> io::Result<usize> {
         let mut taken = self.taken.lock();
         loop {
             if let Some(read) = self.decrypt(&mut taken, buffer)? {
@@ -105,7 +112,7 @@ impl Tls {
             }
             let before = taken.len();
             taken.resize(before + TAKEN_BYTES, 0);
-            let more = socket.read(&mut taken[before..]);
+            let more = receive(socket, &mut taken[before..]);
             taken.truncate(before + *more.as_ref().unwrap_or(&0));
             if more? == 0 {
                 return Ok(0);

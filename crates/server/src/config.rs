@@ -3,6 +3,7 @@
 mod warnings;
 
 use std::ffi::OsString;
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub(crate) struct Config {
     #[serde(flatten)]
     pub(crate) ro: headwater_ro_node::Config,
     pub(crate) memory_quota: Quota,
+    #[serde(deserialize_with = "session_threads")]
+    pub(crate) session_threads: Option<NonZero<usize>>,
     #[serde(deserialize_with = "rdma_tos")]
     pub(crate) rdma_tos: Option<u8>,
     #[serde(deserialize_with = "de::keyword")]
@@ -71,6 +74,16 @@ fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error>
     Ok(tos?.flatten())
 }
 
+fn session_threads<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZero<usize>>, D::Error> {
+    let Some(value) = Option::<serde_json::Value>::deserialize(input)? else { return Ok(None) };
+    let threads = de::parsed(value, |text| match number(text) {
+        Ok(threads @ 1..=1024) => Ok(NonZero::new(threads as usize)),
+        _ if text.trim().eq_ignore_ascii_case("auto") => Ok(None),
+        _ => Err("expected auto or a number from 1 to 1024"),
+    });
+    threads.map_err(Error::custom)
+}
+
 const ALL_SETTINGS: &[&[Setting]] = &[
     &Common::SETTINGS,
     &headwater_rw_node::Config::SETTINGS,
@@ -81,7 +94,12 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 10] = [
+    const SETTINGS: [Setting; 11] = [
+        Setting(
+            "session_threads",
+            "N|auto",
+            "Threads that serve clients, from 1 to 1024 [default: auto, one fewer than the cores but at least 1]",
+        ),
         Setting(
             "rdma_tos",
             "0..255|auto",
@@ -184,6 +202,7 @@ impl Config {
             rw: Default::default(),
             ro: Default::default(),
             memory_quota: Quota::Auto,
+            session_threads: None,
             rdma_tos: None,
             direct_io: DirectIo::On,
             etcd: String::new(),

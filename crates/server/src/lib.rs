@@ -110,7 +110,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     if config.direct_io == config::DirectIo::Off {
         turn_direct_io_off();
     }
-    let (mut host, server, doors) = Host::start(config.common.clone())?;
+    let (mut host, server, doors) = Host::start_with_threads(config.common.clone(), config.session_threads)?;
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
     let etcd = config.etcd_security();

@@ -24,12 +24,14 @@ mod memory;
 mod watch;
 mod prefix_watch;
 mod log;
+mod query;
 
 pub use change::Change;
 pub use log::{Applied, Pin, ShardLog, Snapshot};
 pub use memory::{entries_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
+pub use query::{Query, Scope};
 pub use shard::{Bounds, Entries, Scan, Violation};
 pub use step::{Step, StepKind};
 pub use watch::Watch;

@@ -1,11 +1,13 @@
 use std::collections::VecDeque;
 use std::io::{self, Read as _};
+use std::sync::Arc;
 
+use rustix::net::{RecvFlags, recv};
 use tokio::sync::oneshot;
 
 use super::{READS_MAX, Shared};
 use crate::error::{LinkError, Violation, Why};
-use crate::memory::WORD_BYTES;
+use crate::memory::{WORD_BYTES, watch_readable};
 
 /// Where the result of a read goes. The receiver may have been dropped.
 pub(super) enum PendingRead {
@@ -56,34 +58,79 @@ impl PendingReads {
     }
 }
 
-/// Hands the peer's answers to the reads that wait for them, until the link ends; says why it did.
+/// Completes reads on this thread until the link ends, and returns the reason.
 pub(super) fn run(shared: &Shared) -> Why {
-    // The largest read fits, so a full buffer always completes one.
-    let mut buffer = vec![0u64; READS_MAX];
-    let mut filled_bytes = 0;
+    let mut responses = Responses::new();
     loop {
-        match (&shared.out).read(&mut bytemuck::cast_slice_mut(&mut buffer)[filled_bytes..]) {
-            Ok(0) => return Why::PeerGone,
-            Ok(n) => filled_bytes += n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-            // Nobody waits here with a deadline: what has timed out is the acknowledgement of what was sent.
-            Err(e) => return Why::of_io(e, Why::Stuck(2 * shared.silence_max)),
+        let received = (&shared.out).read(responses.room());
+        if let Err(why) = responses.complete_reads(shared, received) {
+            return why;
         }
-        let whole = filled_bytes / WORD_BYTES;
-        let mut used = 0;
-        while used < whole {
-            // Finished outside the lock: a waker may drop the link.
-            let oldest = shared.reads.lock().pop(whole - used);
-            match oldest {
-                Ok(Some((words, read))) => {
-                    read.finish(Ok(&buffer[used..used + words]));
-                    used += words;
-                }
-                Ok(None) => break,
-                Err(violation) => return violation.into(),
+    }
+}
+
+/// Like [`run`], on a Tokio task. The socket stays blocking, for the threads that write to it.
+pub(super) async fn run_as_task(shared: &Shared) -> Why {
+    let socket = match watch_readable(shared.out.socket()) {
+        Ok(socket) => socket,
+        Err(error) => return Why::Io(Arc::new(error)),
+    };
+    let mut responses = Responses::new();
+    loop {
+        let Ok(mut ready) = socket.readable().await else { return Why::Here };
+        let room = responses.room();
+        let received =
+            shared.out.read_with(room, |socket, buffer| Ok(recv(socket, buffer, RecvFlags::DONTWAIT)?.0));
+        match &received {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                ready.clear_ready();
+                continue;
             }
+            // A short read has emptied the socket. With TLS, further records may be buffered.
+            Ok(bytes) if *bytes < room.len() && shared.out.plaintext_socket().is_some() => {
+                ready.clear_ready()
+            }
+            _ => {}
         }
-        buffer.copy_within(used..filled_bytes.div_ceil(WORD_BYTES), 0);
-        filled_bytes -= used * WORD_BYTES;
+        if let Err(why) = responses.complete_reads(shared, received) {
+            return why;
+        }
+    }
+}
+
+/// Received bytes that complete no read yet. The largest read fits, so a full buffer always completes one.
+struct Responses {
+    buffer: Vec<u64>,
+    filled_bytes: usize,
+}
+
+impl Responses {
+    fn new() -> Responses {
+        Responses { buffer: vec![0; READS_MAX], filled_bytes: 0 }
+    }
+
+    fn room(&mut self) -> &mut [u8] {
+        &mut bytemuck::cast_slice_mut(&mut self.buffer)[self.filled_bytes..]
+    }
+
+    /// Processes the result of a read into [`Responses::room`].
+    fn complete_reads(&mut self, shared: &Shared, received: io::Result<usize>) -> Result<(), Why> {
+        match received {
+            Ok(0) => return Err(Why::PeerGone),
+            Ok(bytes) => self.filled_bytes += bytes,
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            // The socket has no read timeout, so a timeout means that sent data was not acknowledged.
+            Err(e) => return Err(Why::of_io(e, Why::Stuck(2 * shared.silence_max))),
+        }
+        let (filled, mut used) = (self.filled_bytes / WORD_BYTES, 0);
+        while used < filled {
+            // Finished outside the lock: a waker may drop the link.
+            let Some((words, read)) = shared.reads.lock().pop(filled - used)? else { break };
+            read.finish(Ok(&self.buffer[used..used + words]));
+            used += words;
+        }
+        self.buffer.copy_within(used..self.filled_bytes.div_ceil(WORD_BYTES), 0);
+        self.filled_bytes -= used * WORD_BYTES;
+        Ok(())
     }
 }

@@ -10,7 +10,6 @@
 //! ```
 
 mod attach;
-mod backoff;
 mod keep_alive;
 mod link;
 mod machine;
@@ -24,6 +23,7 @@ use std::time::{Duration, Instant};
 use headwater_attach::{AttachError, Choice, Peer};
 use headwater_node::Stop;
 use headwater_rdma::Region;
+use headwater_replica::{ApplyError, Held};
 use headwater_wal::{FileError, LogIdentity, OpenError};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -32,7 +32,6 @@ use uuid::Uuid;
 
 use self::machine::{Event, Machine, Step};
 use crate::initial_state::Kept;
-use crate::replication::apply::{ApplyError, Held};
 use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
 use crate::replication::storage::report_failed_fetch;
 use crate::state::State;

@@ -9,6 +9,7 @@ use headwater_attach::{AttachError, Partial, Peer, discard, fetch_checkpoint, lo
 use headwater_node::Stop;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::{EpochStart, Lsn};
+use headwater_replica::{Held, TooSmall};
 use headwater_wal::{FileError, OpenError, checkpoint};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -16,8 +17,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::initial_state::Kept;
-use crate::replication::apply::Held;
-use crate::replication::quota::{TooSmall, checkpoint_memory};
+use crate::replication::quota::checkpoint_memory;
 use crate::replication::storage::{identity_of, report_full_disk};
 use crate::state::State;
 

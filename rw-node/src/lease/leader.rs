@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in};
@@ -14,7 +15,6 @@ use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::status::HealthStatus;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
-use parking_lot::RwLock;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -62,7 +62,7 @@ impl LeaderLease {
 
 /// Decides whether this node is the only RW of a cluster that uses etcd.
 pub(crate) struct Fence {
-    holds: RwLock<Holds>,
+    holds: ArcSwap<Holds>,
     key: Option<Arc<dyn LeaderKey>>,
     commit: Arc<Commit>,
     members: Arc<Members>,
@@ -83,7 +83,7 @@ impl Fence {
         own: &Welcome,
     ) -> (Arc<Fence>, BoxFuture<'static, ()>) {
         let fence = Arc::new(Fence {
-            holds: RwLock::new(mandate.holds),
+            holds: ArcSwap::from_pointee(mandate.holds),
             key,
             commit: commit.clone(),
             members: members.clone(),
@@ -97,12 +97,12 @@ impl Fence {
 
     /// Whether no other node can be the RW now.
     pub(crate) fn holds(&self) -> bool {
-        self.holds.read()() || self.is_confirmed()
+        self.holds.load()() || self.is_confirmed()
     }
 
     /// The time from which an RO's epoch lease may run; 0 if none. `now_us` was read before this call.
     pub(crate) fn as_of_us(&self, now_us: u64) -> u64 {
-        if self.holds.read()() { now_us } else { self.confirmed_at().map_or(0, |at| at.as_micros() as u64) }
+        if self.holds.load()() { now_us } else { self.confirmed_at().map_or(0, |at| at.as_micros() as u64) }
     }
 
     fn is_confirmed(&self) -> bool {
@@ -168,7 +168,8 @@ impl Fence {
             };
             let Some(mandate) = mandate else { return };
             info!("etcd leader lease restored");
-            (*self.holds.write(), lost) = (mandate.holds, mandate.lost);
+            self.holds.store(Arc::new(mandate.holds));
+            lost = mandate.lost;
         }
     }
 }

@@ -95,6 +95,11 @@ impl Needs {
         Needs { ring, entry, has_archive, workers: session_threads() as u64 }
     }
 
+    /// The needs with this number of session threads.
+    pub fn with_threads(self, threads: usize) -> Needs {
+        Needs { workers: threads as u64, ..self }
+    }
+
     fn bounds(&self, limits: &Limits) -> impl Iterator<Item = Bound> {
         let heap = BASE_HEAP + if self.has_archive { ARCHIVE_BUFFERS } else { 0 };
         // A new link or role allocates its ring buffer while the previous one may still exist.

@@ -8,16 +8,17 @@ use std::time::Instant;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
 use headwater_protocol::frame::Frame;
-use headwater_protocol::{Error, Malformed};
+use headwater_protocol::{Consistency, Error, Malformed};
 use tracing::debug;
 
+use super::deferred::DeferredRead;
 use super::input::Next;
 use super::{IN_FLIGHT_MAX, Session};
 use crate::codec::{self, Message, Size};
 use crate::memory::BufferCharge;
 use crate::operation::Kind;
 use crate::pace::Sliced;
-use crate::service::{busy_log, traced, unsupported};
+use crate::service::{busy_log, is_traced, traced, unsupported};
 use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, reserved, slice_is_over};
 
 /// Watches on one connection.
@@ -74,6 +75,22 @@ impl<S: Service> Session<S> {
     /// Starts the requests that have arrived, while there is room for their replies. Returns whether the task's
     /// slice ended first.
     pub(super) async fn take(&mut self) -> io::Result<bool> {
+        while self.output.has_room()
+            && let Some(deferred) = self.deferred.pop()
+        {
+            let DeferredRead { started, read, deadline, has_fetched } = deferred;
+            let operation = Operation::Read(read, Consistency::Strong);
+            if let Some(log) = busy_log(self.service.shard_log(), &operation) {
+                Box::pin(log.ready()).await;
+            }
+            let origin = Origin { has_fetched, ..Origin::new(started.arrival, deadline, &self.account) };
+            self.track(started, self.service.handle(operation, origin)).await;
+            self.sheds &= self.is_saturated();
+            if self.deferred.len() > 0 && slice_is_over() {
+                return Ok(true);
+            }
+        }
+        self.defers = None;
         while self.takes_requests() {
             match self.input.next(self.limits.frame_bytes_max).map_err(|malformed| garbled(&malformed))? {
                 Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, &self.principal) => {
@@ -126,6 +143,14 @@ impl<S: Service> Session<S> {
             self.reject(id, error);
             return Ok(());
         }
+        let deadline = self.limits.deadline(arrival, deadline_ms);
+        let operation = match operation {
+            Operation::Read(read, Consistency::Strong) if self.defers(arrival) => {
+                self.deferred.push(started, read, deadline);
+                return Ok(());
+            }
+            operation => operation,
+        };
         let charge = match self.charge_commit(&operation) {
             Ok(charge) => charge,
             Err(error) => {
@@ -148,13 +173,19 @@ impl<S: Service> Session<S> {
             self.service.settle(false);
             Box::pin(log.ready()).await;
         }
-        let origin = Origin::new(arrival, self.limits.deadline(arrival, deadline_ms), &self.account);
+        let origin = Origin::new(arrival, deadline, &self.account);
         let mut handled = traced(kind, || self.service.handle(operation, origin));
         if let (Some(charge), Handled::Preparing(_)) = (charge, &handled) {
             handled = Handled::Preparing(handled.prepared().inspect(|_| drop(charge)).boxed());
         }
         self.track(started, handled).await;
         Ok(())
+    }
+
+    /// A traced read waits alone, so that its span covers its fetch.
+    #[inline]
+    fn defers(&mut self, arrival: Instant) -> bool {
+        *self.defers.get_or_insert_with(|| self.service.defers_strong_reads(arrival) && !is_traced())
     }
 
     /// Charges a decoded commit. Once it is decided, it counts toward the memory quota instead.
@@ -279,6 +310,10 @@ impl<S: Service> Session<S> {
     pub(crate) fn stop(&mut self) {
         self.stopping = true;
         self.watches.values().for_each(AbortHandle::abort);
+        for started in self.deferred.take_all() {
+            self.release(started);
+            self.reject(started.id, Error::Stopping);
+        }
         for pending in self.pending.take_all() {
             match pending {
                 Pending::Reply(started @ Started { kind: Kind::Read, .. }, _) => {
@@ -297,7 +332,9 @@ impl<S: Service> Session<S> {
             self.reject(id, error.clone());
             return true;
         }
-        for Pending::Reply(started, _) | Pending::Watch(started, _) in self.pending.take_all() {
+        let pending =
+            self.pending.take_all().map(|(Pending::Reply(started, _) | Pending::Watch(started, _))| started);
+        for started in pending.chain(self.deferred.take_all()) {
             if matches!(started.kind, Kind::Read | Kind::Watch) && self.output.has_room() {
                 self.reject(started.id, error.clone());
             }

@@ -72,7 +72,7 @@ impl Driver {
     /// The handshake with `target`, or else with the next seed address.
     fn peer(&self, target: Option<&str>) -> Peer {
         let (mut peer, state) = (self.task.peer.clone(), &self.task.state);
-        peer.rw = target.map(str::to_owned).or_else(|| state.seeds.lock().next()).unwrap_or_default();
+        peer.rw = target.map(str::to_owned).or_else(|| state.seeds.lock().next_address()).unwrap_or_default();
         peer.hello.cluster_id = state.about.lock().cluster_id;
         peer.hello.pledged = state.control.promise().epoch;
         peer.at_least = peer.hello.pledged.max(state.control.epoch());

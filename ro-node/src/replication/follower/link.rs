@@ -4,20 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{Attached, Peer, layout};
+use headwater_attach::{Attached, Peer};
 use headwater_protocol::Lsn;
-use headwater_protocol::regions::log;
-use headwater_rdma::Transport;
-use headwater_wal::{LogCopy, Receiver};
+use headwater_replica::{Applier, ApplyError, LinkEnd, LogStream, TransportProber, Upstream};
+use headwater_wal::LogCopy;
 use tracing::info;
 
 use super::machine::Event;
 use super::{Driver, FollowError, LOG_TARGET};
-use crate::lease::ReadLease;
-use crate::replication::apply::{Applier, ApplyError};
-use crate::replication::pipeline::ApplyPipeline;
-use crate::replication::stream::{LinkEnd, LogStream, TransportProber};
-use crate::replication::upstream::Upstream;
+use crate::replication::quota::NodeBudget;
 use crate::state::About;
 
 /// A link that continues this node's log.
@@ -63,7 +58,8 @@ impl Driver {
 
         let mut stream =
             LogStream::new(&state, &upstream, &log_region, position, welcome.ring_bytes, welcome.lease());
-        let end = stream.run(&self.shared.stop, TransportProber::new(&peer, better, probe_interval));
+        let end =
+            stream.run(|| self.shared.stop.is_stopped(), TransportProber::new(&peer, better, probe_interval));
 
         let (held, copy, failed) = upstream.pipeline.close();
         self.held = held;
@@ -84,19 +80,10 @@ impl Driver {
 
     /// Moves the log into a new apply pipeline.
     fn open_upstream(&mut self, attached: &Attached, copy: Option<LogCopy>) -> Arc<Upstream> {
-        let Attached { link, log_region, welcome, .. } = attached;
         let (state, held) = (&self.task.state, std::mem::take(&mut self.held));
-        let (end, history, layout) = (held.stand().received, welcome.history.clone(), layout(welcome));
-        let receiver =
-            Receiver::new(log_region.clone(), log::RING, welcome.ring_bytes, history, end.lsn, end.chain);
         let consistency_point = Lsn::new(state.positions.whole.load(Ordering::Acquire));
-        let mut applier =
-            Applier::new(receiver, held, consistency_point, copy).with_memory(state.memory.clone());
-        let read_lease = (self.task.read_lease && link.transport() != Transport::Shm)
-            .then(|| ReadLease::new(log_region.clone(), applier.track_received(layout)));
-        let pipeline = ApplyPipeline::new(log_region.clone(), welcome.history.epoch(), applier);
-        let lease_us = u64::try_from(welcome.lease().as_micros()).unwrap_or(u64::MAX);
-        Arc::new(Upstream::new(link.clone(), layout, lease_us, pipeline, read_lease))
+        let applier = Applier::for_link(attached, held, consistency_point, copy);
+        Upstream::open(attached, applier.with_memory(NodeBudget(state.memory.clone())), self.task.read_lease)
     }
 
     /// W4. The whole log reaches the disk before this node attaches again or becomes the RW. That can take long on a full

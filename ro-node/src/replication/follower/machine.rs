@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use headwater_attach::{AttachError, Peer};
+use headwater_replica::Backoff;
 
 use super::FollowError;
-use super::backoff::Backoff;
 use super::link::{EndedLink, Link};
 
 /// The shortest and the longest pause between two handshakes.

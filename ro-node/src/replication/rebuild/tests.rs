@@ -1,12 +1,12 @@
 use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Epoch, History, Seqno, ShardName};
+use headwater_replica::SeedAddresses;
 use headwater_shard_log::{Change, ShardLog};
 use headwater_wal::{AnyRecord, Received, Record};
 use uuid::Uuid;
 
 use super::*;
 use crate::initial_state::Beginning;
-use crate::replication::seeds::SeedAddresses;
 
 const EPOCH: Epoch = Epoch::new(1);
 

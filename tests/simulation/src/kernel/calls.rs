@@ -242,7 +242,8 @@ fn is_stream(fd: c_int) -> bool {
 
 fn receive(mut look: Look, call: &Call) -> isize {
     let fd = call.fd();
-    if look.is_network_socket(fd) || is_stream(fd) {
+    let may_wait = call.number != libc::SYS_recvfrom || call.args[3] as c_int & libc::MSG_DONTWAIT == 0;
+    if may_wait && (look.is_network_socket(fd) || is_stream(fd)) {
         look = match until_ready(look, fd, libc::POLLIN, libc::SO_RCVTIMEO) {
             Ok(look) => look,
             Err(timeout) => return timeout,

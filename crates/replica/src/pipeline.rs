@@ -12,8 +12,8 @@ use headwater_shard_log::ShardLog;
 use headwater_wal::LogCopy;
 use parking_lot::Mutex;
 
+use crate::apply::{Applier, ApplyError, Held};
 use crate::positions::Positions;
-use crate::replication::apply::{Applier, ApplyError, Held};
 
 /// The awaited positions for which records go to disk at once. `RECEIVED` is one, or a killed RO would lose
 /// the batch that it had acknowledged. Other records are batched, because their commits depend only on the
@@ -30,8 +30,8 @@ const HELPED_OBSERVERS: u64 = 8;
 /// - What a step finds is applied under the lock, so that records enter the state in order whoever takes the step.
 /// - After [`ApplyPipeline::close`] nothing enters the state by this link any more: the next one goes on from there.
 /// - Nor does anything after a failed step, which may have consumed a record without applying it. The follower gets the
-///   error exactly once, from [`ApplyPipeline::step`] or else from [`ApplyPipeline::close`].
-pub(crate) struct ApplyPipeline {
+///   error exactly once, from a step or else from [`ApplyPipeline::close`].
+pub struct ApplyPipeline {
     region: Arc<Region>,
     epoch: Epoch,
     inner: Mutex<Inner>,
@@ -71,7 +71,7 @@ impl ApplyPipeline {
     }
 
     /// The epoch of the link's RW.
-    pub(crate) fn epoch(&self) -> Epoch {
+    pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
@@ -101,7 +101,7 @@ impl ApplyPipeline {
 
     /// Stops applying. Returns what is held, the log copy, and the error of a reader's step that the follower has not
     /// seen. What is held is on disk once the copy is dropped, which waits while the disk is full.
-    pub(crate) fn close(&self) -> (Held, Option<LogCopy>, Option<ApplyError>) {
+    pub fn close(&self) -> (Held, Option<LogCopy>, Option<ApplyError>) {
         let mut inner = self.inner.lock();
         inner.closed = true;
         let (held, copy) = inner.applier.close();
@@ -109,7 +109,7 @@ impl ApplyPipeline {
     }
 
     /// The last record in the state, and the end of what is on this node's disk. What is applied later ends after it.
-    pub(crate) fn place(&self) -> (LastRecord, Lsn) {
+    pub fn place(&self) -> (LastRecord, Lsn) {
         let inner = self.inner.lock();
         (inner.applier.applied(), inner.applier.persisted())
     }

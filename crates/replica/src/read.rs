@@ -1,11 +1,13 @@
 //! The read path.
 //!
 //! A [`strong`] read compares the applied LSN with three [`levels`] of timestamps. If they are not at hand, it
-//! waits in the link's [`queue`]. The [`fetcher`] fetches them for all waiting reads, as often as [`pacing`] allows.
+//! waits in the link's [`queue`], alone or in a [`batch`]. The [`fetcher`] fetches them for all waiting reads, as often
+//! as [`pacing`] allows.
 
-pub(crate) mod stages;
+pub(crate) mod stats;
 pub(crate) mod levels;
 mod pacing;
 pub(crate) mod queue;
 mod fetcher;
 pub(crate) mod strong;
+mod batch;

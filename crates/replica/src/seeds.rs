@@ -4,7 +4,7 @@ use headwater_protocol::replication::Members;
 use uuid::Uuid;
 
 /// Addresses of nodes, of which any may be the RW or know it.
-pub(crate) struct SeedAddresses {
+pub struct SeedAddresses {
     configured: Vec<String>,
     members: Members,
     /// This node, and its address.
@@ -14,25 +14,28 @@ pub(crate) struct SeedAddresses {
 }
 
 impl SeedAddresses {
-    pub(crate) fn new(configured: Vec<String>, members: Members, own: (Uuid, String)) -> SeedAddresses {
+    /// `own` is the caller's id and address, which are left out.
+    pub fn new(configured: Vec<String>, members: Members, own: (Uuid, String)) -> SeedAddresses {
         SeedAddresses { configured, members, own, turn: 0 }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether no other node is known.
+    pub fn is_empty(&self) -> bool {
         self.addresses().next().is_none()
     }
 
     /// The members as the RW tells them.
-    pub(crate) fn learn(&mut self, members: Members) {
+    pub fn learn(&mut self, members: Members) {
         self.members = members;
     }
 
-    pub(crate) fn members(&self) -> &Members {
+    /// The member list.
+    pub fn members(&self) -> &Members {
         &self.members
     }
 
     /// The next to ask.
-    pub(crate) fn next(&mut self) -> Option<String> {
+    pub fn next_address(&mut self) -> Option<String> {
         let addresses: Vec<_> = self.addresses().cloned().collect();
         self.turn = self.turn.wrapping_add(1);
         (!addresses.is_empty()).then(|| addresses[self.turn % addresses.len()].clone())

@@ -16,9 +16,8 @@
 
 use std::ops::RangeInclusive;
 
-use headwater_node::Lookup;
 use headwater_protocol::{Lsn, Served};
-use headwater_shard_log::{Bounds, ShardLog};
+use headwater_shard_log::{Bounds, Scope, ShardLog};
 use headwater_timestamp::{Layout, Position};
 
 use crate::ablations;
@@ -46,18 +45,21 @@ pub(crate) enum Blocked {
 
 /// What one read has learned on one link.
 pub(crate) struct Levels<'a> {
-    pub(crate) query: &'a Lookup,
+    scope: Scope<'a>,
     layout: &'a Layout,
     log: &'a ShardLog,
     /// An LSN that suffices whatever the read touches.
     any: Option<Lsn>,
     /// An LSN that suffices for these pages.
     pages: Option<(RangeInclusive<u64>, Lsn)>,
+    /// Whether the read was served only after the applied LSN had advanced.
+    pub(crate) has_waited: bool,
 }
 
 impl<'a> Levels<'a> {
-    pub(crate) fn new(query: &'a Lookup, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
-        Levels { query, layout, log, any: None, pages: None }
+    #[inline]
+    pub(crate) fn new(scope: Scope<'a>, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
+        Levels { scope, layout, log, any: None, pages: None, has_waited: false }
     }
 
     /// Tries the levels in order. `timestamp` returns a word's value if it has one that is valid for this read.
@@ -113,21 +115,22 @@ impl<'a> Levels<'a> {
         self.touched(bounds).is_some_and(|now| pages.contains(now.start()) && pages.contains(now.end()))
     }
 
+    #[inline]
     fn suffices(&mut self, lsn: Lsn, applied: &Position) -> bool {
         self.any = Some(self.any.map_or(lsn, |any| any.min(lsn)));
         applied.get() >= lsn
     }
 
     fn shard(&self) -> Option<&'a str> {
-        self.query.shard().filter(|_| ablations::tracks()).map(|shard| shard.as_str())
+        self.scope.shard().filter(|_| ablations::tracks()).map(|shard| shard.as_str())
     }
 
     /// The pages that the read can touch; none for an unknown shard or too many pages.
     fn touched(&self, bounds: Option<Bounds>) -> Option<RangeInclusive<u64>> {
         let Bounds { lo, head, .. } = bounds?;
-        let pages = match self.query {
-            Lookup::Head(_) => self.layout.head_pages(head),
-            Lookup::Scan { from, limit, .. } => self.layout.scan_pages((lo, head), *from, *limit),
+        let pages = match self.scope {
+            Scope::Head(_) => self.layout.head_pages(head),
+            Scope::Scan(_, from, limit) => self.layout.scan_pages((lo, head), from, limit),
             _ => return None,
         };
         (pages.end() - pages.start() < PAGES_MAX).then_some(pages)

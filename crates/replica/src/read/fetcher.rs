@@ -14,17 +14,16 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Instant;
 
-use futures_util::FutureExt;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
 use headwater_rdma::{LinkError, ReadMany};
-use headwater_timestamp::{Nanos, Stamp};
+use headwater_timestamp::Stamp;
 use tokio::time::sleep_until;
-use tracing::{debug, debug_span};
+use tracing::debug;
 
-use crate::read::strong::FETCH_LOG_TARGET;
-use crate::replication::upstream::Upstream;
-use crate::state::State;
+use crate::read::stats::FETCHES;
+use crate::state::ReplicaState;
+use crate::upstream::Upstream;
 
 struct Fetch {
     words: Vec<usize>,
@@ -32,17 +31,30 @@ struct Fetch {
     values: ReadMany,
 }
 
-impl State {
+impl ReplicaState {
     /// Serves one link's queue after another. Never returns.
-    pub(crate) async fn run_fetcher(self: Arc<State>) {
+    pub async fn run_fetcher(self: Arc<ReplicaState>) {
         loop {
             let upstream = self.attached().await;
-            if let Err(error) = self.serve_queue(&upstream).await {
-                debug!(%error, "timestamp fetch failed");
-                upstream.link.close();
-                upstream.queue.close();
-            }
+            self.fetch_for(&upstream).await;
             self.replaced(&upstream).await;
+        }
+    }
+
+    /// Serves one link's queue until the link is replaced or fails. Over tcp, this task also receives the responses.
+    pub async fn fetch_for(&self, upstream: &Upstream) {
+        let result = match upstream.link.take_receiver() {
+            None => self.serve_queue(upstream).await,
+            Some(receiver) => tokio::select! {
+                biased;
+                error = receiver => Err(error),
+                result = self.serve_queue(upstream) => result,
+            },
+        };
+        if let Err(error) = result {
+            debug!(%error, "timestamp fetch failed");
+            upstream.link.close();
+            upstream.queue.close();
         }
     }
 
@@ -59,7 +71,7 @@ impl State {
                 queue.take_fetch(&mut words);
                 // After the last read has joined, and before the RW samples any word (R1).
                 let sent_at = Instant::now();
-                self.counters.fetches.fetch_add(1, Ordering::Relaxed);
+                self.stats.counts.add(FETCHES, 1);
                 let values = upstream.link.read_many(region::TIMESTAMPS, &words);
                 in_flight.push_back(Fetch { words, sent_at, values });
             }
@@ -82,29 +94,16 @@ impl State {
         Ok(())
     }
 
-    /// Fetches a word over shared memory. That is a memory load, so each read does its own: batching would
-    /// add tail latency and no throughput.
-    pub(super) fn load(&self, upstream: &Upstream, word: usize) -> Result<u64, LinkError> {
-        let _span = debug_span!(target: FETCH_LOG_TARGET, "fetch").entered();
-        self.counters.fetches.fetch_add(1, Ordering::Relaxed);
-        let began = Instant::now();
-        let value = upstream
-            .link
-            .read(region::TIMESTAMPS, word)
-            .now_or_never()
-            .expect("a shared memory read completes immediately");
-        self.stages.fetch.record_since(began);
-        value
-    }
-
     fn publish(&self, upstream: &Upstream, fetch: &Fetch, values: &[u64]) {
-        self.stages.fetch.record_since(fetch.sent_at);
-        let sent_at = Nanos(self.timer.nanos(fetch.sent_at));
+        self.stats.fetch.record_since(fetch.sent_at);
+        let sent_at = self.nanos(fetch.sent_at);
         for (word, value) in fetch.words.iter().zip(values) {
             upstream.publish(*word, Stamp { lsn: Lsn::new(*value), sent_at });
         }
-        let has_global = self.catch_up(upstream, upstream.known());
-        upstream.is_behind.store(!has_global, Ordering::Relaxed);
+        let has_global = self.catch_up(upstream, Lsn::new(values[0]));
+        if upstream.is_behind.load(Ordering::Relaxed) == has_global {
+            upstream.is_behind.store(!has_global, Ordering::Relaxed);
+        }
     }
 }
 

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use headwater_node::Lookup;
 use headwater_protocol::{Epoch, Lsn, Seqno};
-use headwater_shard_log::{Change, ShardLog, Step};
+use headwater_shard_log::{Change, Scope, ShardLog, Step};
 use headwater_timestamp::{Layout, Table};
 
 /// Invariant: each slot is at least the LSN of every received change that the RW will stamp into the same slot.
@@ -48,10 +47,10 @@ impl ReceivedTable {
         self.table.stamp_global(lsn);
     }
 
-    /// The timestamp that `query` needs from `word` of the layout.
-    pub(crate) fn timestamp(&self, query: &Lookup, word: usize) -> Lsn {
-        let lists_names = matches!(query, Lookup::Names { .. } | Lookup::NamesBarrier);
-        let slot = if lists_names { &self.created } else { &self.words[word] };
+    /// The timestamp that a read of `scope` needs from `word` of the layout.
+    #[inline]
+    pub(crate) fn timestamp(&self, scope: Scope<'_>, word: usize) -> Lsn {
+        let slot = if matches!(scope, Scope::Names) { &self.created } else { &self.words[word] };
         Lsn::new(slot.load(Ordering::Acquire))
     }
 }

@@ -22,7 +22,7 @@ impl Pair {
     }
 
     fn at_once(&self, query: Lookup) -> Option<Served> {
-        self.state.strong_at_once(&query, self.now()).as_ref().map(served)
+        self.state.strong_at_once(&query, Arrival::At(self.now())).as_ref().map(served)
     }
 }
 
@@ -49,7 +49,7 @@ fn l9_only_reads_of_pending_data_wait() {
 
     pair.receive(append("b", 0), 400);
     assert_eq!((pair.at_once(head("b")), pair.at_once(listing())), (None, None));
-    assert_eq!(pair.state.lease_reads.load(Ordering::Relaxed), 5);
+    assert_eq!(pair.state.stats.counts.get(BY_LEASE), 5);
 }
 
 #[test]

@@ -22,9 +22,10 @@ async fn r1_a_fetch_does_not_serve_a_read_that_arrived_while_it_was_in_flight() 
     let pair = Pair::over(Transport::Tcp, LAYOUT);
     let (query, before) = (head("a"), pair.now());
     assert_eq!(served(&pair.fetching(pair.strong(&query, before)).await), Served::FetchedGlobal);
-    let during = Nanos(pair.state.timer.nanos(pair.link.sampled.lock()[0]) + 1);
-    assert!(pair.state.strong_at_once(&query, before).is_some());
-    assert!(pair.state.strong_at_once(&query, during).is_none());
+    let during = Nanos(pair.state.nanos(pair.link.sampled.lock()[0]).0 + 1);
+    assert!(pair.state.strong_at_once(&query, Arrival::At(before)).is_some());
+    assert!(pair.state.strong_at_once(&query, Arrival::At(during)).is_none());
+    assert!(pair.state.strong_at_once(&query, Arrival::Now).is_none());
 }
 
 #[tokio::test]
@@ -93,4 +94,34 @@ async fn a_read_that_is_polled_after_its_deadline_uses_its_completed_fetch() {
     pair.fetching(pair.strong(&query, pair.now())).await;
     pair.upstream().queue.expire(deadline, &mut Vec::new());
     assert!(settle(&mut read).await.is_ready());
+}
+
+#[tokio::test]
+async fn a_batch_waits_once_and_then_only_reads_that_are_behind_wait() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    pair.written("a", 9);
+    let _ = pair.append("a", 10, 300);
+    let (queries, arrival) = ([head("b"), scan("a", 0, 3), head("a")], Instant::now());
+    assert!(pair.state.needs_fetch(arrival));
+    let batch = pair.state.prefetch(queries.iter().map(Query::scope), arrival + Duration::from_secs(600));
+    assert!(pair.fetching(batch).await);
+    let at_once = |query| {
+        pair.state.strong_at_once(&query, Arrival::At(pair.state.nanos(arrival))).as_ref().map(served)
+    };
+    assert_eq!(queries.map(at_once), [Some(Served::Shard), Some(Served::Page), None]);
+    assert_eq!(pair.fetches(), 1);
+    assert!(!pair.state.needs_fetch(arrival) && pair.state.needs_fetch(Instant::now()));
+}
+
+#[test]
+fn a_read_with_its_own_rdma_read_needs_the_applied_timestamp_and_the_epoch_lease() {
+    let pair = Pair::over(Transport::Verbs, LAYOUT);
+    let wait = |read| futures_util::FutureExt::now_or_never(read).and_then(Result::ok);
+    let read = || pair.state.strong_by_rdma(&head("a"), wait).as_ref().map(served);
+    let appended = pair.append("a", 0, 100);
+    assert_eq!(read(), None);
+    pair.apply(appended, 100);
+    assert_eq!((read(), pair.link.sampled.lock().len()), (Some(Served::FetchedGlobal), 2));
+    attach(&pair.state, Transport::Verbs, LAYOUT, FAR_US);
+    assert_eq!(read(), None);
 }

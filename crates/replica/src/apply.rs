@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_node::memory::Memory;
+use headwater_attach::Attached;
+use headwater_protocol::regions::log;
 use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
@@ -13,7 +14,7 @@ use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, Record, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
-use crate::replication::quota::{Quota, TooSmall};
+use crate::quota::{Budget, Quota, TooSmall};
 
 /// Records taken from the ring in one go before what is flushed of them is applied.
 const BATCH: usize = 1024;
@@ -24,13 +25,16 @@ const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 
 /// Why a link cannot be followed any further.
 #[derive(Debug, Error)]
-pub(crate) enum ApplyError {
+#[non_exhaustive]
+pub enum ApplyError {
     /// Bytes that the RW says are there do not verify and stay so: they are to be fetched again (S2).
     #[error("invalid record in the ring buffer: {0}")]
     Unverified(Unverified),
     /// A verified record does not fit the state: one of the two is wrong for good.
     #[error("cannot apply the record that ends at LSN {lsn}: {violation}")]
+    #[allow(missing_docs)]
     Violation { lsn: Lsn, violation: Violation },
+    /// The state exceeds its budget.
     #[error(transparent)]
     TooSmall(#[from] TooSmall),
 }
@@ -42,7 +46,7 @@ pub(crate) enum ApplyError {
 ///   at in every step, whichever of them moved (S3).
 /// - What is pending when the link ends is held until the next RW says whether it is in its log (E2).
 /// - What is received goes to the RO's own disk, too; what that cannot take yet is left in the ring.
-pub(crate) struct Applier {
+pub struct Applier {
     receiver: Receiver,
     copy: Option<LogCopy>,
     held: Held,
@@ -56,29 +60,26 @@ pub(crate) struct Applier {
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
 #[derive(Default)]
-pub(crate) struct Held {
-    pub(crate) applied: LastRecord,
-    pub(crate) pending: VecDeque<Received<AnyRecord>>,
+pub struct Held {
+    /// The last applied record.
+    pub applied: LastRecord,
+    /// The records after it.
+    pub pending: VecDeque<Received<AnyRecord>>,
 }
 
 impl Held {
     /// Applies what is pending, which an RW may have acknowledged (E4).
-    pub(crate) fn apply_all(self, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
+    pub fn apply_all(self, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
         self.pending.into_iter().try_for_each(|received| apply(received, log, whole))
     }
 
     /// Whether `last` is a pending record.
-    pub(crate) fn has_pending(&self, last: &LastRecord) -> bool {
+    pub fn has_pending(&self, last: &LastRecord) -> bool {
         self.pending.iter().any(|received| (received.end, received.chain) == (last.lsn, last.chain))
     }
 
     /// Applies the pending records up to `committed`.
-    pub(crate) fn apply_up_to(
-        &mut self,
-        committed: Lsn,
-        log: &ShardLog,
-        whole: Lsn,
-    ) -> Result<(), ApplyError> {
+    pub fn apply_up_to(&mut self, committed: Lsn, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
         while self.pending.front().is_some_and(|record| record.end <= committed)
             && let Some(received) = self.pending.pop_front()
         {
@@ -90,34 +91,43 @@ impl Held {
     }
 
     /// The replication position.
-    pub(crate) fn stand(&self) -> Stand {
+    pub fn stand(&self) -> Stand {
         let received = self.pending.back().map_or(self.applied, Received::last_record);
         Stand { applied: self.applied, received }
     }
 
     /// The position without the pending records that end after `end`.
-    pub(crate) fn prefix(&self, end: Lsn) -> Stand {
+    pub fn prefix(&self, end: Lsn) -> Stand {
         let last = self.pending.iter().rfind(|received| received.end <= end);
         Stand { applied: self.applied, received: last.map_or(self.applied, Received::last_record) }
     }
 
     /// Drops the pending records that end after `end`, and returns their number.
-    pub(crate) fn truncate(&mut self, end: Lsn) -> usize {
+    pub fn truncate(&mut self, end: Lsn) -> usize {
         let kept = self.pending.partition_point(|received| received.end <= end);
         self.pending.drain(kept..).count()
     }
 }
 
 impl Applier {
+    /// Continues `held` from a new link's ring buffer. `whole` is the consistency point.
+    pub fn for_link(attached: &Attached, held: Held, whole: Lsn, copy: Option<LogCopy>) -> Applier {
+        let Attached { log_region, welcome, .. } = attached;
+        let (end, history) = (held.stand().received, welcome.history.clone());
+        let receiver =
+            Receiver::new(log_region.clone(), log::RING, welcome.ring_bytes, history, end.lsn, end.chain);
+        Applier::new(receiver, held, whole, copy)
+    }
+
     /// Goes on after what is held; `copy`, if the RO keeps one, ends there, too. The state is of one place from `whole` on.
     pub(crate) fn new(receiver: Receiver, held: Held, whole: Lsn, copy: Option<LogCopy>) -> Applier {
         let pending = held.pending.iter().map(|received| received.record.entries_memory()).sum();
-        let quota = Quota::new(Memory::default(), pending);
+        let quota = Quota::new(u64::MAX, pending);
         Applier { receiver, copy, held, whole, unverified_since: None, table: None, quota }
     }
 
     /// Enforces the bounds of `memory`.
-    pub(crate) fn with_memory(self, memory: Memory) -> Applier {
+    pub fn with_memory(self, memory: impl Budget + 'static) -> Applier {
         Applier { quota: Quota::new(memory, self.quota.pending), ..self }
     }
 

@@ -10,21 +10,23 @@ use headwater_protocol::Lsn;
 use headwater_timestamp::Position;
 
 /// The RO's log positions. They outlive any one link to the RW.
-pub(crate) struct Positions {
+#[non_exhaustive]
+pub struct Positions {
     /// The applied LSN. It advances only at or after the consistency point.
-    pub(crate) applied: Position,
+    pub applied: Position,
     /// The consistency point: a fuzzy checkpoint is consistent once replayed to this LSN.
-    pub(crate) whole: AtomicU64,
+    pub whole: AtomicU64,
     /// The end of the verified log.
-    pub(crate) received: AtomicU64,
+    pub received: AtomicU64,
     /// The last commit LSN received from the RW.
-    pub(crate) flushed: AtomicU64,
+    pub flushed: AtomicU64,
     /// The latest lease-clock time at which the applied state was known to be current; 0 if never.
-    pub(crate) fresh_as_of_us: AtomicU64,
+    pub fresh_as_of_us: AtomicU64,
 }
 
 impl Positions {
-    pub(crate) fn new(applied: Lsn, received: Lsn, whole: Lsn) -> Positions {
+    /// The positions of a log whose consistency point is `whole`.
+    pub fn new(applied: Lsn, received: Lsn, whole: Lsn) -> Positions {
         Positions {
             applied: Position::new(if applied >= whole { applied } else { Lsn::ZERO }),
             whole: AtomicU64::new(whole.get()),
@@ -35,12 +37,12 @@ impl Positions {
     }
 
     /// The applied LSN, unless the state is still between a checkpoint and its consistency point.
-    pub(crate) fn consistent(&self) -> Option<Lsn> {
+    pub fn consistent(&self) -> Option<Lsn> {
         Some(self.applied.get()).filter(|applied| self.is_whole(*applied))
     }
 
     /// Whether `applied` has reached the consistency point.
-    pub(crate) fn is_whole(&self, applied: Lsn) -> bool {
+    pub fn is_whole(&self, applied: Lsn) -> bool {
         applied.get() >= self.whole.load(Ordering::Acquire)
     }
 }

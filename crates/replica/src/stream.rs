@@ -6,18 +6,18 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use headwater_attach::{Better, Peer};
-use headwater_node::{Stop, lease_clock_us};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region, state};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
 use headwater_rdma::{LinkError, Post, Region, Transport};
+use headwater_timestamp::lease_clock_us;
 use thiserror::Error;
 
+use crate::apply::ApplyError;
 use crate::lease::ReadLease;
 use crate::lease::requester::Requester;
-use crate::replication::apply::ApplyError;
-use crate::replication::upstream::Upstream;
-use crate::state::State;
+use crate::state::ReplicaState;
+use crate::upstream::Upstream;
 
 /// How long this node's disk may take nothing of what is left in the ring of a link that has ended.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -34,7 +34,9 @@ const CLOCK_ECHO: usize = progress::CLOCK_ECHO - progress::RECEIVED;
 
 /// Why a link has ended.
 #[derive(Debug, Error)]
-pub(crate) enum LinkEnd {
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum LinkEnd {
     #[error("this node is stopping")]
     Stopping,
     #[error("a faster transport is available")]
@@ -51,7 +53,7 @@ pub(crate) enum LinkEnd {
 }
 
 /// Periodically probes better transports with a trial link, beside the current link.
-pub(crate) struct TransportProber {
+pub struct TransportProber {
     peer: Peer,
     better: Vec<Better>,
     retry: Duration,
@@ -60,7 +62,8 @@ pub(crate) struct TransportProber {
 }
 
 impl TransportProber {
-    pub(crate) fn new(peer: &Peer, better: Vec<Better>, retry: Duration) -> TransportProber {
+    /// Probes `better` at this interval.
+    pub fn new(peer: &Peer, better: Vec<Better>, retry: Duration) -> TransportProber {
         TransportProber { peer: peer.clone(), better, retry, at: Instant::now() + retry, trying: None }
     }
 
@@ -84,8 +87,8 @@ impl TransportProber {
 }
 
 /// One link, from when it is there until it is left.
-pub(crate) struct LogStream<'a> {
-    state: &'a State,
+pub struct LogStream<'a> {
+    state: &'a ReplicaState,
     upstream: &'a Upstream,
     region: &'a Region,
     /// As of the last step.
@@ -109,8 +112,8 @@ pub(crate) struct LogStream<'a> {
 
 impl<'a> LogStream<'a> {
     /// Goes on from where the RO stands.
-    pub(crate) fn new(
-        state: &'a State,
+    pub fn new(
+        state: &'a ReplicaState,
         upstream: &'a Upstream,
         region: &'a Region,
         stand: Stand,
@@ -137,7 +140,7 @@ impl<'a> LogStream<'a> {
     }
 
     /// Streams the log until the link ends, releases the read lease, and takes what is left in the ring buffer.
-    pub(crate) fn run(&mut self, stop: &Stop, prober: TransportProber) -> LinkEnd {
+    pub fn run(&mut self, stop: impl Fn() -> bool, prober: TransportProber) -> LinkEnd {
         let Err(end) = self.receive(stop, prober);
         self.release_read_lease();
         if !matches!(end, LinkEnd::Link(_) | LinkEnd::Silent) {
@@ -150,11 +153,15 @@ impl<'a> LogStream<'a> {
         }
     }
 
-    fn receive(&mut self, stop: &Stop, mut prober: TransportProber) -> Result<Infallible, LinkEnd> {
+    fn receive(
+        &mut self,
+        stop: impl Fn() -> bool,
+        mut prober: TransportProber,
+    ) -> Result<Infallible, LinkEnd> {
         let mut looks = 0;
         loop {
             let seen = self.region.rings();
-            if stop.is_stopped() {
+            if stop() {
                 self.report()?;
                 return Err(LinkEnd::Stopping);
             }

@@ -9,8 +9,8 @@ use headwater_shard_log::Change;
 use headwater_wal::{Appender, Flusher, Prepared, Wal, Words, spawn_flusher};
 
 use super::*;
+use crate::pipeline::ApplyPipeline;
 use crate::positions::Positions;
-use crate::replication::pipeline::ApplyPipeline;
 
 const RING_BYTES: u64 = 64 << 10;
 
@@ -141,8 +141,7 @@ fn e2_what_is_pending_goes_on_only_where_the_next_rw_has_it() {
 #[test]
 fn l8_the_table_covers_received_and_inherited_records_and_the_checkpoint() {
     let layout = Layout { shard_slots: 8, page_slots: 8, page_entries: 4 };
-    let query = headwater_node::Lookup::Head(ShardName::new("a").unwrap());
-    let slot = |table: &ReceivedTable| table.timestamp(&query, layout.shard("a"));
+    let slot = |table: &ReceivedTable| table.timestamp(headwater_shard_log::Scope::All, layout.shard("a"));
     let mut rw = Rw::new();
     let (start, end) = (rw.wal.recovered(), rw.append(0));
 

@@ -6,17 +6,17 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use headwater_node::{Lookup, Reply};
+use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_protocol::{Lsn, Served};
-use headwater_shard_log::ShardLog;
+use headwater_shard_log::{Query, Scope, ShardLog};
 use tokio::time::timeout_at;
 
 use crate::read::levels::{Blocked, Levels};
 use crate::read::queue::Interrupted;
+use crate::read::stats::FETCHES;
 use crate::read::strong::Source;
-use crate::replication::upstream::Upstream;
-use crate::state::State;
+use crate::state::ReplicaState;
+use crate::upstream::Upstream;
 
 /// Whether anything can be left out.
 pub(crate) const BUILT: bool = cfg!(feature = "ablations");
@@ -31,6 +31,7 @@ static LEFT_OUT: LazyLock<(bool, bool)> = LazyLock::new(|| {
 pub(crate) static FALSE_WAITS: AtomicU64 = AtomicU64::new(0);
 
 /// Whether reads share the timestamps that they fetch (R1, R2).
+#[inline]
 pub(crate) fn shares() -> bool {
     !(BUILT && LEFT_OUT.0)
 }
@@ -41,26 +42,26 @@ pub(crate) fn tracks() -> bool {
 }
 
 /// Counts a wait as false if the shard was not changed after `found`, up to which everything was applied when the read came.
-pub(crate) fn judge_wait(log: &ShardLog, query: &Lookup, found: Lsn, response: &Reply) {
-    let (Reply::Head { reflects, .. } | Reply::Scan { reflects, .. }) = response else { return };
-    let bounds = query.shard().and_then(|shard| log.bounds(shard.as_str()));
-    if reflects.served == Served::Waited && bounds.is_none_or(|bounds| bounds.lsn <= found) {
+pub(crate) fn judge_wait(log: &ShardLog, scope: Scope<'_>, found: Lsn, levels: &Levels<'_>) {
+    let (Scope::Head(shard) | Scope::Scan(shard, ..)) = scope else { return };
+    if BUILT && levels.has_waited && log.bounds(shard.as_str()).is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// A strong read without reuse: it sends its own fetch and ignores those of other reads.
-pub(crate) async fn read_alone(
-    state: &State,
+pub(crate) async fn read_alone<Q: Query>(
+    state: &ReplicaState,
     upstream: &Upstream,
-    query: &Lookup,
+    query: &Q,
     deadline: Instant,
-) -> Result<Reply, Interrupted> {
-    let mut levels = Levels::new(query, &upstream.layout, &state.log);
+) -> Result<Q::Output, Interrupted> {
+    let found = state.positions.applied.get();
+    let mut levels = Levels::new(query.scope(), &upstream.layout, &state.log);
     let read = async {
         loop {
             let words: Vec<usize> = [upstream.layout.global()].into_iter().chain(levels.words()).collect();
-            state.counters.fetches.fetch_add(1, Ordering::Relaxed);
+            state.stats.counts.add(FETCHES, 1);
             let values = upstream.link.read_many(region::TIMESTAMPS, &words).await;
             let values = values.map_err(|_| Interrupted::LinkClosed)?;
             if upstream.lease_left_us() == 0 {
@@ -69,8 +70,11 @@ pub(crate) async fn read_alone(
             state.catch_up(upstream, Lsn::new(values[0]));
             let timestamp = |word: usize| Some(Lsn::new(values[words.iter().position(|at| *at == word)?]));
             loop {
-                match state.serve(&mut levels, Source::OwnFetch, timestamp) {
-                    Ok(response) => return Ok(response),
+                match state.serve(query, &mut levels, Source::OwnFetch, timestamp) {
+                    Ok(response) => {
+                        judge_wait(&state.log, query.scope(), found, &levels);
+                        return Ok(response);
+                    }
                     Err(Blocked::OnApply) => state.reaches(levels.awaited().unwrap_or_default()).await,
                     Err(Blocked::OnTimestamp) => break,
                 }

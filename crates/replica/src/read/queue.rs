@@ -28,7 +28,9 @@ pub(crate) struct FetchId(u64);
 
 /// Why a read stops waiting without a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Interrupted {
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Interrupted {
     Deadline,
     LinkClosed,
     EpochLeaseExpired,
@@ -84,10 +86,16 @@ impl ReadQueue {
 
     /// Joins the next fetch, which is sent after this call (R1), and adds `words` while it has fewer than
     /// `words_max`. Returns the fetch, and whether this read is its first.
-    pub(super) fn request(&self, words: impl Iterator<Item = usize>, words_max: usize) -> (FetchId, bool) {
+    pub(super) fn request(
+        &self,
+        mut words: impl Iterator<Item = usize>,
+        words_max: usize,
+    ) -> (FetchId, bool) {
         let mut inner = self.inner.lock();
-        for word in words {
-            if inner.words.len() < words_max && !std::mem::replace(&mut inner.is_requested[word], true) {
+        while inner.words.len() < words_max
+            && let Some(word) = words.next()
+        {
+            if !std::mem::replace(&mut inner.is_requested[word], true) {
                 inner.words.push(word);
             }
         }

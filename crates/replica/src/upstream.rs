@@ -1,45 +1,68 @@
-//! State tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
+//! ReplicaState tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use headwater_node::lease_clock_us;
+use crossbeam::utils::CachePadded;
+use futures_util::FutureExt;
+use headwater_attach::{Attached, layout};
 use headwater_protocol::Lsn;
+use headwater_protocol::regions::region;
 use headwater_protocol::status::ReadLeaseState;
 use headwater_rdma::{Link, LinkError, Read, Transport};
-use headwater_timestamp::{Lamport, Layout, Nanos, Stamp};
+use headwater_timestamp::{Lamport, Layout, Nanos, Stamp, lease_clock_us};
+use thread_local::ThreadLocal;
 use tokio::sync::Notify;
 
+use crate::apply::Applier;
 use crate::lease::ReadLease;
 use crate::lease::table::ReceivedTable;
+use crate::pipeline::ApplyPipeline;
 use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
-use crate::replication::pipeline::ApplyPipeline;
 
 /// RDMA READs that a queue pair has in flight at most. More would take another round trip.
 const VERBS_READS_MAX: usize = 16;
+/// The words that add little to the cost of a tcp exchange.
+const TCP_CHEAP_WORDS: usize = 16;
 
 /// One link's timestamps and lease.
 ///
 /// - Everything cached here was fetched over this link, so under this epoch (R6): with the link, the caches go.
 /// - A stamp is returned only while the lease holds *after* its word was sampled: no RW that follows has acknowledged
 ///   anything before the lease's end, so at that moment this RW's table was the truth (E3).
-pub(crate) struct Upstream {
-    pub(crate) link: Arc<dyn Link>,
+pub struct Upstream {
+    /// The link.
+    pub link: Arc<dyn Link>,
     pub(crate) layout: Layout,
     /// Where its log comes in.
-    pub(crate) pipeline: ApplyPipeline,
+    pub pipeline: ApplyPipeline,
     pub(crate) queue: ReadQueue,
     /// Set if the RO requests a read lease on this link.
     pub(crate) read_lease: Option<ReadLease>,
     /// Whether the last fetch returned a global timestamp that was not applied.
     pub(crate) is_behind: AtomicBool,
+    pub(crate) transport: Transport,
+    /// By word. Empty over shared memory.
     lamports: Box<[Lamport<Read>]>,
-    lease_us: u64,
+    /// Over shared memory: the global timestamp that each thread has loaded last.
+    loaded: ThreadLocal<CachePadded<Lamport<Read>>>,
+    /// The duration of the epoch lease.
+    pub lease_us: u64,
     lease_until_us: AtomicU64,
     renewed: Notify,
 }
 
 impl Upstream {
+    /// Starts to use a new link. Over shared memory, `read_lease` is unnecessary and has no effect.
+    pub fn open(attached: &Attached, mut applier: Applier, read_lease: bool) -> Arc<Upstream> {
+        let Attached { link, log_region, welcome, .. } = attached;
+        let read_lease = (read_lease && link.transport() != Transport::Shm)
+            .then(|| ReadLease::new(log_region.clone(), applier.track_received(layout(welcome))));
+        let pipeline = ApplyPipeline::new(log_region.clone(), welcome.history.epoch(), applier);
+        let lease_us = u64::try_from(welcome.lease().as_micros()).unwrap_or(u64::MAX);
+        Arc::new(Upstream::new(link.clone(), layout(welcome), lease_us, pipeline, read_lease))
+    }
+
     pub(crate) fn new(
         link: Arc<dyn Link>,
         layout: Layout,
@@ -47,13 +70,17 @@ impl Upstream {
         pipeline: ApplyPipeline,
         read_lease: Option<ReadLease>,
     ) -> Upstream {
+        let transport = link.transport();
+        let cached_words = if transport == Transport::Shm { 0 } else { layout.words() };
         Upstream {
+            transport,
+            loaded: ThreadLocal::new(),
             link,
             pipeline,
             queue: ReadQueue::new(&layout),
             read_lease,
             is_behind: AtomicBool::new(false),
-            lamports: (0..layout.words()).map(|_| Lamport::new()).collect(),
+            lamports: (0..cached_words).map(|_| Lamport::new()).collect(),
             layout,
             lease_us,
             lease_until_us: AtomicU64::new(0),
@@ -73,7 +100,7 @@ impl Upstream {
     }
 
     /// µs for which the RO may still read strongly.
-    pub(crate) fn lease_left_us(&self) -> u64 {
+    pub fn lease_left_us(&self) -> u64 {
         self.lease_until_us.load(Ordering::Acquire).saturating_sub(lease_clock_us())
     }
 
@@ -89,11 +116,14 @@ impl Upstream {
     }
 
     /// The newest LSN that reads have learnt to be visible on the RW.
-    pub(crate) fn known(&self) -> Lsn {
-        self.lamports[self.layout.global()].cached().map(|stamp| stamp.lsn).unwrap_or_default()
+    pub fn known(&self) -> Lsn {
+        let globals =
+            self.loaded.iter().map(|loaded| &**loaded).chain(self.lamports.get(self.layout.global()));
+        globals.filter_map(Lamport::cached).map(|stamp| stamp.lsn).max().unwrap_or_default()
     }
 
     /// The read lease's table, if the read lease and the epoch lease are both valid now (L9, L11).
+    #[inline]
     pub(crate) fn leased_table(&self) -> Option<&ReceivedTable> {
         let read_lease = self.read_lease.as_ref()?;
         let now = lease_clock_us();
@@ -101,7 +131,7 @@ impl Upstream {
     }
 
     /// The read lease's state and remaining ms, given that the setting is on.
-    pub(crate) fn read_lease_status(&self) -> (ReadLeaseState, u64) {
+    pub fn read_lease_status(&self) -> (ReadLeaseState, u64) {
         let Some(read_lease) = &self.read_lease else { return (ReadLeaseState::Unneeded, 0) };
         let now = lease_clock_us();
         match read_lease.remaining_us(now) {
@@ -110,13 +140,14 @@ impl Upstream {
         }
     }
 
-    /// How many words a fetch may carry before reads know that they need more than the global one. Over tcp a
-    /// word adds 24 bytes to the exchange. Over verbs it is a READ of its own, worthwhile only for a lagging RO.
+    /// How many words a fetch may carry before reads know that they need more than the global one. Mostly a lagging
+    /// replica needs them. Over tcp a word adds 24 bytes to the exchange, and over verbs it is a READ of its own.
     pub(crate) fn speculative_words_max(&self) -> usize {
-        match self.link.transport() {
-            Transport::Verbs if self.is_behind.load(Ordering::Relaxed) => VERBS_READS_MAX,
-            Transport::Verbs => 1,
-            Transport::Tcp | Transport::Shm => FETCH_WORDS_MAX,
+        match (self.transport, self.is_behind.load(Ordering::Relaxed)) {
+            (Transport::Verbs, true) => VERBS_READS_MAX,
+            (Transport::Verbs, false) => 1,
+            (_, true) => FETCH_WORDS_MAX,
+            (_, false) => TCP_CHEAP_WORDS,
         }
     }
 
@@ -125,21 +156,27 @@ impl Upstream {
         self.lamports[word].publish(stamp);
     }
 
-    /// The timestamp in `word` from a fetch sent at or after `arrival` (R1), and whether it was cached. Over
-    /// shared memory a fetch is a load, which this call performs by `load`.
-    pub(crate) fn timestamp(
-        &self,
-        word: usize,
-        arrival: Nanos,
-        now: impl Fn() -> Nanos,
-        load: impl FnOnce() -> Result<u64, LinkError>,
-    ) -> Option<(Lsn, bool)> {
-        let (stamp, is_cached) = if self.link.transport() == Transport::Shm {
-            self.lamports[word].load(arrival, now, load).ok()?
-        } else {
-            (self.lamports[word].cached_since(arrival)?, true)
-        };
-        // After the sample, never before.
-        (self.lease_left_us() > 0).then_some((stamp.lsn, is_cached))
+    /// The timestamp in `word` from a network fetch that was sent at or after `arrival` (R1).
+    #[inline]
+    pub(crate) fn fetched_since(&self, word: usize, arrival: Nanos) -> Option<Lsn> {
+        self.validate(self.lamports[word].cached_since(arrival)?.lsn)
+    }
+
+    /// Over shared memory: the calling thread's cache of the global timestamp.
+    pub(crate) fn loaded_global(&self) -> &Lamport<Read> {
+        self.loaded.get_or_default()
+    }
+
+    /// Fetches a word over shared memory.
+    #[inline]
+    pub(crate) fn load(&self, word: usize) -> Result<u64, LinkError> {
+        let read = self.link.read(region::TIMESTAMPS, word);
+        read.now_or_never().expect("a shared memory read completes immediately")
+    }
+
+    /// Returns a timestamp that has been sampled, if the epoch lease is still valid (R6).
+    #[inline]
+    pub(crate) fn validate(&self, sampled: Lsn) -> Option<Lsn> {
+        (self.lease_left_us() > 0).then_some(sampled)
     }
 }

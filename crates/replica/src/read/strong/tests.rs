@@ -2,11 +2,12 @@ mod fetches;
 mod leases;
 
 use std::pin::pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_node::{Lookup, Reply};
 use headwater_protocol::regions::{log, region};
 use headwater_protocol::{Epoch, History, Seqno, ShardName};
 use headwater_rdma::{Link, LinkError, Read, Region, RegionId, Transport, Why};
@@ -16,12 +17,11 @@ use headwater_timestamp::{Layout, Table, Words};
 use headwater_wal::Receiver;
 
 use super::*;
-use crate::initial_state::Beginning;
+use crate::Positions;
+use crate::apply::{Applier, Held};
 use crate::lease::ReadLease;
-use crate::replication::apply::{Applier, Held};
-use crate::replication::pipeline::ApplyPipeline;
-use crate::replication::seeds::SeedAddresses;
-use headwater_node::lease_clock_us;
+use crate::pipeline::ApplyPipeline;
+use headwater_timestamp::lease_clock_us;
 
 /// A link whose peer's timestamp table is here, and that counts what is read of it.
 struct TableLink {
@@ -69,7 +69,7 @@ impl Link for TableLink {
 
 /// An RO beside an RW's table: what the RW stamps and what the RO applies are the test's to say.
 struct Pair {
-    state: Arc<State>,
+    state: Arc<ReplicaState>,
     table: Table,
     link: Arc<TableLink>,
 }
@@ -82,15 +82,8 @@ impl Pair {
     }
 
     fn over(transport: Transport, layout: Layout) -> Pair {
-        let state = Arc::new(State::new(
-            String::new(),
-            headwater_node::Timer::start(),
-            &Beginning::anew(None, None),
-            None,
-            SeedAddresses::new(Vec::new(), Default::default(), Default::default()),
-            Default::default(),
-            Default::default(),
-        ));
+        let state =
+            Arc::new(ReplicaState::new(Arc::default(), Positions::new(Lsn::ZERO, Lsn::ZERO, Lsn::ZERO)));
         let (table, link) = attach(&state, transport, layout, FAR_US);
         let pair = Pair { table, link, state };
         pair.upstream().renew(lease_clock_us());
@@ -143,20 +136,25 @@ impl Pair {
     }
 
     fn fetches(&self) -> u64 {
-        self.state.counters.fetches.load(Ordering::Relaxed)
+        self.state.stats.fetches()
     }
 
     fn now(&self) -> Nanos {
-        Nanos(self.state.timer.nanos(Instant::now()))
+        self.state.nanos(Instant::now())
     }
 }
 
 /// A new RW's table, and the link to it in the RO's state.
-fn table(state: &State, layout: Layout, lease_us: u64) -> Table {
+fn table(state: &ReplicaState, layout: Layout, lease_us: u64) -> Table {
     attach(state, Transport::Shm, layout, lease_us).0
 }
 
-fn attach(state: &State, transport: Transport, layout: Layout, lease_us: u64) -> (Table, Arc<TableLink>) {
+fn attach(
+    state: &ReplicaState,
+    transport: Transport,
+    layout: Layout,
+    lease_us: u64,
+) -> (Table, Arc<TableLink>) {
     let words: Vec<std::sync::atomic::AtomicU64> = (0..layout.words()).map(|_| Default::default()).collect();
     let words: Words = Arc::new(words);
     let table = Table::new(words.clone(), layout, Epoch::new(1), Lsn::ZERO);
@@ -169,7 +167,7 @@ fn attach(state: &State, transport: Transport, layout: Layout, lease_us: u64) ->
     let read_lease = ReadLease::new(region.clone(), applier.track_received(layout));
     let pipeline = ApplyPipeline::new(region, Epoch::new(1), applier);
     let upstream = Upstream::new(link.clone(), layout, lease_us, pipeline, Some(read_lease));
-    state.turn_to(Some(Arc::new(upstream)), |_| {});
+    state.set_upstream(Some(Arc::new(upstream)));
     (table, link)
 }
 
@@ -248,7 +246,7 @@ async fn r3_the_first_level_that_suffices_serves() {
 fn r3_a_read_that_need_not_wait_does_not() {
     let pair = Pair::new(LAYOUT);
     pair.written("a", 3);
-    let at_once = |arrival| pair.state.strong_at_once(&head("a"), arrival).as_ref().map(served);
+    let at_once = |arrival| pair.state.strong_at_once(&head("a"), Arrival::At(arrival)).as_ref().map(served);
     let now = pair.now();
     assert_eq!(at_once(now), Some(Served::FetchedGlobal));
     assert_eq!(at_once(now), Some(Served::ReusedGlobal));

@@ -1,0 +1,45 @@
+//! One wait for all strong reads that arrived together.
+//!
+//! Waiting only saves work, and proves nothing. Afterwards each read checks its timestamps as usual, normally finds
+//! them cached, and otherwise waits alone.
+
+use std::time::Instant;
+
+use futures_util::future::BoxFuture;
+use headwater_rdma::Transport;
+use headwater_shard_log::Scope;
+
+use crate::read::levels::Levels;
+use crate::{ReplicaState, ablations};
+
+impl ReplicaState {
+    /// Whether strong reads that arrived at `arrival` need a fetch over the network, and can get one.
+    pub fn needs_fetch(&self, arrival: Instant) -> bool {
+        self.current().as_deref().is_some_and(|upstream| {
+            ablations::shares()
+                && upstream.transport != Transport::Shm
+                && upstream.leased_table().is_none()
+                && upstream.fetched_since(upstream.layout.global(), self.nanos(arrival)).is_none()
+                && upstream.lease_left_us() > 0
+        })
+    }
+
+    /// Joins the next fetch for reads of `scopes`. The future ends with that fetch, the link or `deadline`, and returns
+    /// whether the batch was the first to request the fetch.
+    pub fn prefetch<'a>(
+        &self,
+        scopes: impl Iterator<Item = Scope<'a>>,
+        deadline: Instant,
+    ) -> BoxFuture<'static, bool> {
+        let Some(upstream) = self.current().clone().filter(|upstream| upstream.transport != Transport::Shm)
+        else {
+            return Box::pin(async { false });
+        };
+        let words_max = upstream.speculative_words_max();
+        // Finding a read's pages would block behind a large commit (C3).
+        let scopes = scopes.take(if self.log.is_busy() { 0 } else { words_max });
+        let words = scopes.flat_map(|scope| Levels::new(scope, &upstream.layout, &self.log).words());
+        let (fetch, is_first) = upstream.queue.request(words, words_max);
+        Box::pin(async move { upstream.queue.park(Some(fetch), deadline).await.is_ok() && is_first })
+    }
+}

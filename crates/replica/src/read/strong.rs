@@ -1,0 +1,280 @@
+//! Strong reads on a replica (R1–R6, L9–L11).
+//!
+//! A read takes its timestamps from the read lease's table, or from a fetch sent after it arrived. If they are
+//! missing or ahead of the applied LSN, it waits for a fetch and for the apply pipeline, whichever suffices first.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use headwater_protocol::regions::region;
+use headwater_protocol::{Lsn, Served};
+use headwater_rdma::{Read, Transport};
+use headwater_shard_log::Query;
+use headwater_timestamp::Nanos;
+use tokio::time::timeout_at;
+use tracing::{Instrument, debug_span};
+
+use crate::ablations;
+use crate::read::levels::{Blocked, Current, Levels};
+use crate::read::queue::{FETCH_WORDS_MAX, FetchId, Interrupted};
+use crate::read::stats::{BY_LEASE, FETCHES, STRONG};
+use crate::state::ReplicaState;
+use crate::upstream::Upstream;
+
+/// Log filters match these names, so they do not follow the module path.
+const LOG_TARGET: &str = "headwater_ro_node::read";
+const FETCH_LOG_TARGET: &str = "headwater_ro_node::upstream";
+
+/// One in this many reads is timed while it reads the state, which takes little longer than reading the clock.
+const TIMED_ONE_IN: u64 = 16;
+
+/// Where a read's timestamps come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Lease,
+    /// A fetch that this read was the first to request.
+    OwnFetch,
+    SharedFetch,
+}
+
+/// When a strong read arrived (R1).
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub enum Arrival {
+    /// Just now, so no earlier fetch can serve it. This saves reading the clock.
+    Now,
+    /// At this time.
+    At(Nanos),
+    /// At this time, and it was the first to request the fetch that its batch has waited for.
+    Fetched(Nanos),
+}
+
+impl ReplicaState {
+    /// Serves `query` as of `arrival` or later, if that needs no waiting.
+    #[inline]
+    pub fn strong_at_once<Q: Query>(&self, query: &Q, arrival: Arrival) -> Option<Q::Output> {
+        let upstream = self.current();
+        let upstream = upstream.as_deref().filter(|_| ablations::shares())?;
+        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
+        self.attempt(upstream, query, &mut levels, arrival).ok()
+    }
+
+    /// Over verbs, serves `query` if one RDMA READ of its own shows that the state is current. For a thread that has
+    /// nothing else to do, that is faster than sharing a fetch. `wait` blocks until the READ completes, or gives up.
+    pub fn strong_by_rdma<Q: Query>(
+        &self,
+        query: &Q,
+        wait: impl FnOnce(Read) -> Option<u64>,
+    ) -> Option<Q::Output> {
+        let upstream = self.current();
+        let upstream = upstream.as_deref().filter(|upstream| upstream.transport == Transport::Verbs)?;
+        let word = upstream.layout.global();
+        self.stats.counts.add(FETCHES, 1);
+        let global = upstream.validate(Lsn::new(wait(upstream.link.read(region::TIMESTAMPS, word))?))?;
+        self.catch_up(upstream, global);
+        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
+        self.serve(query, &mut levels, Source::OwnFetch, |at| (at == word).then_some(global)).ok()
+    }
+
+    /// Serves `query` as of `arrival` or later; none if `deadline` passes first.
+    pub async fn strong<Q: Query>(&self, query: &Q, arrival: Nanos, deadline: Instant) -> Option<Q::Output> {
+        loop {
+            let upstream = self.current().clone();
+            let result = match &upstream {
+                Some(upstream) if ablations::shares() => {
+                    self.strong_on(upstream, query, arrival, deadline).await
+                }
+                Some(upstream) => Box::pin(ablations::read_alone(self, upstream, query, deadline)).await,
+                None => Err(Interrupted::LinkClosed),
+            };
+            match result {
+                Ok(response) => return Some(response),
+                Err(Interrupted::Deadline) => return None,
+                // Boxed: few reads get here, and all would carry the space.
+                Err(why) => {
+                    Box::pin(timeout_at(deadline.into(), self.recovered(upstream, why))).await.ok()?
+                }
+            }
+        }
+    }
+
+    /// Returns when an interrupted read can start again.
+    async fn recovered(&self, upstream: Option<Arc<Upstream>>, why: Interrupted) {
+        let Some(upstream) = upstream else { return drop(self.attached().await) };
+        tokio::select! {
+            () = upstream.renewed(), if why == Interrupted::EpochLeaseExpired => {}
+            () = self.replaced(&upstream) => {}
+        }
+    }
+
+    /// Runs the read on one link. What it learns there is not used on another (R6).
+    pub async fn strong_on<Q: Query>(
+        &self,
+        upstream: &Upstream,
+        query: &Q,
+        arrival: Nanos,
+        deadline: Instant,
+    ) -> Result<Q::Output, Interrupted> {
+        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
+        let found = self.positions.applied.get();
+        let mut since = Arrival::At(arrival);
+        let mut fetch: Option<FetchId> = None;
+        let mut words_max = upstream.speculative_words_max();
+        loop {
+            self.log.ready_for(query.scope().shard()).await;
+            let blocked = match self.attempt(upstream, query, &mut levels, since) {
+                Ok(response) => {
+                    ablations::judge_wait(&self.log, query.scope(), found, &levels);
+                    return Ok(response);
+                }
+                Err(blocked) => blocked,
+            };
+            // Also under a read lease: a pending record may never commit (L10).
+            if blocked == Blocked::OnTimestamp && fetch.is_none() {
+                if upstream.link.closed() {
+                    return Err(Interrupted::LinkClosed);
+                }
+                // A load fails for no other reason, even if the lease has been renewed since.
+                if upstream.lease_left_us() == 0 || upstream.transport == Transport::Shm {
+                    return Err(Interrupted::EpochLeaseExpired);
+                }
+                let (id, is_first) = upstream.queue.request(levels.words(), words_max);
+                (fetch, words_max) = (Some(id), FETCH_WORDS_MAX);
+                since = if is_first { Arrival::Fetched(arrival) } else { since };
+            }
+            let span =
+                fetch.map_or_else(tracing::Span::none, |_| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
+            let parked = upstream.queue.park(fetch, deadline).instrument(span);
+            match levels.awaited() {
+                None => parked.await?,
+                Some(lsn) => tokio::select! {
+                    biased;
+                    () = self.reaches(lsn) => continue,
+                    fetched = parked => fetched?,
+                },
+            }
+            fetch = None;
+        }
+    }
+
+    /// Tries the read lease, then fetched timestamps. Over shared memory it loads those that are missing.
+    #[inline]
+    fn attempt<Q: Query>(
+        &self,
+        upstream: &Upstream,
+        query: &Q,
+        levels: &mut Levels<'_>,
+        arrival: Arrival,
+    ) -> Result<Q::Output, Blocked> {
+        if let Some(table) = upstream.leased_table()
+            && let Ok(response) =
+                self.serve(query, levels, Source::Lease, |word| Some(table.timestamp(query.scope(), word)))
+        {
+            return Ok(response);
+        }
+        let global = self.timestamp(upstream, upstream.layout.global(), arrival);
+        if let Some((lsn, _)) = global {
+            self.catch_up(upstream, lsn);
+        }
+        self.serve(query, levels, global.map_or(Source::SharedFetch, |(_, source)| source), |word| {
+            let stamp = if word == upstream.layout.global() {
+                global
+            } else {
+                self.timestamp(upstream, word, arrival)
+            };
+            stamp.map(|(lsn, _)| lsn)
+        })
+    }
+
+    /// A valid timestamp from a fetch that was sent at or after `arrival` (R1, R6). Over shared memory a fetch is a
+    /// load, so only the reads of one thread share it.
+    fn timestamp(&self, upstream: &Upstream, word: usize, arrival: Arrival) -> Option<(Lsn, Source)> {
+        let load = || {
+            let _span = debug_span!(target: FETCH_LOG_TARGET, "fetch").entered();
+            self.stats.counts.add(FETCHES, 1);
+            upstream.load(word)
+        };
+        match (upstream.transport, arrival) {
+            (Transport::Shm, Arrival::At(at)) if word == upstream.layout.global() => {
+                let now = || self.nanos(Instant::now());
+                let (stamp, is_cached) = upstream.loaded_global().load(at, now, load).ok()?;
+                if !is_cached {
+                    self.stats.fetch.record(Duration::from_nanos(now().0 - stamp.sent_at.0));
+                }
+                Some((
+                    upstream.validate(stamp.lsn)?,
+                    if is_cached { Source::SharedFetch } else { Source::OwnFetch },
+                ))
+            }
+            (Transport::Shm, _) => Some((upstream.validate(Lsn::new(load().ok()?))?, Source::OwnFetch)),
+            (_, Arrival::At(at)) => Some((upstream.fetched_since(word, at)?, Source::SharedFetch)),
+            (_, Arrival::Fetched(at)) => Some((upstream.fetched_since(word, at)?, Source::OwnFetch)),
+            (_, Arrival::Now) => None,
+        }
+    }
+
+    /// Serves and counts the read if these timestamps show that the state is current.
+    #[inline]
+    pub(crate) fn serve<Q: Query>(
+        &self,
+        query: &Q,
+        levels: &mut Levels<'_>,
+        source: Source,
+        timestamp: impl Fn(usize) -> Option<Lsn>,
+    ) -> Result<Q::Output, Blocked> {
+        loop {
+            let Current { mut served, pages } = levels.check(&self.positions.applied, &timestamp)?;
+            if (served, source) == (Served::ReusedGlobal, Source::OwnFetch) {
+                served = Served::FetchedGlobal;
+            }
+            let counts = &self.stats.counts;
+            let read = || query.execute(&self.log, self.positions.applied.get(), served);
+            let (response, bounds) = self.timed(counts.add(STRONG, 0), read);
+            if pages.is_some_and(|pages| !levels.stays_within(&pages, bounds)) {
+                continue;
+            }
+            levels.has_waited = served == Served::Waited;
+            counts.add(
+                if source == Source::Lease && !levels.has_waited { BY_LEASE } else { served as usize },
+                1,
+            );
+            counts.add(STRONG, 1);
+            return Ok(response);
+        }
+    }
+
+    /// Returns whether `lsn` is applied. It has often arrived and only waits for the follower thread to be
+    /// scheduled, so the caller first runs the apply pipeline itself.
+    #[inline]
+    pub fn catch_up(&self, upstream: &Upstream, lsn: Lsn) -> bool {
+        if self.positions.applied.get() < lsn {
+            upstream.pipeline.help(&self.log, &self.positions);
+        }
+        self.positions.applied.get() >= lsn
+    }
+
+    /// Waits until everything up to `lsn` is applied.
+    pub async fn reaches(&self, lsn: Lsn) {
+        let began = Instant::now();
+        self.positions.applied.reached(lsn).instrument(debug_span!(target: LOG_TARGET, "wait", %lsn)).await;
+        self.stats.wait.record_since(began);
+    }
+
+    /// Serves from the state as it is now.
+    pub fn answer<Q: Query>(&self, query: &Q, served: Served) -> Q::Output {
+        let count = self.stats.counts.add(served as usize, 1);
+        self.timed(count, || query.execute(&self.log, self.positions.applied.get(), served).0)
+    }
+
+    fn timed<R>(&self, count: u64, read: impl FnOnce() -> R) -> R {
+        let began = count.is_multiple_of(TIMED_ONE_IN).then(Instant::now);
+        let result = read();
+        if let Some(began) = began {
+            self.stats.serve.record_since(began);
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! The state shared by a replica's follower thread and its reads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use arc_swap::{ArcSwapOption, Guard};
+use headwater_shard_log::ShardLog;
+use headwater_timestamp::{Nanos, lease_clock_us};
+use tokio::sync::watch;
+
+use crate::{Positions, ReadStats, Upstream};
+
+/// A replica's shards, its positions and its link.
+#[non_exhaustive]
+pub struct ReplicaState {
+    /// The shards.
+    pub log: Arc<ShardLog>,
+    /// How far replication has come.
+    pub positions: Positions,
+    /// Counts and latencies of reads.
+    pub stats: ReadStats,
+    /// The link, for tasks that wait for a change. Only [`ReplicaState::set_upstream`] changes it.
+    pub upstream: watch::Sender<Option<Arc<Upstream>>>,
+    /// The same link, for reads: loading it takes no lock and no reference count.
+    current: ArcSwapOption<Upstream>,
+    started: Instant,
+}
+
+impl ReplicaState {
+    /// A replica without a link.
+    pub fn new(log: Arc<ShardLog>, positions: Positions) -> ReplicaState {
+        let (stats, upstream, current) = Default::default();
+        ReplicaState { log, positions, stats, upstream, current, started: Instant::now() }
+    }
+
+    /// The link, if the replica is attached. Do not hold the guard while waiting.
+    #[inline]
+    pub fn current(&self) -> Guard<Option<Arc<Upstream>>> {
+        self.current.load()
+    }
+
+    /// Replaces the link, and interrupts the reads that wait on the previous one.
+    pub fn set_upstream(&self, upstream: Option<Arc<Upstream>>) {
+        self.current.store(upstream.clone());
+        if let Some(previous) = self.upstream.send_replace(upstream) {
+            previous.queue.close();
+        }
+    }
+
+    /// `at` on the clock that orders reads and fetches (R1).
+    #[inline]
+    pub fn nanos(&self, at: Instant) -> Nanos {
+        Nanos(u64::try_from(at.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    /// Waits for a link to the RW.
+    pub(crate) async fn attached(&self) -> Arc<Upstream> {
+        let mut upstreams = self.upstream.subscribe();
+        let upstream = upstreams.wait_for(Option::is_some).await.ok().and_then(|upstream| upstream.clone());
+        upstream.expect("`self` owns the sender")
+    }
+
+    /// Returns when the RO is no longer attached by `upstream`.
+    pub(crate) async fn replaced(&self, upstream: &Arc<Upstream>) {
+        let other = |now: &Option<Arc<Upstream>>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, upstream));
+        // It fails only without a sender, which is `self`.
+        let _ = self.upstream.subscribe().wait_for(other).await;
+    }
+
+    /// How old the state may be: µs since it was certainly the RW's; none if it never was.
+    pub fn age_us(&self) -> Option<u64> {
+        match self.positions.fresh_as_of_us.load(Ordering::Acquire) {
+            0 => None,
+            as_of => Some(lease_clock_us().saturating_sub(as_of)),
+        }
+    }
+}
