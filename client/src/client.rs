@@ -82,6 +82,7 @@ pub struct Client {
     nodes: Arc<Nodes>,
     session: Arc<Session>,
     commit: Option<CommitMode>,
+    deadline: Duration,
 }
 
 impl Client {
@@ -136,7 +137,13 @@ impl Client {
             }
         }
         let nodes = Arc::new(Nodes::named(&options.nodes, &options.identity));
-        Client { options: Arc::new(options), nodes, session: Arc::default(), commit: None }
+        Client {
+            deadline: options.deadline,
+            options: Arc::new(options),
+            nodes,
+            session: Arc::default(),
+            commit: None,
+        }
     }
 
     /// A client with a new session and the same connections.
@@ -149,6 +156,11 @@ impl Client {
     /// If the commit condition is not met in time, a write returns [`Error::Unknown`]: it is in the log, and becomes visible later.
     pub fn with_commit(&self, mode: impl Into<Option<CommitMode>>) -> Client {
         Client { commit: mode.into(), ..self.clone() }
+    }
+
+    /// A clone whose operations have this time limit, in place of [`Options::deadline`].
+    pub fn with_deadline(&self, deadline: Duration) -> Client {
+        Client { deadline, ..self.clone() }
     }
 
     pub(crate) fn commit_mode(&self) -> Option<CommitMode> {
@@ -301,14 +313,16 @@ impl Client {
     }
 
     pub(crate) fn expiry(&self) -> Instant {
-        expiry(self.options.deadline)
+        expiry(self.deadline)
     }
 
     pub(crate) fn nodes(&self) -> &Arc<Nodes> {
         &self.nodes
     }
 
-    pub(crate) fn observe(&self, lsn: Lsn) {
+    /// Raises the session's [position](Client::position) to `lsn`, which another session has observed.
+    #[inline]
+    pub fn observe(&self, lsn: Lsn) {
         self.session.observe(lsn);
     }
 

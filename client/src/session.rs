@@ -16,8 +16,12 @@ impl Session {
     }
 
     /// Takes in what an answer reflects.
+    #[inline]
     pub(crate) fn observe(&self, lsn: Lsn) {
-        self.0.fetch_max(lsn.get(), Ordering::AcqRel);
+        // Most reads then leave the cache line shared.
+        if lsn > self.position() {
+            self.0.fetch_max(lsn.get(), Ordering::AcqRel);
+        }
     }
 
     /// What to ask a node for, so that the answer is not older than what the session has seen.

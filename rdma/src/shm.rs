@@ -33,8 +33,18 @@ use handover::Handed;
 /// [`LinkError::Closed`] (the peer disconnected or rejected ours). Panics if `exports` has more than
 /// [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a duplicate id.
 pub fn link(stream: UnixStream, exports: Vec<Export>, timeout: Duration) -> Result<Arc<dyn Link>, LinkError> {
+    link_within(stream, exports, timeout, usize::MAX)
+}
+
+/// Like [`link`], but refuses a peer whose regions together exceed `words_max`, because mapping them can allocate.
+pub fn link_within(
+    stream: UnixStream,
+    exports: Vec<Export>,
+    timeout: Duration,
+    words_max: usize,
+) -> Result<Arc<dyn Link>, LinkError> {
     stream.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
-    let peer = handover::exchange(&stream, &exports, Instant::now() + timeout)?;
+    let peer = handover::exchange(&stream, &exports, Instant::now() + timeout, words_max)?;
     stream
         .set_read_timeout(None)
         .and_then(|()| stream.set_write_timeout(None))

@@ -1,5 +1,5 @@
 use headwater_attach::Choice;
-use headwater_node::config::Setting;
+use headwater_node::config::{Setting, Switch};
 use headwater_settings::{address, de, list};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -14,15 +14,6 @@ pub struct Config {
     pub(crate) read_lease: Switch,
     #[serde(default, deserialize_with = "peers")]
     peers: String,
-}
-
-/// A setting that is `on` or `off`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Switch {
-    On,
-    #[default]
-    Off,
 }
 
 impl Config {

@@ -40,6 +40,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use headwater_attach::{AttachError, Peer};
+use headwater_node::config::Switch;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
@@ -53,7 +54,6 @@ use uuid::Uuid;
 #[allow(deprecated)]
 pub use crate::compat::{follow, follow_v2};
 pub use crate::config::Config;
-use crate::config::Switch;
 pub use crate::initial_state::{Beginning, Kept};
 use crate::replication::follower::{FollowError, Follower, FollowerTask};
 use crate::replication::rebuild::ArchiveSource;

@@ -85,6 +85,10 @@ impl Service for Ro {
         let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });
     }
 
+    fn attach_restricted(self: &Arc<Self>, stream: Wire, _: String, _: bool) {
+        self.attach(stream);
+    }
+
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
         Some(&self.state.log)
     }

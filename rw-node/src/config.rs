@@ -2,7 +2,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use headwater_node::config::{ConfigError, Setting};
+use headwater_node::config::{ConfigError, Setting, Switch};
 use headwater_protocol::CommitMode;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
@@ -17,6 +17,10 @@ const READ_LEASE_DURATION: RangeInclusive<Duration> = Duration::from_millis(20).
 
 fn default_read_lease_duration() -> Duration {
     Duration::from_millis(100)
+}
+
+fn default_embedded_max() -> u16 {
+    64
 }
 
 /// The settings of the RW role.
@@ -44,6 +48,10 @@ pub struct Config {
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
     #[serde(default = "default_read_lease_duration")]
     pub(crate) read_lease_duration: Duration,
+    #[serde(default = "default_embedded_max", deserialize_with = "de::number")]
+    pub(crate) embedded_max: u16,
+    #[serde(default, deserialize_with = "de::keyword")]
+    pub(crate) embedded_read_leases: Switch,
 }
 
 /// What to do with a write that waits for more ROs than are attached.
@@ -120,11 +128,23 @@ impl Config {
     ];
 
     /// Further settings. The length of [`Config::SETTINGS`] is part of its released type.
-    pub const MORE_SETTINGS: &[Setting] = &[Setting(
-        "read_lease_duration",
-        "TIME",
-        "Duration of the read leases that this node grants as the RW; a crashed holder pauses writes for up to 1.25 times as long",
-    )];
+    pub const MORE_SETTINGS: &[Setting] = &[
+        Setting(
+            "read_lease_duration",
+            "TIME",
+            "Duration of the read leases that this node grants as the RW; a crashed holder pauses writes for up to 1.25 times as long",
+        ),
+        Setting(
+            "embedded_max",
+            "N",
+            "Maximum number of embedded replicas that this node serves as the RW; 0 refuses them",
+        ),
+        Setting(
+            "embedded_read_leases",
+            "on|off",
+            "Whether embedded replicas may hold read leases; every commit then waits for those applications",
+        ),
+    ];
 
     /// The segment size of a log that this node bootstraps.
     pub fn segment_bytes(&self) -> u64 {
@@ -202,6 +222,8 @@ impl Default for Config {
             commit: CommitMode::Local,
             commit_when_short: WhenShort::Wait,
             read_lease_duration: default_read_lease_duration(),
+            embedded_max: default_embedded_max(),
+            embedded_read_leases: Switch::Off,
         }
     }
 }

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `service` | Routes client requests, serves reads and executes control commands. |
 //! | `write` | Orders, commits and acknowledges writes. |
-//! | `replication` | Attaches ROs, ships the log to them and tracks their positions. |
+//! | `replication` | Attaches ROs and embedded replicas, ships the log to them and tracks their positions. |
 //! | `membership` | Maintains the member list that quorums depend on, and fences stale RWs. |
 //! | `lease` | Keeps a superseded RW from returning stale results, and grants read leases. |
 //!
@@ -30,6 +30,8 @@
 //! | `wal-flush` | Flushes batches, then commits them. | A parker; no wake-up call while it is busy |
 //! | `attach`, per handshake | Runs the replication handshake. | The socket |
 //! | `ship`, per RO | Writes log bytes and control words to the RO. | The progress doorbell |
+//! | `ship-embedded`, per embedded replica | The same. | The progress doorbell |
+//! | `wake-embedded`, once there is one | Wakes their shippers after commits. | A parker |
 //! | `rdma-listener` | Accepts RDMA connections. | `rdma_cm` events |
 //! | Unnamed | Accepts shared memory connections. | The socket `rw.sock` |
 //!
@@ -67,6 +69,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
+use headwater_node::config::Switch;
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
@@ -92,7 +95,8 @@ use crate::lease::leader::Fence;
 pub use crate::lease::leader::{Holds, LeaderKey, LeaderLease, Mandate};
 use crate::membership::members::Members;
 use crate::membership::reconciler;
-use crate::replication::attach::{self, Attacher, Joining, Second};
+use crate::replication::attach::{self, Attacher, Handshakes, Joining, Second};
+use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
@@ -189,7 +193,8 @@ pub fn run(
         members,
         pledged: Default::default(),
         refused_history: Default::default(),
-        conversing: Default::default(),
+        handshakes: Handshakes::new(config.embedded_max.into()),
+        memory: host.memory().clone(),
         fence: fence.clone(),
     });
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
@@ -268,7 +273,8 @@ fn new_commit(
     table_region: &Arc<Region>,
 ) -> Arc<Commit> {
     let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
-    let replicas = Arc::new(Replicas::default());
+    let embedded = Embedded::new(config.embedded_max.into(), config.embedded_read_leases == Switch::On);
+    let replicas = Arc::new(Replicas::new(embedded));
     let rules = Rules {
         default: config.commit,
         refuse_when_short: config.commit_when_short == WhenShort::Refuse,

@@ -4,6 +4,7 @@
 //! the log into its ring buffer. RDMA connections arrive through [`rdma_listener`].
 
 pub(crate) mod replicas;
+pub(crate) mod embedded;
 mod ship;
 pub(crate) mod rdma_listener;
 pub(crate) mod attach;

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
 use crate::lease::leader::{Fence, guarded, needs_leader_lease};
-use crate::replication::attach::{Attacher, Stream};
+use crate::replication::attach::{Attacher, Restricted, Stream};
 use crate::write::commit::Commit;
 use crate::write::condition::ros;
 
@@ -92,7 +92,11 @@ impl Service for Rw {
     }
 
     fn attach(self: &Arc<Self>, stream: Wire) {
-        self.attacher.spawn(Stream::Tcp(stream));
+        self.attacher.spawn(Stream::Tcp(stream), None);
+    }
+
+    fn attach_restricted(self: &Arc<Self>, stream: Wire, user: String, may_embed: bool) {
+        self.attacher.spawn(Stream::Tcp(stream), Some(Restricted { user, may_embed }));
     }
 
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
@@ -189,6 +193,8 @@ impl Rw {
     fn status(&self) -> Reply {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
+        let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
+        report.embedded = Some(self.commit.replicas.embedded.status(self.commit.visible().get(), holders));
         report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();

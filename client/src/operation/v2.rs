@@ -34,6 +34,20 @@ pub struct List {
     pub reflects: Reflects,
 }
 
+impl Heads {
+    /// A result with these fields.
+    pub fn new(shards: Vec<Option<ShardInfo>>, reflects: Reflects) -> Heads {
+        Heads { shards, reflects }
+    }
+}
+
+impl List {
+    /// A result with these fields.
+    pub fn new(shards: Vec<ShardInfo>, more: bool, reflects: Reflects) -> List {
+        List { shards, more, reflects }
+    }
+}
+
 pub(crate) fn commit(commit: &Commit, mode: Option<CommitMode>) -> Operation<Outcome> {
     Operation {
         request: Request::Commit { commit: commit.clone(), mode },

@@ -160,6 +160,13 @@ type Up = (Arc<dyn Link>, Arc<Region>, Welcome, Formats, bool);
 
 fn by_shm(peer: &Peer, welcome: &Welcome, stand: Stand) -> Result<Up, Not> {
     let socket = shm_socket(welcome)?;
+    if peer.hello.is_embedded() {
+        let mut conversation = by_tcp(peer)?;
+        let (log_region, exports) = own_region(&conversation.welcome)?;
+        let (stream, keeps) = conversation.ask_for_shm(attach_by(Transport::Shm, stand, ""))?;
+        let link = shm::link(stream, exports, STEP_MAX).map_err(AttachError::link(&peer.rw))?;
+        return Ok((link, log_region, conversation.welcome, conversation.formats, keeps));
+    }
     let mut conversation = by_unix(socket, peer)?;
     let (log_region, exports) = own_region(&conversation.welcome)?;
     let (_, keeps) = conversation.ask_for(attach_by(Transport::Shm, stand, ""))?;

@@ -39,6 +39,8 @@ pub(crate) struct UserArgs {
 enum RoleArg {
     /// Read, watch, list, and view status and metrics
     Reader,
+    /// Also run embedded replicas; needs access to all shards
+    Replica,
     /// Also write
     Writer,
     /// Also promote and remove members
@@ -83,9 +85,9 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
         let user = args.user(None, secret)?;
         entry = user.entry(name);
         // An appended entry also replaces the permissions, so show them.
-        let Principal { role, shards, .. } = user.principal(name);
+        let Principal { shards, .. } = user.principal(name);
         let scope = if shards.is_empty() { "all shards".into() } else { format!("prefix {}", Name(&shards)) };
-        note = format!("{} on {scope}; {}'s secret, shown only now: {secret}", role.name(), Name(name));
+        note = format!("{} on {scope}; {}'s secret, shown only now: {secret}", user.role_name(), Name(name));
         // The file that this is appended to may lack its final newline.
         text = format!("\n{entry}");
     }
@@ -112,9 +114,11 @@ fn edited(done: &str, name: &str, path: &Path) -> String {
 impl UserArgs {
     /// The new entry. Permissions that the flags omit stay as in `current`.
     fn user(&self, current: Option<&User>, secret: &str) -> Result<User, Failure> {
+        let is_replica =
+            self.role.map_or(current.is_some_and(User::is_replica), |role| matches!(role, RoleArg::Replica));
         let current = current.map(|user| user.principal(&self.name));
         let role = match (self.role, &current) {
-            (Some(RoleArg::Reader), _) => Role::Reader,
+            (Some(RoleArg::Reader | RoleArg::Replica), _) => Role::Reader,
             (Some(RoleArg::Writer), _) => Role::Writer,
             (Some(RoleArg::Admin), _) => Role::Admin,
             (None, Some(current)) => current.role,
@@ -123,7 +127,11 @@ impl UserArgs {
                 return Err(Failure::Usage(format!("the file has no user {name}; pass --role to add one")));
             }
         };
-        let shards = self.shards.clone().or(current.map(|current| current.shards));
-        Ok(User::new(role, &shards.unwrap_or_default(), secret))
+        let shards = self.shards.clone().or(current.map(|current| current.shards)).unwrap_or_default();
+        if is_replica && !shards.is_empty() {
+            let why = "the role replica receives all shards; pass --shards '', or use the role reader";
+            return Err(Failure::Usage(why.into()));
+        }
+        Ok(if is_replica { User::replica(secret) } else { User::new(role, &shards, secret) })
     }
 }

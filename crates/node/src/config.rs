@@ -8,7 +8,7 @@ mod log_filter;
 use headwater_settings::SettingError;
 use thiserror::Error;
 
-pub use common::{Anonymous, Common, Fsync};
+pub use common::{Anonymous, Common, Fsync, Switch};
 pub use load::{load, load_with_sources, set_version};
 pub(crate) use log_filter::LogFilter;
 

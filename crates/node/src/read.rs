@@ -4,7 +4,6 @@
 //! its consistency level, and then reads the state, which is at least as new.
 
 mod entries;
-mod snapshot;
 
 use std::sync::Arc;
 
@@ -201,9 +200,17 @@ impl Read {
                 let names = Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) };
                 names.execute(log, barrier.lsn, barrier.served).0
             }
-            Read::Heads { shards, with_data } => snapshot::heads(log, &shards, with_data, barrier),
+            Read::Heads { shards, with_data } => {
+                let snapshot = log.snapshot();
+                let reflects = snapshot.reflects(barrier.lsn, barrier.served);
+                snapshot
+                    .heads(&shards, with_data)
+                    .map_or_else(Reply::Error, |shards| Reply::Heads { shards, reflects })
+            }
             Read::List { prefix, after, limit, with_deleted } => {
-                snapshot::list(log, &prefix, &after, limit.min(SHARDS_NAMES_MAX), with_deleted, barrier)
+                let snapshot = log.snapshot();
+                let (shards, more) = snapshot.list(&prefix, &after, limit, with_deleted);
+                Reply::List { shards, more, reflects: snapshot.reflects(barrier.lsn, barrier.served) }
             }
             Read::Tail { shard, limit, bytes_max } => {
                 Range::new(shard, Start::Head, limit, bytes_max).read_at_once(log, barrier)

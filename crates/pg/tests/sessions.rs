@@ -14,6 +14,7 @@ use headwater_protocol::commit::{Operation, Outcome};
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName};
 use headwater_security::Wire;
+use headwater_shard_log::Query as _;
 use headwater_shard_log::{Change, ShardLog};
 use serde_json::json;
 use tokio::io::AsyncReadExt;

@@ -23,6 +23,7 @@ pub mod response;
 pub mod v2;
 pub mod frame;
 pub mod replication;
+pub mod embedded;
 pub mod formats;
 pub mod regions;
 pub mod status;

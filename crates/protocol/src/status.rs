@@ -2,6 +2,7 @@
 
 mod archive;
 mod diagnose;
+mod embedded;
 mod failover;
 mod health;
 mod memory;
@@ -17,6 +18,7 @@ use crate::replication::Members;
 use crate::{CommitMode, Epoch, Lsn};
 pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
+pub use embedded::{EmbeddedReplica, EmbeddedStatus};
 pub use failover::{FailoverStatus, LogPosition};
 pub use health::HealthStatus;
 pub use memory::MemoryStatus;

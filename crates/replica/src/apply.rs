@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_attach::Attached;
+use headwater_protocol::embedded::Selection;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::Stand;
 use headwater_protocol::{LastRecord, Lsn};
@@ -14,6 +15,7 @@ use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, Record, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
+use crate::partial::apply_selected;
 use crate::quota::{Budget, Quota, TooSmall};
 
 /// Records taken from the ring in one go before what is flushed of them is applied.
@@ -56,6 +58,7 @@ pub struct Applier {
     /// Covers every received record before [`Applier::received`] is reported (L8).
     table: Option<Arc<ReceivedTable>>,
     quota: Quota,
+    selection: Option<Selection>,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -70,7 +73,7 @@ pub struct Held {
 impl Held {
     /// Applies what is pending, which an RW may have acknowledged (E4).
     pub fn apply_all(self, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
-        self.pending.into_iter().try_for_each(|received| apply(received, log, whole))
+        self.pending.into_iter().try_for_each(|received| apply(received, log, whole, None))
     }
 
     /// Whether `last` is a pending record.
@@ -84,7 +87,7 @@ impl Held {
             && let Some(received) = self.pending.pop_front()
         {
             let last = received.last_record();
-            apply(received, log, whole)?;
+            apply(received, log, whole, None)?;
             self.applied = last;
         }
         Ok(())
@@ -123,12 +126,17 @@ impl Applier {
     pub(crate) fn new(receiver: Receiver, held: Held, whole: Lsn, copy: Option<LogCopy>) -> Applier {
         let pending = held.pending.iter().map(|received| received.record.entries_memory()).sum();
         let quota = Quota::new(u64::MAX, pending);
-        Applier { receiver, copy, held, whole, unverified_since: None, table: None, quota }
+        Applier { receiver, copy, held, whole, unverified_since: None, table: None, quota, selection: None }
     }
 
     /// Enforces the bounds of `memory`.
     pub fn with_memory(self, memory: impl Budget + 'static) -> Applier {
         Applier { quota: Quota::new(memory, self.quota.pending), ..self }
+    }
+
+    /// Keeps only `selection` of the state.
+    pub fn with_selection(self, selection: Selection) -> Applier {
+        Applier { selection: Some(selection), ..self }
     }
 
     /// Starts a table for a read lease. Records inherited from an earlier link are not received again, and a
@@ -217,7 +225,7 @@ impl Applier {
             let (last, lsn) = (received.last_record(), received.end);
             debug_assert!(self.held.applied.lsn <= received.start && lsn <= flushed);
             self.quota.pending -= received.record.entries_memory();
-            apply(received, log, self.whole)?;
+            apply(received, log, self.whole, self.selection.as_ref())?;
             self.held.applied = last;
             moved = true;
         }
@@ -226,9 +234,19 @@ impl Applier {
     }
 }
 
-fn apply(received: Received<AnyRecord>, log: &ShardLog, whole: Lsn) -> Result<(), ApplyError> {
+fn apply(
+    received: Received<AnyRecord>,
+    log: &ShardLog,
+    whole: Lsn,
+    selection: Option<&Selection>,
+) -> Result<(), ApplyError> {
     let Received { record, end: lsn, .. } = received;
-    let applied = if lsn <= whole { record.replay(log, lsn) } else { record.apply(log, lsn) };
+    let apply =
+        |record: AnyRecord| if lsn <= whole { record.replay(log, lsn) } else { record.apply(log, lsn) };
+    let applied = match selection {
+        Some(selection) => apply_selected(selection, record, log, apply),
+        None => apply(record),
+    };
     applied.map_err(|violation| ApplyError::Violation { lsn, violation })
 }
 

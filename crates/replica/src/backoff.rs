@@ -26,6 +26,11 @@ impl Backoff {
         std::mem::replace(&mut self.current, doubled)
     }
 
+    /// Half to all of `pause`, so that replicas that lose their RW together do not return together.
+    pub fn jittered(pause: Duration) -> Duration {
+        pause - pause / 510 * u32::from(uuid::Uuid::new_v4().as_bytes()[0])
+    }
+
     /// Returns to `min`.
     pub fn reset(&mut self) {
         self.current = self.min;

@@ -19,6 +19,7 @@
 mod positions;
 mod quota;
 mod lease;
+mod partial;
 mod apply;
 mod pipeline;
 mod upstream;
@@ -31,6 +32,7 @@ mod backoff;
 
 pub use apply::{Applier, ApplyError, Held};
 pub use backoff::Backoff;
+pub use partial::may_be_trimmed;
 pub use pipeline::ApplyPipeline;
 pub use positions::Positions;
 pub use quota::{Budget, TooSmall};

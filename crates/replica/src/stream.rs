@@ -140,7 +140,7 @@ impl<'a> LogStream<'a> {
     }
 
     /// Streams the log until the link ends, releases the read lease, and takes what is left in the ring buffer.
-    pub fn run(&mut self, stop: impl Fn() -> bool, prober: TransportProber) -> LinkEnd {
+    pub fn run(&mut self, stop: impl FnMut() -> bool, prober: TransportProber) -> LinkEnd {
         let Err(end) = self.receive(stop, prober);
         self.release_read_lease();
         if !matches!(end, LinkEnd::Link(_) | LinkEnd::Silent) {
@@ -155,7 +155,7 @@ impl<'a> LogStream<'a> {
 
     fn receive(
         &mut self,
-        stop: impl Fn() -> bool,
+        mut stop: impl FnMut() -> bool,
         mut prober: TransportProber,
     ) -> Result<Infallible, LinkEnd> {
         let mut looks = 0;

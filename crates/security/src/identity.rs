@@ -82,6 +82,11 @@ impl Identity {
         Ok(self)
     }
 
+    /// Whether connections use TLS.
+    pub fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// The user name and the current secret.
     pub(crate) fn credentials(&self) -> Option<(&str, String)> {
         let User { name, secret } = self.user.as_ref()?;

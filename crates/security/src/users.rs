@@ -31,7 +31,7 @@ pub struct Users {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with `role` and `password`")]
 pub struct User {
-    role: Role,
+    role: StoredRole,
     /// The prefix of the shards that the user can access.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     shards: String,
@@ -39,6 +39,20 @@ pub struct User {
     /// Further cluster secrets during a rotation, with the salt of `password`.
     #[serde(skip)]
     also_accepted: Vec<Verifier>,
+}
+
+/// A role in the users file. [`Role`] is exhaustive, so a [`Principal`] has `replica` as a reader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum StoredRole {
+    #[serde(alias = "Reader", alias = "READER")]
+    Reader,
+    #[serde(alias = "Writer", alias = "WRITER")]
+    Writer,
+    #[serde(alias = "Admin", alias = "ADMIN")]
+    Admin,
+    #[serde(alias = "Replica", alias = "REPLICA")]
+    Replica,
 }
 
 /// Authentication failed. It does not reveal whether the user exists.
@@ -86,6 +100,12 @@ impl Users {
         Challenge::start(user, principal, client_first)
     }
 
+    /// Whether an authenticated user may run an embedded replica, which receives the log of all shards.
+    pub fn may_embed(&self, principal: &Principal) -> bool {
+        principal.shards.is_empty()
+            && (principal.role > Role::Reader || self.look_up(&principal.name).0.is_replica())
+    }
+
     /// Stands in for an unknown user. Like a real user's salt, its salt is the same on every node with this users file.
     fn decoy(&self, name: &str) -> User {
         // Only a client that knows all names knows all salts. Deriving the salt from a secret would allow offline guessing.
@@ -93,7 +113,7 @@ impl Users {
             listed.get().values().flat_map(|user| user.password.salt.clone()).collect()
         };
         let password = Verifier::decoy(&self.listed.as_ref().map_or_else(Vec::new, salts), name);
-        User { role: Role::Reader, shards: String::new(), password, also_accepted: Vec::new() }
+        User { role: StoredRole::Reader, shards: String::new(), password, also_accepted: Vec::new() }
     }
 
     fn look_up(&self, name: &str) -> (User, Option<Principal>) {
@@ -110,7 +130,27 @@ impl Users {
 impl User {
     /// A user limited to the prefix `shards`. Only a verifier of `secret` is stored.
     pub fn new(role: Role, shards: &str, secret: &str) -> User {
+        let role = match role {
+            Role::Reader => StoredRole::Reader,
+            Role::Writer => StoredRole::Writer,
+            Role::Admin => StoredRole::Admin,
+        };
         User { role, shards: shards.into(), password: Verifier::generate(secret), also_accepted: Vec::new() }
+    }
+
+    /// A user that can read all shards, also through an embedded replica.
+    pub fn replica(secret: &str) -> User {
+        User { role: StoredRole::Replica, ..User::new(Role::Reader, "", secret) }
+    }
+
+    /// Whether the role is `replica`.
+    pub fn is_replica(&self) -> bool {
+        self.role == StoredRole::Replica
+    }
+
+    /// The role's name in the users file.
+    pub fn role_name(&self) -> &'static str {
+        if self.is_replica() { "replica" } else { self.principal("").role.name() }
     }
 
     /// The user's table in the users file.
@@ -120,7 +160,12 @@ impl User {
 
     /// The user's permissions.
     pub fn principal(&self, name: &str) -> Principal {
-        Principal { name: name.into(), role: self.role, shards: self.shards.clone() }
+        let role = match self.role {
+            StoredRole::Reader | StoredRole::Replica => Role::Reader,
+            StoredRole::Writer => Role::Writer,
+            StoredRole::Admin => Role::Admin,
+        };
+        Principal { name: name.into(), role, shards: self.shards.clone() }
     }
 }
 

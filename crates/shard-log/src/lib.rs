@@ -25,6 +25,7 @@ mod watch;
 mod prefix_watch;
 mod log;
 mod query;
+pub mod copy;
 
 pub use change::Change;
 pub use log::{Applied, Pin, ShardLog, Snapshot};

@@ -35,10 +35,14 @@ pub(super) fn exchange(
     stream: &UnixStream,
     exports: &[Export],
     deadline: Instant,
+    words_max: usize,
 ) -> Result<Vec<Handed>, LinkError> {
     // What one side sends fits into the other's socket buffer: both may send before either receives.
     give(stream, exports, deadline)?;
     let (extents, files) = take(stream, deadline)?;
+    extents.iter().try_fold(words_max, |left, extent| {
+        left.checked_sub(extent.words).ok_or(Violation::Extent { region: extent.id })
+    })?;
     let handed = extents
         .into_iter()
         .zip(files)

@@ -23,12 +23,11 @@ use std::time::{Duration, Instant};
 use headwater_attach::{AttachError, Choice, Peer};
 use headwater_node::Stop;
 use headwater_rdma::Region;
-use headwater_replica::{ApplyError, Held};
+use headwater_replica::{ApplyError, Backoff, Held};
 use headwater_wal::{FileError, LogIdentity, OpenError};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::runtime::Handle;
-use uuid::Uuid;
 
 use self::machine::{Event, Machine, Step};
 use crate::initial_state::Kept;
@@ -167,11 +166,9 @@ impl Driver {
         self.shared.stop.is_stopped() || state.role_stop.is_stopped() || state.control.is_promoted()
     }
 
-    /// Waits for half to all of `pause`, so that ROs that lose their RW together do not return together. A control
-    /// command ends the wait.
+    /// Waits for about `pause`. A control command ends the wait.
     fn pause(&self, pause: Duration) -> Event {
-        let jitter = pause / 510 * u32::from(Uuid::new_v4().as_bytes()[0]);
-        self.park(pause - jitter, State::take_wake_up);
+        self.park(Backoff::jittered(pause), State::take_wake_up);
         Event::Resumed
     }
 

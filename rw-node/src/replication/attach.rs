@@ -2,16 +2,18 @@
 //! sets up the transport.
 
 mod checks;
+mod embedded;
+mod stream;
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::net::UnixStream;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
+use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::WithFormats;
@@ -24,25 +26,28 @@ use headwater_security::Wire;
 use headwater_wal::{OpenError, Wal, checkpoint};
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::lease::leader::Fence;
 use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
+use crate::replication::embedded::STACK_BYTES;
 use crate::replication::rdma_listener::{RdmaListener, check_tos};
 use crate::replication::replicas::Replica;
 use crate::replication::ship::Shipper;
 use crate::write::commit::Commit;
+pub(crate) use stream::Stream;
+use stream::next_request;
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_rw_node::attach";
 
 /// Conversations at once; an RO on tcp has two, the second being short.
 const CONVERSING_MAX: usize = 256;
-
-/// How long an RO may take to make its ring.
-const RING_MAX: Duration = Duration::from_secs(60);
+/// The longest first message of a user that may not attach an RO.
+const RESTRICTED_HELLO_BYTES_MAX: u64 = 4096;
 
 /// Links that wait for their second connection, by their tokens.
 #[derive(Clone)]
@@ -101,8 +106,8 @@ pub(crate) struct Attacher {
     pub(crate) pledged: AtomicU64,
     /// An RO's log was refused as diverged in this epoch.
     pub(crate) refused_history: AtomicBool,
-    /// Conversations under way.
-    pub(crate) conversing: AtomicUsize,
+    pub(crate) handshakes: Handshakes,
+    pub(crate) memory: Memory,
     /// `None` without etcd.
     pub(crate) fence: Option<Arc<Fence>>,
 }
@@ -124,79 +129,64 @@ pub(crate) enum AttachError {
     JoinsNothing,
     #[error("the RO's connections do not match the transport that it requested")]
     OtherTransport,
+    #[error("{0} may not replicate: that needs the cluster secret or an admin of all shards")]
+    Denied(String),
 }
 
-/// The connection on which the RO speaks: what it is decides the transport.
-pub(crate) enum Stream {
-    Tcp(Wire),
-    Unix(UnixStream),
+/// A user that may not attach an RO.
+pub(crate) struct Restricted {
+    pub(crate) user: String,
+    pub(crate) may_embed: bool,
 }
 
-impl Stream {
-    fn patience(&self, timeout: Option<Duration>) -> io::Result<()> {
-        match self {
-            Stream::Tcp(stream) => {
-                stream.socket().set_read_timeout(timeout)?;
-                stream.socket().set_write_timeout(timeout)
-            }
-            Stream::Unix(stream) => {
-                stream.set_read_timeout(timeout)?;
-                stream.set_write_timeout(timeout)
-            }
-        }
-    }
+/// The permits for concurrent handshakes. Embedded replicas have their own, so that they cannot keep an RO out.
+pub(crate) struct Handshakes {
+    ros: Arc<Semaphore>,
+    embedded: Arc<Semaphore>,
 }
 
-impl Read for Stream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Stream::Tcp(stream) => stream.read(buffer),
-            Stream::Unix(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Stream::Tcp(stream) => stream.write(bytes),
-            Stream::Unix(stream) => stream.write(bytes),
-        }
+impl Handshakes {
+    pub(crate) fn new(embedded_max: usize) -> Handshakes {
+        // An attach uses up to three connections, and a refusal needs one.
+        let [ros, embedded] =
+            [CONVERSING_MAX, 3 * embedded_max + 8].map(|permits| Arc::new(Semaphore::new(permits)));
+        Handshakes { ros, embedded }
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+    fn permit(&self, is_embedded: bool) -> Option<OwnedSemaphorePermit> {
+        let permit = if is_embedded { &self.embedded } else { &self.ros }.clone().try_acquire_owned().ok();
+        if permit.is_none() {
+            warn!(target: LOG_TARGET, is_embedded, "too many replication handshakes; rejecting a connection");
+        }
+        permit
     }
 }
 
 impl Attacher {
     /// Holds the conversation on a thread of its own; each of its steps is bounded in time, and so is how many there are.
-    pub(crate) fn spawn(self: &Arc<Self>, stream: Stream) {
-        if self.conversing.fetch_add(1, Ordering::Relaxed) >= CONVERSING_MAX {
-            self.conversing.fetch_sub(1, Ordering::Relaxed);
-            warn!(
-                target: LOG_TARGET,
-                limit = CONVERSING_MAX,
-                "too many replication handshakes; rejecting a connection"
-            );
-            return;
-        }
+    pub(crate) fn spawn(self: &Arc<Self>, stream: Stream, restricted: Option<Restricted>) {
+        let Some(permit) = self.handshakes.permit(restricted.is_some()) else { return };
         let attacher = self.clone();
-        let spawned = std::thread::Builder::new().name("attach".into()).spawn(move || {
-            if let Err(error) = attacher.converse(stream) {
-                warn!(target: LOG_TARGET, %error, "replication handshake failed");
-            }
-            attacher.conversing.fetch_sub(1, Ordering::Relaxed);
-        });
+        let spawned =
+            std::thread::Builder::new().name("attach".into()).stack_size(STACK_BYTES).spawn(move || {
+                if let Err(error) = attacher.converse(stream, restricted, permit) {
+                    warn!(target: LOG_TARGET, %error, "replication handshake failed");
+                }
+            });
         if let Err(error) = spawned {
-            self.conversing.fetch_sub(1, Ordering::Relaxed);
             warn!(target: LOG_TARGET, %error, "cannot start a replication handshake thread");
         }
     }
 
-    fn converse(self: &Arc<Self>, mut stream: Stream) -> Result<(), AttachError> {
+    fn converse(
+        self: Arc<Self>,
+        mut stream: Stream,
+        restricted: Option<Restricted>,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), AttachError> {
         stream.patience(Some(STEP_MAX))?;
-        let WithFormats { value: first, formats, .. } = receive(&mut stream)?;
+        let bytes_max = if restricted.is_some() { RESTRICTED_HELLO_BYTES_MAX } else { u64::MAX };
+        let WithFormats { value: first, formats, .. } = receive(&mut (&mut stream).take(bytes_max))?;
         let hello = match first {
             ToRw::Hello(hello) => hello,
             ToRw::Join { token } => {
@@ -207,10 +197,22 @@ impl Attacher {
                 return self.refuse(&mut stream, Refusal::Invalid, "expected a hello message".into());
             }
         };
+        let format = formats.of(hello.node);
+        match (stream, restricted) {
+            (Stream::Tcp(wire), restricted) if hello.is_embedded() => {
+                drop(permit);
+                let Some(_permit) = self.handshakes.permit(true) else { return Ok(()) };
+                self.converse_embedded(wire, hello, format, restricted)
+            }
+            (_, Some(Restricted { user, .. })) => Err(AttachError::Denied(user)),
+            (stream, None) => self.converse_ro(stream, hello, format),
+        }
+    }
+
+    fn converse_ro(&self, mut stream: Stream, hello: Hello, format: u32) -> Result<(), AttachError> {
         if let Some((refusal, message)) = self.stranger(&hello).or_else(|| self.duplicate(&hello)) {
             return self.refuse(&mut stream, refusal, message);
         }
-        let format = formats.of(hello.node);
         // Held until the member list has recorded the format. Without a log, the peer may only be probing.
         let _joining = if hello.keeps_log { self.admit(&mut stream, &hello, format)? } else { None };
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
@@ -228,27 +230,38 @@ impl Attacher {
         let welcomed = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
         send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), list.formats))?;
-        // It makes its ring now, which can have many GiB. One that only looked hangs up.
-        stream.patience(Some(RING_MAX))?;
-        let attach = receive(&mut stream);
-        stream.patience(Some(STEP_MAX))?;
-        let attach = match attach {
-            Ok(ToRw::Attach(attach)) => attach,
-            Ok(ToRw::Probe { transport }) => return self.probe(stream, transport),
-            Ok(ToRw::Checkpoint { from, have }) => {
+        let attach = match next_request(&mut stream, u64::MAX)? {
+            Some(ToRw::Attach(attach)) => attach,
+            Some(ToRw::Probe { transport }) => return self.probe(stream, transport),
+            Some(ToRw::Checkpoint { from, have }) => {
                 let _reader = self.admit(&mut stream, &hello, format)?;
                 return self.give_checkpoint(&hello, stream, from, have);
             }
-            Ok(_) => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
-            // It only looked: the conversation goes on elsewhere.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::WouldBlock) =>
-            {
-                return Ok(());
+            Some(_) => {
+                return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into());
             }
-            Err(error) => return Err(error.into()),
+            None => return Ok(()),
         };
         let reader = self.admit(&mut stream, &hello, format)?;
+        let (shipper, start) = self.open(stream, hello.clone(), welcomed, attach)?;
+        self.commit.replicas.add(shipper.replica.clone(), move || {
+            shipper.run(start);
+            drop(reader);
+        })?;
+        // A copy with the same id may have replaced this node's entry during the handshake. Now none can (F3).
+        self.members.join(&hello, format).map_err(io::Error::other)?;
+        Ok(())
+    }
+
+    /// Checks the peer's history (E1) and opens its link. Returns its shipper, and the LSN at which that starts.
+    fn open(
+        &self,
+        mut stream: Stream,
+        hello: Hello,
+        welcomed: u64,
+        attach: Attach,
+    ) -> Result<(Shipper, Lsn), AttachError> {
+        let is_embedded = matches!(stream, Stream::Embedded(..));
         let (applied, history) = (&attach.stand.applied, self.wal.history());
         let diverged = self.diverged(applied)?;
         // After that: what it looked for may have been recycled just then.
@@ -257,7 +270,7 @@ impl Attacher {
             None if history.next_start(applied.lsn) >= oldest => {}
             // Over a state that is no part of this log a checkpoint would leave what only that one has.
             Some(message) if applied.start >= oldest || history.excludes(applied) => {
-                self.refused_history.store(true, Ordering::Relaxed);
+                self.refused_history.fetch_or(!is_embedded, Ordering::Relaxed);
                 return self.refuse(&mut stream, Refusal::Diverged, message);
             }
             _ => {
@@ -287,14 +300,8 @@ impl Attacher {
         ];
         let silence_max = self.welcome.lease() * SILENT_LEASES;
         let link = self.link(stream, attach.transport, keeps, exports, silence_max, self.rdma_tos)?;
-        let shipper = self.shipper(hello.clone(), welcomed, attach, start, link, progress_region);
-        self.commit.replicas.add(shipper.replica.clone(), move || {
-            shipper.run(start);
-            drop(reader);
-        })?;
-        // A copy with the same id may have replaced this node's entry during the handshake. Now none can (F3).
-        self.members.join(&hello, format).map_err(io::Error::other)?;
-        Ok(())
+        let shipper = self.shipper(hello, welcomed, attach, start, link, progress_region);
+        Ok((Shipper { is_embedded, ..shipper }, start))
     }
 
     /// Refuses an RO that cannot read the log's format.
@@ -305,7 +312,7 @@ impl Attacher {
         format: u32,
     ) -> Result<Option<OldReader>, AttachError> {
         let admitted = self.commit.writer.gate.admit(hello, format);
-        admitted.or_else(|message| self.refuse(stream, Refusal::Invalid, message).map(|()| None))
+        admitted.or_else(|message| self.refuse(stream, Refusal::Invalid, message))
     }
 
     /// Makes the link over which the peer goes on.
@@ -327,26 +334,33 @@ impl Attacher {
                     (Transport::Shm, Stream::Unix(stream)) => {
                         Ok(headwater_rdma::shm::link(stream, exports, STEP_MAX)?)
                     }
-                    (Transport::Tcp, Stream::Tcp(out)) => match second()? {
+                    (Transport::Shm, Stream::Embedded(_, Some(listener))) => {
+                        let (stream, words) =
+                            (embedded::accept(&listener, token)?, self.log_region.words().len());
+                        Ok(headwater_rdma::shm::link_within(stream, exports, STEP_MAX, words)?)
+                    }
+                    (Transport::Tcp, Stream::Tcp(out) | Stream::Embedded(out, _)) => match second()? {
                         Second::Tcp(agent) => {
                             Ok(headwater_rdma::tcp::link(out, agent, exports, silence_max)?)
                         }
                         Second::Verbs(_) => Err(AttachError::OtherTransport),
                     },
-                    (Transport::Verbs, Stream::Tcp(stream)) => match second()? {
-                        Second::Verbs(request) => {
-                            check_tos(&request, expected_tos);
-                            let side = verbs::Side::Accepting(request);
-                            Ok(verbs::link_with_lease(
-                                side,
-                                stream,
-                                exports,
-                                silence_max,
-                                self.welcome.lease(),
-                            )?)
+                    (Transport::Verbs, Stream::Tcp(stream) | Stream::Embedded(stream, _)) => {
+                        match second()? {
+                            Second::Verbs(request) => {
+                                check_tos(&request, expected_tos);
+                                let side = verbs::Side::Accepting(request);
+                                Ok(verbs::link_with_lease(
+                                    side,
+                                    stream,
+                                    exports,
+                                    silence_max,
+                                    self.welcome.lease(),
+                                )?)
+                            }
+                            Second::Tcp(_) => Err(AttachError::OtherTransport),
                         }
-                        Second::Tcp(_) => Err(AttachError::OtherTransport),
-                    },
+                    }
                     _ => Err(AttachError::OtherTransport),
                 }
             });
@@ -436,10 +450,11 @@ impl Attacher {
             stop: self.stop.clone(),
             closing: self.closing.clone(),
             fence: self.fence.clone(),
+            is_embedded: false,
         }
     }
 
-    fn refuse(&self, stream: &mut Stream, refusal: Refusal, message: String) -> Result<(), AttachError> {
+    fn refuse<T>(&self, stream: &mut Stream, refusal: Refusal, message: String) -> Result<T, AttachError> {
         send(stream, &ToRo::Refused { refusal, message: message.clone(), rw: String::new() })?;
         Err(AttachError::Refused(refusal, message))
     }
@@ -453,7 +468,7 @@ pub(crate) fn listen_on_host(listener: std::os::unix::net::UnixListener, attache
             return;
         }
         match stream {
-            Ok(stream) => attacher.spawn(Stream::Unix(stream)),
+            Ok(stream) => attacher.spawn(Stream::Unix(stream), None),
             Err(error) => {
                 warn!(target: LOG_TARGET, %error, "cannot accept a shared memory connection");
                 // It is the process's resources that are short, and not for want of asking.

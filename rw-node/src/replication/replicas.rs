@@ -14,12 +14,13 @@ use headwater_rdma::{Link, Region};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
+use crate::replication::embedded::Embedded;
 use crate::write::condition::ReplicaPositions;
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_rw_node::replicas";
 
-/// One attached RO.
+/// One attached RO or embedded replica.
 pub(crate) struct Replica {
     /// The RO's process.
     pub(crate) node: Uuid,
@@ -56,7 +57,7 @@ impl Replica {
         self.node == node && (self.name != name || self.address != address) && !self.link.closed()
     }
 
-    fn status(&self, visible: Lsn, uncounted: String) -> ReplicaStatus {
+    pub(super) fn status(&self, visible: Lsn, uncounted: String) -> ReplicaStatus {
         let applied = Lsn::new(self.word(progress::APPLIED));
         ReplicaStatus {
             name: self.name.clone(),
@@ -83,6 +84,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(2);
 /// All of them. Each has a shipper thread that ends when its link closes.
 #[derive(Default)]
 pub(crate) struct Replicas {
+    pub(crate) embedded: Arc<Embedded>,
     attached: Mutex<Arc<Vec<Arc<Replica>>>>,
     /// The reign is over: no more of them come. Changes under the lock of those that are here.
     over: AtomicBool,
@@ -96,6 +98,10 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
+    pub(crate) fn new(embedded: Embedded) -> Replicas {
+        Replicas { embedded: Arc::new(embedded), ..Replicas::default() }
+    }
+
     /// A node fetches a checkpoint from there: it will want the log from there on.
     pub(crate) fn hold(&self, node: Uuid, from: Lsn) {
         let mut held = self.held.lock();
@@ -110,7 +116,7 @@ impl Replicas {
         held.retain(|(node, _, until)| *until > now && !self.has(*node));
         let attached = self.attached.lock().clone();
         let taken = attached.iter().map(|replica| Lsn::new(replica.word(progress::RECEIVED)));
-        taken.chain(held.iter().map(|(_, from, _)| *from)).min()
+        taken.chain(held.iter().map(|(_, from, _)| *from)).chain(self.embedded.needed_from()).min()
     }
 
     /// Whether that node is attached.
@@ -138,6 +144,7 @@ impl Replicas {
     /// Wakes every shipper that sleeps: there is more to write.
     pub(crate) fn ring_all(&self) {
         self.attached.lock().iter().for_each(|replica| replica.progress.ring());
+        self.embedded.wake_lease_holders();
     }
 
     /// Closes every link.
@@ -196,6 +203,7 @@ impl Replicas {
                 replica.progress.ring();
             }
         }
+        self.embedded.committed();
     }
 
     /// Adds one, in place of an earlier link of the same process, and starts its shipper.
@@ -244,6 +252,7 @@ impl Replicas {
     /// Waits until every RO has left, which each does once it has the whole log; closes the links of those that take longer than
     /// [`FAREWELL_MAX`]. Then no shipper runs any more.
     pub(crate) fn part(&self) {
+        self.embedded.close();
         let until = Instant::now() + FAREWELL_MAX;
         let mut attached = self.attached.lock();
         self.over.store(true, Ordering::Relaxed);

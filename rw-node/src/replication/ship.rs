@@ -19,7 +19,8 @@ use std::time::Duration;
 use headwater_node::Stop;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
-use headwater_rdma::{LinkError, Region, Transport};
+use headwater_protocol::replication::SILENT_LEASES;
+use headwater_rdma::{LinkError, Region, Transport, Why};
 use headwater_wal::Wal;
 use tracing::{info, warn};
 
@@ -48,6 +49,7 @@ pub(crate) struct Shipper {
     pub(crate) closing: Stop,
     /// With etcd: limits the RO's lease (E3).
     pub(crate) fence: Option<Arc<Fence>>,
+    pub(crate) is_embedded: bool,
 }
 
 impl Shipper {
@@ -55,6 +57,12 @@ impl Shipper {
     pub(crate) fn run(self, start: Lsn) {
         let replica = self.replica.clone();
         let (name, transport) = (&replica.name, replica.link.transport());
+        if self.is_embedded {
+            info!(target: LOG_TARGET, replica = %name, %transport, from = %start, "embedded replica attached");
+            let Err(why) = self.ship(start);
+            info!(target: LOG_TARGET, replica = %name, %why, "embedded replica detached");
+            return replica.link.close();
+        }
         info!(
             target: LOG_TARGET, ro = %name, %transport, from = %start, why = %replica.why,
             "RO attached"
@@ -84,6 +92,10 @@ impl Shipper {
         self.commit.replicas.remove(&replica);
     }
 
+    fn grants_read_leases(&self) -> bool {
+        !self.is_embedded || self.commit.replicas.embedded.read_leases
+    }
+
     /// Whether the log has ended and the RO has applied all of it.
     fn has_everything(&self) -> bool {
         let applied = Lsn::new(self.replica.word(progress::APPLIED));
@@ -94,7 +106,8 @@ impl Shipper {
     fn ship(&self, start: Lsn) -> Result<Infallible, ShipError> {
         let Replica { link, progress, name, .. } = &*self.replica;
         let is_timely = can_register(self.wal.ring().bytes(), self.heartbeat);
-        match if is_timely { link.register_source(&self.log_region) } else { Ok(()) } {
+        // Each registration counts as locked memory, which applications must not use up.
+        match if is_timely && !self.is_embedded { link.register_source(&self.log_region) } else { Ok(()) } {
             Err(error @ LinkError::Closed { .. }) => return Err(error.into()),
             Err(error) => {
                 warn!(target: LOG_TARGET, ro = %name, %error, "ring buffer not registered; shipping copies");
@@ -105,11 +118,18 @@ impl Shipper {
             }
             Ok(()) => {}
         }
-        link.write(region::LOG, log::READ_LEASE_US, &[self.commit.rules.read_lease_us])?;
+        if self.grants_read_leases() {
+            link.write(region::LOG, log::READ_LEASE_US, &[self.commit.rules.read_lease_us])?;
+        }
         let mut state = ShipState::new(start);
         loop {
             let seen = progress.rings();
             if let Step::Idle(timeout) = state.step(self)? {
+                // Only tcp notices a frozen peer, which would keep its place among `embedded_max`.
+                let silence_max = self.heartbeat * 4 * SILENT_LEASES;
+                if self.is_embedded && self.replica.heard.lock().elapsed() > silence_max {
+                    return Err(LinkError::Closed { why: Why::Silent(silence_max) }.into());
+                }
                 progress.sleep(seen, timeout);
             }
         }
@@ -123,9 +143,13 @@ fn can_register(ring_bytes: u64, heartbeat: Duration) -> bool {
 }
 
 /// Why shipping ended.
+#[derive(Debug, thiserror::Error)]
 enum ShipError {
-    Link(LinkError),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error("it needs deleted segments")]
     Recycled,
+    #[error("cannot read the log: {0}")]
     Log(String),
 }
 
@@ -133,12 +157,6 @@ impl ShipError {
     /// The log at `from` could not be read from its segment.
     fn of_read(wal: &Wal, from: Lsn, error: impl Display) -> ShipError {
         if from < wal.oldest() { ShipError::Recycled } else { ShipError::Log(error.to_string()) }
-    }
-}
-
-impl From<LinkError> for ShipError {
-    fn from(error: LinkError) -> ShipError {
-        ShipError::Link(error)
     }
 }
 

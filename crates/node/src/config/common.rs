@@ -108,6 +108,17 @@ pub enum Fsync {
     Off,
 }
 
+/// A setting that is `on` or `off`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Switch {
+    On,
+    #[default]
+    Off,
+}
+
 impl Common {
     /// The defaults, with the given name and listen address.
     pub fn new(name: &str, listen: &str) -> Common {

@@ -94,7 +94,12 @@ impl<S: Service> Reception<S> {
         };
         let Some((mut stream, protocol, principal)) = handshake else { return Ok(None) };
         if protocol != CLIENT {
-            self.service.attach(into_wire(stream)?);
+            if principal.may_attach() {
+                self.service.attach(into_wire(stream)?);
+            } else {
+                let may_embed = self.guard.users.as_ref().is_some_and(|users| users.may_embed(&principal));
+                self.service.attach_restricted(into_wire(stream)?, principal.name, may_embed);
+            }
             return Ok(None);
         }
         let (memory, stop) = (&self.limits.memory, self.stop.clone());
@@ -162,13 +167,6 @@ impl<S: Service> Reception<S> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         let principal = self.guard.authenticate(&mut stream).await?;
-        if protocol == REPLICATION && !principal.may_attach() {
-            let why = format!(
-                "{} may not replicate: that needs the cluster secret or an admin of all shards",
-                principal.name
-            );
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
-        }
         Ok(Some((stream, protocol, principal)))
     }
 }

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName};
+use headwater_shard_log::Query as _;
 use headwater_shard_log::{Step, StepKind};
 use parking_lot::Mutex;
 

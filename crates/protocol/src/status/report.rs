@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveStatus, FailoverStatus, HealthStatus, MemoryStatus, NodeStatus};
+use super::{ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, MemoryStatus, NodeStatus};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -34,6 +34,9 @@ pub struct NodeReport {
     /// Its memory quota and usage.
     #[serde(default)]
     pub memory: Option<MemoryStatus>,
+    /// On the RW: its embedded replicas.
+    #[serde(default)]
+    pub embedded: Option<EmbeddedStatus>,
 }
 
 impl From<NodeStatus> for NodeReport {
@@ -46,6 +49,7 @@ impl From<NodeStatus> for NodeReport {
             archive: None,
             health: None,
             memory: None,
+            embedded: None,
         }
     }
 }

@@ -64,13 +64,14 @@ impl ReplicaState {
     pub fn strong_by_rdma<Q: Query>(
         &self,
         query: &Q,
-        wait: impl FnOnce(Read) -> Option<u64>,
+        wait: impl FnOnce(Read, &Upstream) -> Option<u64>,
     ) -> Option<Q::Output> {
         let upstream = self.current();
         let upstream = upstream.as_deref().filter(|upstream| upstream.transport == Transport::Verbs)?;
         let word = upstream.layout.global();
         self.stats.counts.add(FETCHES, 1);
-        let global = upstream.validate(Lsn::new(wait(upstream.link.read(region::TIMESTAMPS, word))?))?;
+        let global =
+            upstream.validate(Lsn::new(wait(upstream.link.read(region::TIMESTAMPS, word), upstream)?))?;
         self.catch_up(upstream, global);
         let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
         self.serve(query, &mut levels, Source::OwnFetch, |at| (at == word).then_some(global)).ok()

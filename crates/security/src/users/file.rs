@@ -49,6 +49,12 @@ impl UsersFile {
                     format!("the name \"{NODE}\" is reserved for the cluster's own nodes; rename this user");
                 return Err(invalid(entry_offsets(part, NODE).first().copied().unwrap_or(0), &why));
             }
+            if let Some((name, _)) =
+                users.iter().find(|(_, user)| user.is_replica() && !user.shards.is_empty())
+            {
+                let why = "the role replica receives all shards; remove `shards`, or use the role reader";
+                return Err(invalid(entry_offsets(part, name).first().copied().unwrap_or(0), why));
+            }
             file.repeated.extend(users.keys().filter(|name| file.users.contains_key(*name)).cloned());
             file.users.extend(users);
             file.parts.push(part.into());
@@ -137,7 +143,7 @@ fn updated(part: &str, name: &str, user: &User) -> Option<String> {
     let mut document: DocumentMut = part.parse().expect(VALID);
     let table = document.as_table_mut().get_mut(name)?.as_table_like_mut()?;
     let password = String::from(user.password.clone());
-    for (key, text) in [("role", user.role.name()), ("shards", &user.shards), ("password", &password)] {
+    for (key, text) in [("role", user.role_name()), ("shards", &user.shards), ("password", &password)] {
         let mut new = Value::from(text);
         match table.get_mut(key).and_then(Item::as_value_mut) {
             Some(old) if old.as_str() != Some(text) => {

@@ -1,6 +1,8 @@
 //! Reads of several shards at one LSN.
 
-use headwater_protocol::{Lsn, ShardInfo, ShardName};
+use headwater_protocol::limits::{HEADS_BYTES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::response::Reflects;
+use headwater_protocol::{Error, Lsn, Served, ShardInfo, ShardName};
 use parking_lot::RwLockReadGuard;
 
 use super::{ShardLog, map_index};
@@ -37,6 +39,34 @@ impl Snapshot<'_> {
         with_deleted: bool,
     ) -> (Vec<ShardName>, bool) {
         self.names.page(prefix, after, limit, with_deleted)
+    }
+
+    /// The states of `shards`. Fails if their data exceeds the limit of one read.
+    pub fn heads(&self, shards: &[ShardName], with_data: bool) -> Result<Vec<Option<ShardInfo>>, Error> {
+        let mut bytes = 0;
+        let mut wants_data = |size: usize| {
+            bytes += size;
+            with_data
+        };
+        let shards = shards.iter().map(|shard| self.info(shard, &mut wants_data)).collect();
+        if with_data && bytes > HEADS_BYTES_MAX {
+            let why = format!(
+                "the heads have {bytes} bytes, but the limit is {HEADS_BYTES_MAX}; read fewer shards"
+            );
+            return Err(Error::InvalidArgument(why));
+        }
+        Ok(shards)
+    }
+
+    /// Like [`Snapshot::names`], with each shard's state but no data.
+    pub fn list(&self, prefix: &str, after: &str, limit: u32, with_deleted: bool) -> (Vec<ShardInfo>, bool) {
+        let (names, more) = self.names(prefix, Some(after), limit.min(SHARDS_NAMES_MAX), with_deleted);
+        (names.iter().filter_map(|name| self.info(name, |_| false)).collect(), more)
+    }
+
+    /// What its reads reflect, given that the log had every record up to `position` before it was taken.
+    pub fn reflects(&self, position: Lsn, served: Served) -> Reflects {
+        Reflects { lsn: position.max(self.lsn()), served }
     }
 
     /// A shard's state or tombstone; none if it was never written. It includes the head's data if

@@ -77,9 +77,9 @@ impl ShipState {
         }
         let positions = replica.positions();
         let has_moved = std::mem::replace(&mut self.positions, positions) != positions;
-        if self.read_lease.needs_update(replica, commit, has_moved) {
+        if shipper.grants_read_leases() && self.read_lease.needs_update(replica, commit, has_moved) {
             commit.advance();
-        } else if has_moved {
+        } else if has_moved && !shipper.is_embedded {
             commit.moved();
         }
     }
@@ -100,7 +100,7 @@ impl ShipState {
         let stopping = closing && tail == flushed;
         let state = if stopping { state::STOPPING } else { state::RUNNING };
         // Read after the log, because a record's condition is noted before it is appended.
-        let awaited = commit.awaited();
+        let awaited = if shipper.is_embedded { 0 } else { commit.awaited() };
         let control = [wal.epoch().get(), tail.get(), flushed.get(), state, awaited];
         let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, flushed), now]);
         // The first echo is sent at once, because the RO serves no strong read without it.

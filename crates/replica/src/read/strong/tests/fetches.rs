@@ -116,7 +116,7 @@ async fn a_batch_waits_once_and_then_only_reads_that_are_behind_wait() {
 #[test]
 fn a_read_with_its_own_rdma_read_needs_the_applied_timestamp_and_the_epoch_lease() {
     let pair = Pair::over(Transport::Verbs, LAYOUT);
-    let wait = |read| futures_util::FutureExt::now_or_never(read).and_then(Result::ok);
+    let wait = |read, _: &Upstream| futures_util::FutureExt::now_or_never(read).and_then(Result::ok);
     let read = || pair.state.strong_by_rdma(&head("a"), wait).as_ref().map(served);
     let appended = pair.append("a", 0, 100);
     assert_eq!(read(), None);

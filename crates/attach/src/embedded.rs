@@ -1,0 +1,34 @@
+//! The steps of the handshake that only an embedded replica takes (`headwater_protocol::embedded`).
+
+use std::io::Write;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixStream};
+
+use headwater_protocol::LastRecord;
+use headwater_protocol::embedded::Selection;
+use headwater_protocol::replication::{ToRw, Welcome, receive, send};
+use headwater_security::Wire;
+
+use crate::choose::{Not, shm_socket};
+use crate::conversation::{Conversation, by_tcp};
+use crate::{AttachError, Peer};
+
+/// Requests a copy of the RW's state. Returns the record after which replay starts, and the stream with the copy.
+pub fn request_copy(peer: &Peer, selection: &Selection) -> Result<(Welcome, LastRecord, Wire), AttachError> {
+    let Conversation { mut stream, welcome, .. } = by_tcp(peer)?;
+    let from = send(&mut stream, selection).and_then(|()| receive(&mut stream));
+    Ok((welcome, from.map_err(AttachError::io(&peer.rw))?, stream))
+}
+
+impl Conversation<Wire> {
+    /// Requests a shared memory link, and returns the socket on which to open it.
+    pub(crate) fn ask_for_shm(&mut self, request: ToRw) -> Result<(UnixStream, bool), Not> {
+        let address = SocketAddr::from_abstract_name(shm_socket(&self.welcome)?);
+        let mut stream = address
+            .and_then(|address| UnixStream::connect_addr(&address))
+            .map_err(AttachError::io("the RW's shared memory socket"))?;
+        let (token, keeps) = self.ask_for(request)?;
+        stream.write_all(token.as_bytes()).map_err(AttachError::io(&self.address))?;
+        Ok((stream, keeps))
+    }
+}

@@ -1,0 +1,41 @@
+//! A Headwater replica inside the application. It serves linearizable reads from the application's own memory.
+//!
+//! [`Replica`] has the reads, writes and watches of [`Client`](headwater_client::Client), and [`blocking::Replica`] has
+//! them without `async`. A read that the replica cannot serve goes to a node, as do all writes and watches.
+//! `docs/embedded.md` is the guide.
+//!
+//! # Threads
+//!
+//! | Thread | Job |
+//! | --- | --- |
+//! | `headwater-follow` | Finds the primary (RW), copies the state and applies the log. |
+//! | One of the link | Receives over tcp, or detects a lost peer. |
+//! | `headwater-client`, only if blocking | Runs the client's connections and watches. |
+
+mod options;
+mod error;
+mod status;
+mod fork;
+mod executor;
+mod shared;
+mod follower;
+mod reads;
+mod local;
+mod open;
+mod methods;
+mod replica;
+pub mod blocking;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/embedded.md")]
+mod guide {}
+
+pub use error::OpenError;
+pub use headwater_attach::Choice;
+/// The client, for the types of arguments and results.
+pub use headwater_client as client;
+pub use headwater_client::{Bytes, ClientError, Consistency, Identity, Options, Seqno, ShardName};
+pub use headwater_protocol::status::ReadLeaseState;
+pub use options::ReplicaOptions;
+pub use replica::Replica;
+pub use status::ReplicaStatus;

@@ -1,0 +1,129 @@
+//! Routes a read: to the replica at once, to the replica after a wait, or to a node (M3).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use headwater_client::{Client, ClientError};
+use headwater_protocol::{Consistency, Lsn, Served};
+use headwater_replica::{Arrival, Upstream};
+use tokio::time::timeout_at;
+
+use crate::follower::Follower;
+use crate::reads::{Found, Read, Selected};
+use crate::shared::{LOCAL_READS, REMOTE_READS, Shared, check_current};
+
+/// A replica, and one session of its client.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) _follower: Arc<Follower>,
+}
+
+/// How far a read has come without waiting.
+pub(crate) enum Route<T> {
+    Served(T),
+    /// It needs a fetch, or more of the log.
+    Wait,
+    Node,
+}
+
+impl Session {
+    #[inline]
+    pub(crate) fn at_once<R: Read>(&self, read: R, consistency: Consistency) -> Route<R::Output> {
+        let (state, query) = (self.shared.state.load(), Selected(read, &self.shared.selection));
+        let Some(state) = state.as_deref().filter(|_| read.is_within(query.1)) else { return Route::Node };
+        if state.log.is_busy() && read.scope().shard().is_none_or(|shard| state.log.is_fenced(shard.as_str()))
+        {
+            return Route::Wait;
+        }
+        if consistency != Consistency::Strong {
+            let upstream = state.current();
+            let Some(upstream) = &*upstream else { return Route::Node };
+            let Ok(age) = check_current(state, upstream) else { return Route::Node };
+            let is_recent = !matches!(consistency, Consistency::Bounded(bound) if age > bound);
+            if is_recent && state.catch_up(upstream, self.floor(consistency)) {
+                return self.finish(state.answer(&query, Served::Local));
+            }
+            if !matches!(consistency, Consistency::Bounded(_)) {
+                return Route::Wait;
+            }
+        }
+        state.strong_at_once(&query, Arrival::Now).map_or(Route::Wait, |found| self.finish(found))
+    }
+
+    /// Tries a strong read with an RDMA READ of its own. `wait` may block for the given time.
+    pub(crate) fn by_rdma<R: Read>(
+        &self,
+        read: R,
+        wait: impl FnOnce(headwater_rdma::Read, Duration) -> Option<u64>,
+    ) -> Route<R::Output> {
+        let Some(state) = &*self.shared.state.load() else { return Route::Node };
+        let wait = |fetch, upstream: &Upstream| wait(fetch, self.patience(upstream));
+        let found = state.strong_by_rdma(&Selected(read, &self.shared.selection), wait);
+        found.map_or(Route::Wait, |found| self.finish(found))
+    }
+
+    /// Serves a read that began to wait at `began`. `None` if it must go to a node.
+    pub(crate) async fn after_waiting<R: Read>(
+        &self,
+        read: R,
+        consistency: Consistency,
+        began: Instant,
+    ) -> Option<R::Output> {
+        let state = self.shared.state.load_full()?;
+        let upstream = state.current().clone().filter(|upstream| check_current(&state, upstream).is_ok())?;
+        let (query, deadline) = (Selected(read, &self.shared.selection), began + self.patience(&upstream));
+        let serve = async {
+            let age = match consistency {
+                Consistency::Bounded(bound) if state.positions.applied.get() >= self.floor(consistency) => {
+                    bound
+                }
+                Consistency::Strong | Consistency::Bounded(_) => Duration::ZERO,
+                Consistency::AtLeast(_) | Consistency::Eventual => {
+                    state.reaches(self.floor(consistency)).await;
+                    state.log.ready_for(read.scope().shard()).await;
+                    return state.answer(&query, Served::Waited);
+                }
+            };
+            let arrival = state.nanos(began.checked_sub(age).unwrap_or(began));
+            state.strong_on(&upstream, &query, arrival, deadline).await.ok()?
+        };
+        match self.finish(timeout_at(deadline.into(), serve).await.ok()?) {
+            Route::Served(output) => Some(output),
+            Route::Wait | Route::Node => None,
+        }
+    }
+
+    /// Sends the read to a node, with the time that is left since `began`.
+    pub(crate) async fn on_node<R: Read>(
+        &self,
+        read: R,
+        consistency: Consistency,
+        began: Instant,
+    ) -> Result<R::Output, ClientError> {
+        self.shared.counts.add(REMOTE_READS, 1);
+        // If the process was paused meanwhile, the nodes still get their half.
+        let waited = began.elapsed().min(self.shared.deadline / 2);
+        read.remote(&self.client.with_deadline(self.shared.deadline - waited), consistency).await
+    }
+
+    /// How long a read may wait for the replica.
+    fn patience(&self, upstream: &Upstream) -> Duration {
+        Duration::from_micros(upstream.lease_us).min(self.shared.deadline / 2)
+    }
+
+    /// The LSN that a weak read must reflect, so that the session stays monotonic.
+    fn floor(&self, consistency: Consistency) -> Lsn {
+        let asked = if let Consistency::AtLeast(lsn) = consistency { lsn } else { Lsn::ZERO };
+        asked.max(self.client.position())
+    }
+
+    #[inline]
+    fn finish<T>(&self, found: Found<T>) -> Route<T> {
+        let Some((output, lsn)) = found else { return Route::Node };
+        self.client.observe(lsn);
+        self.shared.counts.add(LOCAL_READS, 1);
+        Route::Served(output)
+    }
+}

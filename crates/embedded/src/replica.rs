@@ -1,0 +1,87 @@
+use std::time::Instant;
+
+use headwater_client::{
+    Bytes, Client, ClientError, Consistency, Lsn, Options, PrefixCursor, PrefixWatch, Seqno, ShardName, Watch,
+};
+use tokio::runtime::Handle;
+
+use crate::executor::Executor;
+use crate::fork::ProcessLocal;
+use crate::local::{Route, Session};
+use crate::methods::methods;
+use crate::{OpenError, ReplicaOptions, ReplicaStatus, client, open, reads};
+
+/// An embedded replica for Tokio applications. The runtime that opened it must keep running.
+///
+/// A clone shares the replica and the session. Dropping the last handle stops the replica.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Replica(ProcessLocal<Session>);
+
+impl Replica {
+    /// Connects, copies the selected shards from the RW, and returns once the replica is current.
+    ///
+    /// It fails after [`Options::deadline`] without progress, so a large copy may take longer.
+    pub async fn open(options: Options, replica: ReplicaOptions) -> Result<Replica, OpenError> {
+        let session = open::open(options, replica, Executor::Application(Handle::current())).await?;
+        Ok(Replica(ProcessLocal::new(session)))
+    }
+
+    methods!(async await);
+
+    /// Runs [`Client::watch`] on a node. Later reads of this session see what it has delivered.
+    pub async fn watch(&self, shard: &ShardName, from: Seqno) -> Result<Watch, ClientError> {
+        self.client()?.watch(shard, from).await
+    }
+
+    /// Runs [`Client::watch_next`] on a node.
+    pub async fn watch_next(&self, shard: &ShardName) -> Result<Watch, ClientError> {
+        self.client()?.watch_next(shard).await
+    }
+
+    /// Runs [`Client::watch_prefix`] on a node.
+    pub fn watch_prefix(&self, cursor: PrefixCursor) -> Result<PrefixWatch, ClientError> {
+        Ok(self.client()?.watch_prefix(cursor))
+    }
+
+    /// The client, with this handle's session. Fails in a forked child.
+    pub fn client(&self) -> Result<&Client, ClientError> {
+        Ok(&self.inner()?.client)
+    }
+
+    #[inline]
+    fn inner(&self) -> Result<&Session, ClientError> {
+        self.0.get()
+    }
+
+    fn with_client(&self, derive: impl FnOnce(&Client) -> Client) -> Replica {
+        Replica(self.0.map(|session| Session { client: derive(&session.client), ..session.clone() }))
+    }
+
+    fn send<F>(&self, request: F) -> F {
+        request
+    }
+
+    async fn read<R: reads::Read>(
+        &self,
+        read: R,
+        consistency: Consistency,
+    ) -> Result<R::Output, ClientError> {
+        let session = self.inner()?;
+        // A loop of local reads would otherwise never yield.
+        tokio::task::coop::consume_budget().await;
+        let waits = match session.at_once(read, consistency) {
+            Route::Served(output) => return Ok(output),
+            route => matches!(route, Route::Wait),
+        };
+        // Boxed, so that the future of a local read is small.
+        Box::pin(async {
+            let began = Instant::now();
+            if waits && let Some(output) = session.after_waiting(read, consistency, began).await {
+                return Ok(output);
+            }
+            session.on_node(read, consistency, began).await
+        })
+        .await
+    }
+}

@@ -1,0 +1,51 @@
+//! Keeps only a selection of the state.
+//!
+//! Invariant: a selected shard equals the RW's, unless it has `newest` entries or more. It may then lack older ones.
+//! A truncate that leaves fewer has passed them all, so no shard needs a mark.
+
+use headwater_protocol::embedded::Selection;
+use headwater_protocol::{Seqno, ShardName};
+use headwater_shard_log::{Change, ShardLog, Violation};
+use headwater_wal::{AnyRecord, Record};
+
+/// Whether the RW may have entries below `lo` in a shard that holds `[lo, head]` here.
+#[inline]
+pub fn may_be_trimmed(selection: &Selection, lo: Seqno, head: Seqno) -> bool {
+    lo > Seqno::ZERO && selection.newest.is_some_and(|newest| head.get() - lo.get() >= newest.get() - 1)
+}
+
+/// Passes the selected part of `record` to `apply`, and then trims its shards.
+pub(crate) fn apply_selected(
+    selection: &Selection,
+    mut record: AnyRecord,
+    log: &ShardLog,
+    apply: impl FnOnce(AnyRecord) -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    match &mut record {
+        AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
+            if !selection.includes(shard.as_str()) {
+                return Ok(());
+            }
+            let shard = shard.clone();
+            apply(record).and_then(|()| trim(selection, log, shard))
+        }
+        AnyRecord::Commit(steps) => {
+            steps.retain(|step| selection.includes(step.shard.as_str()));
+            let shards: Vec<ShardName> = steps.iter().map(|step| step.shard.clone()).collect();
+            apply(record)?;
+            shards.into_iter().try_for_each(|shard| trim(selection, log, shard))
+        }
+        _ => apply(record),
+    }
+}
+
+fn trim(selection: &Selection, log: &ShardLog, shard: ShardName) -> Result<(), Violation> {
+    if let Some(newest) = selection.newest
+        && let Some(bounds) = log.bounds(shard.as_str())
+        && let Ok(cut) = Seqno::new(bounds.head.get().saturating_sub(newest.get() - 1))
+        && cut > bounds.lo
+    {
+        log.apply(Change::Truncate { shard, cut }, bounds.lsn)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Copies selected shards from one log to another, while the source changes.
+//!
+//! Like a checkpoint, the copy has each shard at its own LSN. It is consistent once the records from before its start
+//! have been [replayed](ShardLog::replay) to its consistency point.
+//!
+//! # Format
+//!
+//! A sequence of items, each starting with a tag. Every number is a little-endian u64, and a length precedes names
+//! and data.
+//!
+//! | Tag | Item | Fields |
+//! | --- | --- | --- |
+//! | 1 | An entry of the next shard, newest first | data |
+//! | 2 | The shard of the preceding entries; without any, a tombstone | name, head, LSN |
+//! | 3 | The end | consistency point |
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::num::NonZero;
+
+use bytes::Bytes;
+use headwater_protocol::embedded::Selection;
+use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
+use headwater_protocol::{Lsn, Seqno, ShardName};
+
+use crate::{Bounds, Entries, ShardLog, entries_memory};
+
+const ENTRY: u64 = 1;
+const SHARD: u64 = 2;
+const END: u64 = 3;
+
+/// The names or entries that are read under one lock.
+const SLICE: usize = 256;
+/// The data that a slice keeps in memory, give or take an entry.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// Writes the selected shards. `consistency_point` must return an LSN that no change in `log` exceeds.
+pub fn write(
+    log: &ShardLog,
+    selection: &Selection,
+    out: &mut impl Write,
+    consistency_point: impl FnOnce() -> Lsn,
+) -> io::Result<()> {
+    let newest = selection.newest.map_or(u64::MAX, NonZero::get);
+    for prefix in selection.prefixes() {
+        let mut after: Option<ShardName> = None;
+        loop {
+            let (mut names, more) = log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE as u32);
+            for name in &names {
+                let (head, lsn) = write_entries(log, name.as_str(), newest, out)?;
+                write_bytes(out, SHARD, name.as_str().as_bytes())?;
+                write_numbers(out, [head.get(), lsn.get()])?;
+            }
+            if !more {
+                break;
+            }
+            after = names.pop();
+        }
+    }
+    write_numbers(out, [END, consistency_point().get()])
+}
+
+/// Writes up to `newest` entries, and returns the head and LSN of the shard or its tombstone.
+///
+/// Entries never change and seqnos never repeat (W10), so later slices extend the first. Entries that are removed
+/// meanwhile are left out: replay removes them before the consistency point.
+fn write_entries(log: &ShardLog, name: &str, newest: u64, out: &mut impl Write) -> io::Result<(Seqno, Lsn)> {
+    let (bounds, mut entries) = loop {
+        if let Some(first) = log.visit(name, Seqno::ZERO, |bounds, all| (bounds, slice(all, 0, newest))) {
+            break first;
+        }
+        // Without a tombstone, the shard has just been recreated.
+        if let Some(tombstone) = log.tombstone(name) {
+            return Ok((tombstone.head, tombstone.lsn));
+        }
+    };
+    let mut written = 0;
+    while !entries.is_empty() {
+        written += entries.len() as u64;
+        entries.into_iter().try_for_each(|data| write_bytes(out, ENTRY, &data))?;
+        let next = |now: Bounds, all: Entries<'_>| {
+            slice(all, now.head.get() - bounds.head.get() + written, newest - written)
+        };
+        entries = log.visit(name, Seqno::ZERO, next).unwrap_or_default();
+    }
+    Ok((bounds.head, bounds.lsn))
+}
+
+/// Up to `limit` entries, descending, after the `skipped` newest.
+fn slice(all: Entries<'_>, skipped: u64, limit: u64) -> Vec<Bytes> {
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    for data in all.rev().skip(skipped as usize).take(SLICE.min(limit as usize)) {
+        entries.push(data.clone());
+        bytes += data.len();
+        if bytes >= SLICE_BYTES {
+            break;
+        }
+    }
+    entries
+}
+
+fn write_numbers(out: &mut impl Write, numbers: [u64; 2]) -> io::Result<()> {
+    out.write_all(numbers.map(u64::to_le_bytes).as_flattened())
+}
+
+fn write_bytes(out: &mut impl Write, tag: u64, bytes: &[u8]) -> io::Result<()> {
+    write_numbers(out, [tag, bytes.len() as u64])?;
+    // A TLS connection buffers each write as a whole.
+    bytes.chunks(SLICE_BYTES).try_for_each(|chunk| out.write_all(chunk))
+}
+
+/// Reads a copy, and returns it with its consistency point.
+///
+/// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
+pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn)> {
+    let (log, mut entries, mut entry_memory) = (ShardLog::new(), VecDeque::new(), 0);
+    while log.memory_bytes() + entry_memory <= memory_max {
+        match read_number(input)? {
+            ENTRY => {
+                let data = read_bytes(input, ENTRY_BYTES_MAX)?;
+                entry_memory += entries_memory(1, data.len() as u64);
+                entries.push_front(data.into());
+            }
+            SHARD => {
+                let name =
+                    ShardName::from_bytes(&read_bytes(input, SHARD_NAME_BYTES_MAX)?).map_err(invalid)?;
+                let head = Seqno::new(read_number(input)?).map_err(invalid)?;
+                let lsn = Lsn::new(read_number(input)?);
+                if let Some(older) = entries.len().checked_sub(1) {
+                    let lo = Seqno::new(head.get().wrapping_sub(older as u64)).map_err(invalid)?;
+                    log.install(name, lo, lsn, std::mem::take(&mut entries));
+                    entry_memory = 0;
+                } else {
+                    log.install_tombstone(name, head, lsn);
+                }
+            }
+            END if entries.is_empty() => return Ok((log, Lsn::new(read_number(input)?))),
+            tag => return Err(invalid(format_args!("unexpected tag {tag}"))),
+        }
+    }
+    Err(ErrorKind::QuotaExceeded.into())
+}
+
+fn read_number(input: &mut impl Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
+}
+
+fn read_bytes(input: &mut impl Read, limit: usize) -> io::Result<Vec<u8>> {
+    let length = read_number(input)?;
+    if length > limit as u64 {
+        return Err(invalid(format_args!("a length of {length} exceeds {limit}")));
+    }
+    let mut bytes = vec![0; length as usize];
+    input.read_exact(&mut bytes).map(|()| bytes)
+}
+
+fn invalid(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("invalid copy of the state: {why}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! The handshake of an embedded replica (`headwater_protocol::embedded`). It changes nothing that ROs depend on (M1).
+
+use std::io::{self, BufWriter, Read, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::sync::Arc;
+
+use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
+use headwater_protocol::formats::NEWEST;
+use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, send};
+use headwater_protocol::text::Name;
+use headwater_security::Wire;
+use headwater_shard_log::copy;
+use tracing::info;
+use uuid::Uuid;
+
+use super::{AttachError, Attacher, LOG_TARGET, Restricted, Stream, next_request};
+
+/// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
+const MEMORY_BYTES: u64 = 1 << 20;
+
+impl Attacher {
+    pub(super) fn converse_embedded(
+        self: Arc<Self>,
+        wire: Wire,
+        hello: Hello,
+        format: u32,
+        restricted: Option<Restricted>,
+    ) -> Result<(), AttachError> {
+        let address = wire.socket().peer_addr()?.to_string();
+        // Each shm link maps a ring buffer, for which the memory plan has no address space.
+        let shm = self.memory.plan().limits.address_space.is_none().then(listen).and_then(Result::ok);
+        let (shm_socket, listener) = shm.unzip();
+        let mut stream = Stream::Embedded(wire, listener);
+        if let Some((refusal, message)) = self.check_embedded(&hello, format, restricted) {
+            return self.refuse(&mut stream, refusal, message);
+        }
+        let mut charge = self.memory.reserved_account().charge();
+        if let Err(error) = charge.raise_to(MEMORY_BYTES) {
+            return self.refuse(&mut stream, Refusal::Stopping, error.to_string());
+        }
+        let mut welcome = self.welcome.clone();
+        (welcome.members, welcome.shm_socket) = (self.members.list(), shm_socket);
+        (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
+        send(&mut stream, &ToRo::Welcome(Box::new(welcome)))?;
+
+        let hello = Hello { address, keeps_log: false, ..hello };
+        match next_request(&mut stream, MESSAGE_BYTES_MAX)? {
+            None => Ok(()),
+            Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, stream)?),
+            Some(Request::Link(ToRw::Probe { transport })) => self.probe(stream, transport),
+            Some(Request::Link(ToRw::Attach(attach))) => {
+                let (shipper, start) = self.open(stream, hello, 0, attach)?;
+                let replica = shipper.replica.clone();
+                let added = self.commit.replicas.embedded.add(&replica, move || {
+                    shipper.run(start);
+                    drop(charge);
+                });
+                Ok(added.inspect_err(|_| replica.link.close())?)
+            }
+            Some(_) => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
+        }
+    }
+
+    /// `Stopping` stands for every refusal that can end without an operator.
+    fn check_embedded(
+        &self,
+        hello: &Hello,
+        format: u32,
+        restricted: Option<Restricted>,
+    ) -> Option<(Refusal, String)> {
+        let embedded = &self.commit.replicas.embedded;
+        Some(if let Some(Restricted { user, may_embed: false }) = restricted {
+            let needed = "the role replica, writer or admin, for all shards";
+            (
+                Refusal::Invalid,
+                format!("user {} may not run an embedded replica: that needs {needed}", Name(&user)),
+            )
+        } else if hello.name.len() > NAME_BYTES_MAX {
+            (Refusal::Invalid, format!("the replica's name exceeds {NAME_BYTES_MAX} bytes"))
+        } else if format < NEWEST {
+            // An application must not keep the cluster from raising its log format.
+            (Refusal::Invalid, format!("the replica cannot read log format {NEWEST}; upgrade its library"))
+        } else if !embedded.has_room_for(hello.node) {
+            let refusal = if embedded.max == 0 { Refusal::Invalid } else { Refusal::Stopping };
+            (refusal, format!("it serves at most {} embedded replicas; raise embedded_max", embedded.max))
+        } else if !self.commit.is_confirmed() {
+            (Refusal::Stopping, "it has just started, and its ROs have not confirmed its log yet".into())
+        } else {
+            return self.stranger(hello);
+        })
+    }
+
+    /// Sends the selected shards from memory.
+    fn send_copy(self: Arc<Self>, hello: &Hello, selection: &Selection, stream: Stream) -> io::Result<()> {
+        let (log, from) = (self.commit.log.clone(), self.commit.last());
+        let (embedded, commit) = (self.commit.replicas.embedded.clone(), Arc::downgrade(&self.commit));
+        let mut out = BufWriter::with_capacity(64 << 10, UntilStopped(stream, self.stop.clone()));
+        // A slow replica must not keep the log open after the role has ended.
+        drop(self);
+        info!(target: LOG_TARGET, replica = %hello.name, from = %from.lsn, "sending a copy of the state");
+        embedded.retain(hello.node, Some(from.lsn));
+        // Without `commit`, the role has stopped, so the last write fails.
+        let consistency_point = || commit.upgrade().map_or(from.lsn, |commit| commit.published_as_shown());
+        let sent =
+            send(&mut out, &from).and_then(|()| copy::write(&log, selection, &mut out, consistency_point));
+        sent.and_then(|()| out.flush()).inspect_err(|_| embedded.retain(hello.node, None))
+    }
+}
+
+/// Fails every write once the role has stopped.
+struct UntilStopped(Stream, headwater_node::Stop);
+
+impl Write for UntilStopped {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.1.is_stopped() {
+            Err(io::Error::other("this node is no longer the RW"))
+        } else {
+            self.0.write(bytes)
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A socket for one handshake, and its name. The socket of ROs would need access to the data directory.
+fn listen() -> io::Result<(String, UnixListener)> {
+    let name = format!("headwater-{}", Uuid::new_v4());
+    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
+    listener.set_nonblocking(true)?;
+    Ok((name, listener))
+}
+
+/// Takes the waiting connection. Any local process can connect, so it must present `token`.
+pub(super) fn accept(listener: &UnixListener, token: Uuid) -> Result<UnixStream, AttachError> {
+    let ((mut stream, _), mut presented) = (listener.accept()?, [0; 16]);
+    stream.set_read_timeout(Some(STEP_MAX))?;
+    stream.read_exact(&mut presented)?;
+    if presented == *token.as_bytes() { Ok(stream) } else { Err(AttachError::JoinsNothing) }
+}

@@ -1,0 +1,169 @@
+//! The attached embedded replicas.
+//!
+//! They have their own list, so that nothing they report, including their ids, reaches a commit condition, the quorum
+//! lease or the member list (M1). Without read leases, a commit wakes at most one thread for all of them (M2).
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle, Thread};
+use std::time::{Duration, Instant};
+
+use headwater_protocol::Lsn;
+use headwater_protocol::regions::progress;
+use headwater_protocol::status::{EmbeddedReplica, EmbeddedStatus, LeaseHolder};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::replication::replicas::Replica;
+
+/// After a round of wake-ups, the next waits this long for each replica beyond the first. Commits are then shipped in
+/// larger batches, and the rate of wake-ups does not grow with the number of replicas.
+const PAUSE_PER_REPLICA: Duration = Duration::from_micros(200);
+/// How long the log is retained for a replica that has requested a copy, and has not attached.
+const RETENTION: Duration = Duration::from_secs(600);
+/// The stack of a thread that serves one replica.
+pub(super) const STACK_BYTES: usize = 512 << 10;
+
+#[derive(Default)]
+pub(crate) struct Embedded {
+    /// The setting `embedded_max`.
+    pub(super) max: usize,
+    /// The setting `embedded_read_leases`.
+    pub(super) read_leases: bool,
+    inner: Mutex<Inner>,
+    waker: OnceLock<Thread>,
+}
+
+#[derive(Default)]
+struct Inner {
+    attached: Arc<Vec<Arc<Replica>>>,
+    /// The latest `max` copies: for which replica, from which LSN and when.
+    copies: VecDeque<(Uuid, Lsn, Instant)>,
+    threads: Vec<JoinHandle<()>>,
+    is_closed: bool,
+}
+
+impl Embedded {
+    pub(crate) fn new(max: usize, read_leases: bool) -> Embedded {
+        Embedded { max, read_leases, ..Embedded::default() }
+    }
+
+    fn attached(&self) -> Arc<Vec<Arc<Replica>>> {
+        self.inner.lock().attached.clone()
+    }
+
+    pub(super) fn has_room_for(&self, node: Uuid) -> bool {
+        others(&self.attached(), node) < self.max
+    }
+
+    /// Retains the log from `from` on for a replica that is receiving a copy, or ends that with `None`.
+    pub(super) fn retain(&self, node: Uuid, from: Option<Lsn>) {
+        let copies = &mut self.inner.lock().copies;
+        copies.retain(|(other, ..)| *other != node);
+        if let Some(from) = from {
+            copies.push_front((node, from, Instant::now()));
+            copies.truncate(self.max);
+        }
+    }
+
+    /// The oldest LSN that a replica needs. The caller bounds the retained log by `log_keep_bytes`.
+    pub(super) fn needed_from(&self) -> Option<Lsn> {
+        let inner = self.inner.lock();
+        let copies =
+            inner.copies.iter().filter(|(.., at)| at.elapsed() < RETENTION).map(|(_, from, _)| *from);
+        inner.attached.iter().map(|replica| Lsn::new(replica.word(progress::RECEIVED))).chain(copies).min()
+    }
+
+    /// Adds a replica in place of its earlier link, and runs `ship` on a new thread. After an error, close the link.
+    pub(super) fn add(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        ship: impl FnOnce() + Send + 'static,
+    ) -> io::Result<()> {
+        let mut inner = self.inner.lock();
+        if inner.is_closed || others(&inner.attached, replica.node) >= self.max {
+            return Err(io::Error::other("this node accepts no more embedded replicas"));
+        }
+        let builder = |name: &str| thread::Builder::new().name(name.into()).stack_size(STACK_BYTES);
+        inner.threads.retain(|thread| !thread.is_finished());
+        if self.waker.get().is_none() {
+            let all = self.clone();
+            let waker = builder("wake-embedded").spawn(move || all.wake_after_commits())?;
+            self.waker.get_or_init(|| waker.thread().clone());
+            inner.threads.push(waker);
+        }
+        let (all, own) = (self.clone(), replica.clone());
+        inner.threads.push(builder("ship-embedded").spawn(move || {
+            ship();
+            Arc::make_mut(&mut all.inner.lock().attached).retain(|other| !Arc::ptr_eq(other, &own));
+        })?);
+        inner.copies.retain(|(node, ..)| *node != replica.node);
+        let attached = Arc::make_mut(&mut inner.attached);
+        let replaced: Vec<_> = attached.extract_if(.., |other| other.node == replica.node).collect();
+        attached.push(replica.clone());
+        drop(inner);
+        replaced.iter().for_each(|other| other.link.close());
+        Ok(())
+    }
+
+    /// Wakes the shippers for which commits may wait.
+    pub(super) fn wake_lease_holders(&self) {
+        if self.read_leases {
+            let attached = self.attached();
+            let holders = attached
+                .iter()
+                .filter(|replica| replica.word(progress::REQUEST) > replica.word(progress::RELEASED));
+            holders.for_each(|replica| replica.progress.ring());
+        }
+    }
+
+    /// The commit LSN has advanced.
+    pub(super) fn committed(&self) {
+        if let Some(waker) = self.waker.get().filter(|_| !self.inner.lock().attached.is_empty()) {
+            waker.unpark();
+        }
+    }
+
+    fn wake_after_commits(&self) {
+        while !self.inner.lock().is_closed {
+            thread::park();
+            let attached = self.attached();
+            attached.iter().for_each(|replica| replica.progress.ring());
+            thread::sleep(PAUSE_PER_REPLICA * attached.len().saturating_sub(1) as u32);
+        }
+    }
+
+    /// Closes all links and joins the threads. Unlike ROs, the replicas get no time to catch up.
+    pub(super) fn close(&self) {
+        let threads = {
+            let mut inner = self.inner.lock();
+            inner.is_closed = true;
+            std::mem::take(&mut inner.threads)
+        };
+        self.attached().iter().for_each(|replica| replica.link.close());
+        self.waker.get().into_iter().for_each(Thread::unpark);
+        if threads.into_iter().any(|thread| thread.join().is_err()) {
+            tracing::error!("a shipper panicked");
+        }
+    }
+
+    pub(crate) fn status(&self, visible: Lsn, holders: &[LeaseHolder]) -> EmbeddedStatus {
+        let describe = |replica: &Arc<Replica>| {
+            let (link, mut row) = (replica.status(visible, String::new()), EmbeddedReplica::default());
+            row.read_lease = holders.iter().any(|holder| holder.address == link.address);
+            (row.name, row.peer, row.transport) = (link.name, link.address, link.transport);
+            (row.applied, row.lag_bytes, row.silent_ms) =
+                (link.applied.min(visible), link.lag_bytes, link.silent_ms);
+            row
+        };
+        let mut status = EmbeddedStatus::default();
+        (status.max, status.read_leases) = (self.max as u64, self.read_leases);
+        status.replicas = self.attached().iter().map(describe).collect();
+        status
+    }
+}
+
+fn others(attached: &[Arc<Replica>], node: Uuid) -> usize {
+    attached.iter().filter(|replica| replica.node != node).count()
+}
