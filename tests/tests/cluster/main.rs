@@ -44,6 +44,7 @@ mod degraded;
 mod deletion;
 mod disk;
 mod durability;
+mod embedded;
 mod faults;
 mod faulty_host;
 mod fencing;
