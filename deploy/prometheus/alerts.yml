@@ -318,7 +318,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: '{{ $labels.instance }}: Read lease holders repeatedly delay commits'
-          description: Find the RO with `headwater status`. Fix its link or load, or turn its `read_lease` off.
+          description: Find the holder with `headwater status`. Fix its link or load, or turn its `read_lease` off.
           runbook: docs/monitoring.md#read-leases
 
       - alert: HeadwaterSlowFlush

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args};
 use headwater_client::{Connection, ReadFrom};
+use headwater_embedded::Replica;
 use headwater_harness::bench::load::{self, Schedule};
 use headwater_harness::cluster::{LocalCluster, Member};
 use headwater_security::Identity;
@@ -23,6 +24,7 @@ use crate::output::Output;
 use crate::signals::Signals;
 
 mod builtin;
+mod embedded;
 mod report;
 mod verify;
 mod workload;
@@ -97,18 +99,19 @@ impl DemoArgs {
 pub(crate) async fn run(out: Output, args: DemoArgs) -> Result<Exit, Failure> {
     // A signal at any later point stops the nodes.
     let mut signals = Signals::listen()?;
-    let (nodes, exit) = tokio::select! {
+    let (nodes, replica, exit) = tokio::select! {
         shown = show(out, &args) => shown?,
         () = signals.next() => return Err(Failure::Interrupted),
     };
     if args.hold {
         signals.next().await;
     }
+    drop(replica);
     drop(nodes);
     Ok(exit)
 }
 
-async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Exit), Failure> {
+async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Option<Replica>, Exit), Failure> {
     let flags = args.node_flags()?;
     let logs = match args.dir.clone() {
         // A large directory must not delay the response to a signal.
@@ -123,13 +126,18 @@ async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Exit), Fail
     };
     let mut nodes = LocalCluster::start_with_flags(&std::env::temp_dir(), "demo", &ros, &flags).await?;
     match exercise(out, args, &logs, &nodes).await {
-        Ok(exit) => Ok((nodes, exit)),
+        Ok((replica, exit)) => Ok((nodes, replica, exit)),
         // A node that ended is the reason for whatever else went wrong.
         Err(failure) => Err(nodes.check_alive().err().map_or(failure, Failure::from)),
     }
 }
 
-async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &LocalCluster) -> Result<Exit, Failure> {
+async fn exercise(
+    out: Output,
+    args: &DemoArgs,
+    logs: &Logs,
+    nodes: &LocalCluster,
+) -> Result<(Option<Replica>, Exit), Failure> {
     let addresses = nodes.members().iter().map(|member| member.node.address().to_owned()).collect();
     let client = cluster::connect(addresses, Identity::default(), DEADLINE, ReadFrom::Replicas).await?;
     let import = import::import(out, &client, logs).await;
@@ -147,6 +155,7 @@ async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &LocalCluste
     }
     let ledger = Ledger::new(WRITERS, &logs.logs);
     let mut report = Report::new(args, nodes, import);
+    let mut replica = None;
     if args.seconds > 0 {
         let before = counters(&ros).await?;
         let schedule =
@@ -170,9 +179,13 @@ async fn exercise(out: Output, args: &DemoArgs, logs: &Logs, nodes: &LocalCluste
         report.loads(&loads.0, &loads.1, &loads.2);
         report.lag = lag;
         report.counters(counters(&ros).await?.since(before));
+        match embedded::run(nodes, &client, &ros, &ledger).await {
+            Ok((opened, results)) => (replica, report.embedded) = (Some(opened), Some(results)),
+            Err(error) => report.add_error(format!("embedded replica: {error}")),
+        }
     }
     verify(&mut report, &rw, &ros, &ledger, logs).await?;
-    Ok(out.outcome(report.exit(), &report, || report.people(out)))
+    Ok((replica, out.outcome(report.exit(), &report, || report.people(out))))
 }
 
 fn addresses_json(nodes: &LocalCluster) -> Value {

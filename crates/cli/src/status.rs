@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::output::{Output, Verdict};
 use crate::units;
 
+mod embedded;
 mod problems;
 mod read_leases;
 
@@ -90,6 +91,7 @@ impl Report {
     fn people(&self, out: Output) -> String {
         let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
         tables.extend(read_leases::table(out, &Vec::from_iter(self.known())));
+        tables.extend(self.known().filter_map(|node| embedded::table(out, node)));
         tables.extend(problems::list(self));
         tables.join("\n\n")
     }
@@ -320,6 +322,39 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
+    }
+
+    fn rw_with_embedded(replicas: &[(&str, &str)]) -> NodeReport {
+        let replicas = Vec::from_iter(replicas.iter().map(|(name, peer)| {
+            json!({
+                "name": name, "peer": peer, "transport": "verbs", "applied": 8, "lag_bytes": 1_000_000,
+                "silent_ms": 120, "read_lease": true,
+            })
+        }));
+        let embedded = json!({ "max": 64, "read_leases": true, "replicas": replicas });
+        let mut rw = node("rw", Value::Null);
+        rw.embedded = serde_json::from_value(embedded).unwrap();
+        rw
+    }
+
+    #[test]
+    fn embedded_replicas_are_shown_only_if_attached() {
+        assert!(!text_of([rw_with_embedded(&[]), node("rw", Value::Null)]).contains("embedded"));
+        let text = text_of([rw_with_embedded(&[("embedded-4194304", "192.168.100.200:54321")])]);
+        let words = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert!(
+            words.contains("embedded-4194304 192.168.100.200:54321 verbs 976.6 KiB 120 ms held"),
+            "{text}"
+        );
+        assert!(words.ends_with("1 attached to rw; embedded_max is 64"), "{text}");
+    }
+
+    #[test]
+    fn long_embedded_names_wrap_at_80_columns() {
+        let rw = rw_with_embedded(&[(&"Z".repeat(128), "[2001:db8:1111:2222:3333:4444:5555:6666]:54321")]);
+        let text = embedded::table(Output::new(false), &rw).unwrap();
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        assert_eq!(text.matches('Z').count(), 128, "{text}");
     }
 
     #[test]

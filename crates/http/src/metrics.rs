@@ -5,6 +5,7 @@
 //! three, and simulated nodes in one process stay separate. Of the `metrics` crates, only the exporter's
 //! formatting is used: their recorder is process-wide, and keeps every sample until it is collected.
 
+mod embedded;
 mod health;
 mod read_leases;
 
@@ -51,6 +52,9 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         }
         if let Some(grants) = &status.read_lease_grants {
             text.read_lease_grants(grants);
+        }
+        if let Some(embedded) = &status.embedded {
+            text.embedded(embedded);
         }
     }
     text.0

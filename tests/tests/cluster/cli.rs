@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::try_join_all;
+use headwater_embedded::{Choice, Options, Replica, ReplicaOptions};
 use headwater_protocol::ShardName;
-use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
 use serde_json::Value;
 
 /// Each log's files by number, each with its bytes.
@@ -156,6 +157,12 @@ async fn a_demo_is_right() {
         report["cas"]["count"].as_u64() > Some(0) && report["strong"]["count"].as_u64() > Some(0),
         "{report}"
     );
+    let embedded = &report["embedded"];
+    assert_eq!([&embedded["writes"], &embedded["writes_seen"]], [20; 2], "{embedded}");
+    assert!(embedded["local_reads"].as_u64() > Some(0), "{embedded}");
+    for replica in [embedded, &embedded["ros"][0], &embedded["ros"][1]] {
+        assert_eq!(replica["strong"]["count"], 500, "{embedded}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -240,4 +247,50 @@ async fn a_forced_promotion_needs_no_quorum() {
     assert_eq!(headwater(&cluster, &["promote", "--to", "ro0"]).await.0, 1);
     let (code, report) = headwater(&cluster, &["promote", "--force", "--to", "ro0"]).await;
     assert_eq!((code, &report["name"], &report["fenced"]), (0, &"ro0".into(), &false.into()), "{report}");
+}
+
+/// Opens an embedded replica over tcp, which takes a read lease if the RW allows it.
+pub(crate) async fn embed(node: &Node, name: &str) -> Replica {
+    let options = Options { nodes: vec![node.address().into()], deadline: PATIENCE, ..Options::default() };
+    let mut replica = ReplicaOptions::default();
+    (replica.name, replica.transport, replica.read_lease) = (name.into(), Choice::Tcp, true);
+    Replica::open(options, replica).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_does_not_take_an_embedded_lease_holder_for_a_node() {
+    let flags = [
+        ("embedded-read-leases", "on"),
+        ("read-lease", "on"),
+        ("read-lease-duration", "10s"),
+        ("lease", "10s"),
+    ];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let text = |command: &str| {
+        let mut cli = std::process::Command::new(program("headwater"));
+        cli.args(["--nodes", cluster.rw.address(), "--deadline", "60s", command])
+            .current_dir(cluster.dir.path());
+        String::from_utf8(cli.output().unwrap().stdout).unwrap()
+    };
+    // It has the RO's name.
+    let replica = embed(&cluster.rw, "ro0").await;
+    let report = eventually("both hold a lease, and there is no problem", async || {
+        let (_, report) = headwater(&cluster, &["status"]).await;
+        let holders = report["nodes"][0]["status"]["read_lease_grants"]["holders"].as_array()?.len();
+        (holders == 2 && report["problems"].as_array()?.is_empty()).then_some(report)
+    })
+    .await;
+    let rw = &report["nodes"][0]["status"];
+    let lists = [&report["nodes"], &rw["members"]["nodes"], &rw["replicas"], &rw["embedded"]["replicas"]];
+    assert_eq!(lists.map(|list| list.as_array().unwrap().len()), [2, 2, 1, 1], "{report}");
+    let listed = &rw["embedded"]["replicas"][0];
+    assert_eq!((&listed["name"], &listed["read_lease"]), (&"ro0".into(), &true.into()));
+
+    let (peer, status, doctor) = (listed["peer"].as_str().unwrap(), text("status"), text("doctor"));
+    assert!(status.contains("commits wait for ro0, 1 embedded replica;"), "{status}");
+    assert_eq!(status.matches(peer).count(), 1, "{status}");
+    assert!(doctor.contains("RW rw") && !doctor.contains(peer), "{doctor}");
+
+    drop(replica);
+    eventually("the table is gone", async || (!text("status").contains("embedded")).then_some(())).await;
 }

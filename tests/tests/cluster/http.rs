@@ -121,8 +121,15 @@ fn promtool(args: &[&str], input: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_takes_the_metrics_and_the_alerts() {
     let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
+    let _replica = crate::cli::embed(&cluster.rw, "an application").await;
+    let rw = http_address(&cluster.rw).await;
+    eventually("the embedded replica is counted", async || {
+        get(&rw, "/metrics", "").await.1.contains("\nheadwater_embedded_replicas 1\n").then_some(())
+    })
+    .await;
     for node in cluster.nodes() {
         let (_, metrics) = get(&http_address(node).await, "/metrics", "").await;
+        assert!(!metrics.contains("an application"), "{metrics}");
         promtool(&["check", "metrics"], &metrics);
     }
     promtool(&["check", "rules", "alerts.yml"], "");

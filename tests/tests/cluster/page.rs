@@ -153,3 +153,25 @@ async fn the_page_escapes_names() {
     until_headline(&mut browser, "All is well").await;
     assert_eq!(browser.eval("byId('cluster').textContent"), r"Headwater: <b>\n\x1b\xe2\x80\xae");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_lists_embedded_replicas() {
+    const CELLS: &str = "byId('embedded-rows').rows[0]?.cells";
+    let flags =
+        [("http-listen", "127.0.0.1:0"), ("embedded-read-leases", "on"), ("read-lease-duration", "10s")];
+    let cluster = Cluster::start(&flags, &[]).await;
+    let replica = crate::cli::embed(&cluster.rw, "<b>\n\u{202e}").await;
+    let mut browser = page(&cluster.rw).await;
+    browser.until(&format!("!byId('embedded').hidden && {CELLS}[3].textContent === 'held'")).await;
+    assert_eq!(browser.eval(&format!("{CELLS}[0].textContent")), r"<b>\n\xe2\x80\xae");
+    browser
+        .until("rows.size === 1 && rows.get('rw').row.textContent.includes('lease holders1 embedded')")
+        .await;
+    until_headline(&mut browser, "All is well").await;
+    browser.show(360, 800, true);
+    assert_eq!(browser.eval("document.documentElement.scrollWidth <= innerWidth"), true, "it fits a phone");
+    drop(replica);
+    browser.until("byId('embedded').hidden").await;
+    assert_eq!(browser.complaints(), [""; 0]);
+}

@@ -119,6 +119,23 @@ async fn node_and_cluster_names() {
     assert_escaped(&(rw.log() + &ro.log()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_replica_names() {
+    // Shorter than `ODD`, which the table would wrap.
+    const NAME: &str = "\x1b[2J\nFORGED";
+    let cluster =
+        Cluster::start(&[("log", "debug"), ("embedded-read-leases", "on"), ("lease", "10s")], &[]).await;
+    let (dir, rw) = (cluster.dir.path(), &cluster.rw);
+    let replica = crate::cli::embed(rw, NAME).await;
+    let text = printed(run(dir, rw, "status"), 0);
+    assert!(text.contains(r"$'\x1b[2J\nFORGED'"), "{text}");
+    let json: Value = serde_json::from_slice(&run(dir, rw, "status --json").stdout).unwrap();
+    assert_eq!(json["nodes"][0]["status"]["embedded"]["replicas"][0]["name"], NAME);
+    drop(replica);
+    rw.logged("embedded replica detached").await;
+    assert_escaped(&rw.log());
+}
+
 #[tokio::test]
 async fn user_names() {
     let dir = tempfile::tempdir().unwrap();

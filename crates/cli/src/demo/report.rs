@@ -4,6 +4,7 @@ use headwater_protocol::status::NodeStatus;
 use serde::Serialize;
 
 use super::DemoArgs;
+use super::embedded::Embedded;
 use crate::counters::{Counters, Served};
 use crate::exit::Exit;
 use crate::import;
@@ -39,6 +40,8 @@ pub(crate) struct Report {
     fetches_per_strong_read: Option<f64>,
     /// The ROs' lag.
     pub(crate) lag: Lag,
+    /// The embedded replica; `None` without a workload, or if it failed.
+    pub(crate) embedded: Option<Embedded>,
     /// Acknowledged writes that are not there at the end.
     pub(crate) lost_writes: u64,
     /// Strong reads that missed a write acknowledged before they were sent.
@@ -113,6 +116,7 @@ impl Report {
             served: Served::default(),
             fetches_per_strong_read: None,
             lag: Lag::default(),
+            embedded: None,
             lost_writes: 0,
             stale_strong_reads: 0,
             wrong_entries: 0,
@@ -144,6 +148,12 @@ impl Report {
         self.first_error = self.first_error.take().or(first_error);
     }
 
+    /// Counts a failed operation.
+    pub(crate) fn add_error(&mut self, error: String) {
+        self.errors += 1;
+        self.first_error.get_or_insert(error);
+    }
+
     /// Takes over what the ROs counted meanwhile.
     pub(crate) fn counters(&mut self, counters: Counters) {
         self.served = counters.served;
@@ -167,6 +177,9 @@ impl Report {
         let mut text = format!("{}\n", self.import.people(out));
         if self.seconds > 0 {
             text.push_str(&format!("\n{}\n{}\n{}\n", self.load_table(out), self.reads(), self.read_leases()));
+        }
+        if let Some(embedded) = &self.embedded {
+            text.push_str(&format!("\n{}\n", embedded.text(out)));
         }
         text + &format!("\n{}", self.verdict_table(out))
     }

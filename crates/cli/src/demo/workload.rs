@@ -71,6 +71,28 @@ impl Ledger {
         self.first_violation.lock().clone()
     }
 
+    /// The name of the shard with this index.
+    pub(crate) fn name(&self, shard: usize) -> &ShardName {
+        &self.shards[shard].0
+    }
+
+    /// Checks a head that was read after the shard's last write. Returns whether it is current.
+    pub(crate) fn check_embedded_head(&self, shard: usize, head: Option<&Entry>) -> bool {
+        let (name, acknowledged) = (self.name(shard), self.shards[shard].1.load(SeqCst));
+        let reached = head.map_or(0, |entry| entry.seqno.get() + 1);
+        if reached < acknowledged {
+            self.violation(&self.stale, || {
+                format!(
+                    "the embedded replica saw {reached} entries of {name}; {acknowledged} were acknowledged"
+                )
+            });
+        }
+        if let Some(entry) = head {
+            self.check_bytes(shard, entry);
+        }
+        reached >= acknowledged
+    }
+
     fn violation(&self, counter: &AtomicU64, what: impl FnOnce() -> String) {
         counter.fetch_add(1, Relaxed);
         self.first_violation.lock().get_or_insert_with(what);
@@ -110,6 +132,11 @@ impl Writer {
     /// The writer of that shard, which was never written.
     pub(crate) fn new(client: Client, ledger: Arc<Ledger>, shard: usize) -> Writer {
         Writer { client, ledger, shard, head: Some(None) }
+    }
+
+    /// Continues a shard whose previous writer has ended.
+    pub(crate) fn resume(client: Client, ledger: Arc<Ledger>, shard: usize) -> Writer {
+        Writer { client, ledger, shard, head: None }
     }
 }
 
@@ -225,5 +252,22 @@ impl Work for EventualReader {
             self.ledger.check_bytes(shard, entry);
         }
         Ok(Kind::Read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stale_or_wrong_embedded_head_is_a_violation() {
+        let ledger = Ledger::new(1, &[]);
+        ledger.shards[0].1.store(1, SeqCst);
+        let head = |data| Entry { seqno: Seqno::ZERO, data };
+        assert!(ledger.check_embedded_head(0, Some(&head(payload(0, Seqno::ZERO)))));
+        assert_eq!(ledger.first_violation(), None);
+        assert!(!ledger.check_embedded_head(0, None));
+        ledger.check_embedded_head(0, Some(&head("other".into())));
+        assert_eq!((ledger.stale.load(Relaxed), ledger.wrong.load(Relaxed)), (1, 1));
     }
 }

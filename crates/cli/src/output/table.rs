@@ -28,6 +28,11 @@ impl Table {
         Table(table)
     }
 
+    /// Wraps cells so that the table fits `columns`, or the terminal if that is narrower.
+    pub(crate) fn limit_width(&mut self, columns: u16) {
+        self.0.set_width(self.0.width().map_or(columns, |terminal| terminal.min(columns)));
+    }
+
     /// Appends a row of strings or cells.
     pub(crate) fn add_row(&mut self, cells: impl Into<Cells>) {
         self.0.add_row(cells.into().0.into_iter().map(|cell| {

@@ -17,7 +17,7 @@ pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
     let mut table = out.table(["node", "read lease"], &[]);
     for node in nodes {
         let cell = match (&node.read_lease_grants, &node.read_lease) {
-            (Some(grants), _) => Cell::new(describe_grants(grants)),
+            (Some(grants), _) => Cell::new(describe_grants(node, grants)),
             (None, Some(lease)) => {
                 let (verdict, meaning) = describe_state(lease.state);
                 out.verdict(verdict, format!("{}: {meaning}", lease.state.name()))
@@ -36,8 +36,15 @@ fn uses_leases(node: &NodeReport) -> bool {
         || node.read_lease_grants.as_ref().is_some_and(has_granted)
 }
 
-fn describe_grants(grants: &ReadLeaseGrants) -> String {
-    let names: Vec<_> = grants.holders.iter().map(|holder| Name(&holder.name).to_string()).collect();
+fn describe_grants(rw: &NodeReport, grants: &ReadLeaseGrants) -> String {
+    // Embedded replicas have their own table. They can be many, and can have an RO's name.
+    let peers = || rw.embedded.iter().flat_map(|embedded| &embedded.replicas).map(|replica| &replica.peer);
+    let (embedded, ros): (Vec<_>, Vec<_>) =
+        grants.holders.iter().partition(|holder| peers().any(|peer| *peer == holder.address));
+    let mut names: Vec<_> = ros.iter().map(|holder| Name(&holder.name).to_string()).collect();
+    if !embedded.is_empty() {
+        names.push(units::of(embedded.len() as u64, "embedded replica", "embedded replicas"));
+    }
     let holders =
         if names.is_empty() { "no holders".into() } else { format!("commits wait for {}", names.join(", ")) };
     format!(

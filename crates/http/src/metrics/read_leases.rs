@@ -29,7 +29,7 @@ impl Text {
         );
         self.counter(
             "headwater_read_lease_suspensions_total",
-            "Times that an RO was suspended because it delayed commits.",
+            "Times that a holder was suspended because it delayed commits.",
             grants.suspensions,
         );
         self.counter(

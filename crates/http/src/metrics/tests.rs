@@ -19,6 +19,12 @@ fn report(role: Role) -> NodeReport {
         "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local",
         "memory": { "used_bytes": 512, "quota_bytes": 2048, "client_bytes": 64, "client_budget_bytes": 128 },
     });
+    let embedded = |lag_bytes: u64, read_lease: bool| {
+        json!({
+            "name": "app", "peer": "c:3", "transport": "tcp", "applied": 8, "lag_bytes": lag_bytes, "silent_ms": 20,
+            "read_lease": read_lease,
+        })
+    };
     let more = match role {
         Role::Rw => json!({
             "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
@@ -28,6 +34,7 @@ fn report(role: Role) -> NodeReport {
                 "duration_ms": 100, "suspensions": 2, "expirations": 3,
                 "holders": [{ "name": "ro", "address": "b:2", "remaining_ms": 90 }],
             },
+            "embedded": { "max": 64, "read_leases": true, "replicas": [embedded(16, true), embedded(40, false)] },
             "replicas": [{
                 "name": "ro", "address": "b:2", "transport": "shm", "why": "", "shipped": 8, "source": "ring",
                 "received": 8, "applied": 8, "persisted": 8, "uncounted": "", "lag_bytes": 1016, "silent_ms": 20,
@@ -133,6 +140,13 @@ fn read_leases_are_exported() {
             r#"state{state="held"} 1"#
         ]
     );
+}
+
+#[test]
+fn embedded_replicas_are_exported_without_labels() {
+    let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+    let samples = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("headwater_embedded_")));
+    assert_eq!(samples, ["replicas 2", "replicas_max 64", "read_lease_holders 1", "lag_bytes 40"]);
 }
 
 #[test]
