@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use headwater_harness::cluster::{Cluster, Node, PATIENCE, in_new_network, program};
+use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually, in_new_network, program};
 use headwater_harness::promotion::hand_over;
 use tokio_postgres::NoTls;
 
@@ -250,4 +250,20 @@ async fn sql_settings_in_pgoptions_take_effect() {
     let text = String::from_utf8(output.stderr).unwrap();
     // No RO can apply the write.
     assert!(text.contains("outcome unknown") && !text.contains("WARNING"), "{text}");
+}
+
+#[tokio::test]
+async fn session_threads_sets_the_number_of_threads() {
+    // Tokio's blocking threads have the same name, so the margin over the default is wide.
+    let wanted = std::thread::available_parallelism().unwrap().get() + 16;
+    let cluster = Cluster::start_of_equals(&[("session-threads", &wanted.to_string())], &["tcp"]).await;
+    for node in cluster.nodes() {
+        eventually("the session threads have started", async || {
+            let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+            let names =
+                threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("comm")).ok());
+            (names.filter(|name| name == "sessions\n").count() >= wanted).then_some(())
+        })
+        .await;
+    }
 }

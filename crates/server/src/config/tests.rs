@@ -40,7 +40,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("name cluster etcd_user", &["Off => Off"], &[]),
     (
-        "fsync read_lease direct_io",
+        "fsync read_lease direct_io embedded_read_leases",
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
@@ -51,6 +51,12 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &["106 => 106", "0 => 0", "1 => 1", "toml:0x68 => 104", " Auto => null", "off => null"],
         &["256", "-1", "af31", "toml:true"],
     ),
+    (
+        "session_threads",
+        &["1 => 1", " 1,024 => 1024", "toml:4 => 4", " Auto => null"],
+        &["0", "1025", "-1", "off", "toml:true", "toml:1.5"],
+    ),
+    ("embedded_max", &["0 => 0", " 2,000 => 2000", "toml:65535 => 65535"], &["many", "-1", "65536"]),
     ("transport", &["TCP => tcp", " Shm => shm"], &["udp"]),
     ("commit_when_short", &["Refuse => refuse"], &["drop"]),
     (
