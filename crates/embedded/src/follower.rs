@@ -20,6 +20,7 @@ use headwater_replica::{
 };
 use headwater_shard_log::copy;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::OpenError;
@@ -50,11 +51,19 @@ impl Follower {
         shared: Arc<Shared>,
         peer: Peer,
         seeds: SeedAddresses,
+        discovered: watch::Receiver<Vec<String>>,
         executor: Executor,
     ) -> io::Result<Follower> {
         let (doorbell, (running, ended)) = (Doorbell::default(), channel());
-        let driver =
-            Driver { shared: shared.clone(), doorbell: doorbell.clone(), peer, seeds, executor, copy: None };
+        let driver = Driver {
+            shared: shared.clone(),
+            doorbell: doorbell.clone(),
+            peer,
+            seeds,
+            discovered,
+            executor,
+            copy: None,
+        };
         let thread = thread::Builder::new().name("headwater-follow".into()).spawn(move || {
             driver.run();
             drop(running);
@@ -90,6 +99,7 @@ struct Driver {
     doorbell: Doorbell,
     peer: Peer,
     seeds: SeedAddresses,
+    discovered: watch::Receiver<Vec<String>>,
     executor: Executor,
     copy: Option<StateCopy>,
 }
@@ -195,6 +205,11 @@ impl Driver {
     }
 
     fn try_next_seed(&mut self) {
+        if self.discovered.has_changed().unwrap_or(false) {
+            let own = (self.peer.hello.node, self.peer.hello.address.clone());
+            let addresses = self.discovered.borrow_and_update().clone();
+            self.seeds = SeedAddresses::new(addresses, self.seeds.members().clone(), own);
+        }
         self.peer.rw = self.seeds.next_address().unwrap_or_default();
     }
 

@@ -18,6 +18,7 @@ mod status;
 mod fork;
 mod executor;
 mod shared;
+mod discovery;
 mod follower;
 mod reads;
 mod local;
@@ -29,6 +30,10 @@ pub mod blocking;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/embedded.md")]
 mod guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+mod readme {}
 
 pub use error::OpenError;
 pub use headwater_attach::Choice;

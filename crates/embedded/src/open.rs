@@ -17,7 +17,7 @@ use crate::executor::Executor;
 use crate::follower::Follower;
 use crate::local::Session;
 use crate::shared::Shared;
-use crate::{OpenError, ReplicaOptions, fork};
+use crate::{OpenError, ReplicaOptions, discovery, fork};
 
 const RW_POLL: Duration = Duration::from_millis(150);
 const PROGRESS_POLL: Duration = Duration::from_millis(5);
@@ -40,7 +40,9 @@ pub(crate) async fn open(
     let hello = Hello::embedded(Uuid::new_v4(), name, report.cluster.clone(), report.cluster_id);
     let seeds = SeedAddresses::new(addresses, report.members.clone(), (hello.node, hello.address.clone()));
     let peer = Peer { rw, hello, at_least: report.epoch, rdma, identity: options.identity };
-    let follower = Follower::start(shared.clone(), peer, seeds, executor).map_err(OpenError::unavailable)?;
+    let discovered = discovery::start(client.clone(), shared.clone());
+    let follower =
+        Follower::start(shared.clone(), peer, seeds, discovered, executor).map_err(OpenError::unavailable)?;
     until_current(&shared).await?;
     if shared.status().read_lease == ReadLeaseState::Unsupported {
         warn!("the RW grants embedded replicas no read leases; see embedded_read_leases");
@@ -77,13 +79,12 @@ async fn find_rw(
 async fn until_current(shared: &Shared) -> Result<(), OpenError> {
     let (mut furthest, mut since) = ((0, 0), Instant::now());
     while let Some(problem) = shared.status().problem {
-        // The log counts only up to the commit LSN: an RW that renews no lease may still ship records.
-        let replayed = shared.state.load().as_ref().map_or(0, |state| {
-            state
-                .positions
-                .received
-                .load(Ordering::Relaxed)
-                .min(state.positions.flushed.load(Ordering::Relaxed))
+        // An RW that renews no lease may still ship records, but the replica never becomes current.
+        let replayed = shared.state.load().as_ref().map_or(0, |state| match &*state.current() {
+            Some(upstream) if upstream.lease_left_us() > 0 => {
+                state.positions.received.load(Ordering::Relaxed)
+            }
+            _ => 0,
         });
         let progress = (shared.copied_bytes.load(Ordering::Relaxed), replayed);
         if progress > furthest {

@@ -2,6 +2,7 @@
 //!
 //! `scripts/test-in-soft-roce -p headwater-tests --test cluster rdma:: -- --ignored`
 
+mod embedded;
 mod fabric;
 
 use std::process::{Child, Command};

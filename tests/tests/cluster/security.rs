@@ -1,5 +1,6 @@
 //! Authentication, authorization and TLS.
 
+mod embedded;
 mod expiry;
 mod listing;
 mod page;

@@ -12,7 +12,7 @@ use headwater_protocol::text::Name;
 use headwater_security::Wire;
 use headwater_shard_log::copy;
 use tracing::info;
-use uuid::Uuid;
+use uuid::{Builder, Uuid, Version};
 
 use super::{AttachError, Attacher, LOG_TARGET, Restricted, Stream, next_request};
 
@@ -28,6 +28,9 @@ impl Attacher {
         restricted: Option<Restricted>,
     ) -> Result<(), AttachError> {
         let address = wire.socket().peer_addr()?.to_string();
+        // No node's id has this version, so no RO inherits the suspension of this replica's read lease.
+        let node = Builder::from_bytes(hello.node.into_bytes()).with_version(Version::Custom).into_uuid();
+        let hello = Hello { node, address, keeps_log: false, ..hello };
         // Each shm link maps a ring buffer, for which the memory plan has no address space.
         let shm = self.memory.plan().limits.address_space.is_none().then(listen).and_then(Result::ok);
         let (shm_socket, listener) = shm.unzip();
@@ -44,7 +47,6 @@ impl Attacher {
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
         send(&mut stream, &ToRo::Welcome(Box::new(welcome)))?;
 
-        let hello = Hello { address, keeps_log: false, ..hello };
         match next_request(&mut stream, MESSAGE_BYTES_MAX)? {
             None => Ok(()),
             Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, stream)?),

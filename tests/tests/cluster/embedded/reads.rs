@@ -1,18 +1,85 @@
 //! Transports, the blocking API, sessions, watches and read leases.
 
+use headwater_client::{PrefixCursor, PrefixEvent};
+use tokio::task::block_in_place;
+
 use super::*;
+use crate::read_leases::grants;
+
+#[tokio::test]
+async fn strong_reads_are_local_on_each_transport() {
+    let (cluster, writer) = start(&[]).await;
+    for (choice, name) in [(Choice::Auto, "shm"), (Choice::Shm, "shm"), (Choice::Tcp, "tcp")] {
+        let replica = open(&cluster.rw, over(choice)).await;
+        fill(&writer).await;
+        assert_local(&replica, &writer).await;
+        assert_eq!(
+            [&replica.status().transport, &listed(&cluster.rw.report().await)[0].transport],
+            [name; 2]
+        );
+        let mut watch = replica.watch_next(&shard("s")).await.unwrap();
+        let (seqno, _) = writer.append(&shard("s"), name.into()).await.unwrap();
+        assert_eq!(watch.next().await.unwrap().unwrap().seqno, seqno);
+        drop(replica);
+        cluster.rw.until_report("the replica has left", |report| listed(report).is_empty()).await;
+    }
+}
+
+/// Asserts that threads sharing a blocking replica read locally what their sessions have written or watched.
+pub(crate) fn assert_local_from_threads(options: Options, replica: ReplicaOptions) {
+    let replica = blocking::Replica::open(options, replica).unwrap();
+    let run = |name: &str| {
+        let (name, writer, watcher) = (shard(name), replica.session(), replica.session());
+        let mut watch = watcher.watch(&name, Seqno::ZERO).unwrap();
+        for round in 0..40 {
+            let (seqno, lsn) = writer.append(&name, "new".into()).unwrap();
+            assert_eq!(watch.next().unwrap().unwrap().seqno, seqno);
+            let new = &replica.session();
+            let reads =
+                [(new, Strong), (new, AtLeast(lsn)), (&watcher, Eventual), (&writer, Bounded(PATIENCE))];
+            let (session, level) = reads[round % reads.len()];
+            assert_eq!(session.head(&name, level).unwrap().entry.unwrap().seqno, seqno, "{level:?}");
+            assert!(session.position() >= lsn);
+        }
+    };
+    std::thread::scope(|threads| {
+        drop(["t/0", "t/1", "t/2", "t/3"].map(|name| threads.spawn(move || run(name))))
+    });
+    assert_eq!(counts(replica.status()), (160, 0));
+    let mut events = replica.watch_prefix(PrefixCursor::new("t/")).unwrap();
+    drop(replica);
+    assert!(events.any(|event| matches!(event.unwrap(), PrefixEvent::Entry { .. })));
+}
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strong_reads_are_local_on_each_transport() {
-    let cluster = Cluster::start(&LONG_LEASES, &[]).await;
-    let writer = headwater_tests::cluster::connect(options(&cluster.rw)).await;
-    for (choice, name) in [(Choice::Auto, "shm"), (Choice::Shm, "shm"), (Choice::Tcp, "tcp")] {
-        let replica = Replica::open(options(&cluster.rw), over(choice)).await.unwrap();
-        assert_eq!(replica.status().transport, name);
-        for _ in 0..20 {
-            let (seqno, _) = writer.append(&shard("s"), name.into()).await.unwrap();
-            assert_eq!(replica.head(&shard("s"), Strong).await.unwrap().entry.unwrap().seqno, seqno);
-        }
-        assert_eq!(reads(replica.status()), (20, 0));
+async fn threads_share_a_blocking_replica() {
+    for transport in [Choice::Tcp, Choice::Shm] {
+        let (cluster, _) = start(&[]).await;
+        block_in_place(|| assert_local_from_threads(options(&cluster.rw), over(transport)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m2_a_read_lease_needs_the_rws_setting_and_is_released_on_drop() {
+    let mut leased = over(Choice::Tcp);
+    leased.read_lease = true;
+    let (cluster, writer) = start(&[]).await;
+    let replica = open(&cluster.rw, leased.clone()).await;
+    assert_eq!(replica.status().read_lease, ReadLeaseState::Unsupported);
+    assert_local(&replica, &writer).await;
+    assert_eq!(grants(&cluster.rw).await.holders, []);
+
+    let (cluster, writer) = start(&[("embedded-read-leases", "on")]).await;
+    let replica = open(&cluster.rw, leased).await;
+    until(&replica, "it holds a read lease", |status| status.read_lease == ReadLeaseState::Held).await;
+    assert_local(&replica, &writer).await;
+    assert!(listed(&cluster.rw.report().await)[0].read_lease);
+    cluster.rw.pause();
+    replica.head(&shard("s"), Strong).await.unwrap();
+    cluster.rw.resume();
+    assert_eq!(counts(replica.status()), (21, 0));
+    drop(replica);
+    writer.append(&shard("s"), "after".into()).await.unwrap();
+    let grants = grants(&cluster.rw).await;
+    assert_eq!((grants.holders.len(), grants.expirations), (0, 0));
 }

@@ -1,0 +1,43 @@
+//! Keeps the nodes' addresses current. A link carries no member list, and the next RW may join after the handshake.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_client::Client;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::OpenError;
+use crate::shared::Shared;
+
+/// The time between status requests while the RW is unavailable.
+const TICK: Duration = Duration::from_secs(1);
+/// The ticks between them otherwise.
+const TICKS: u32 = 10;
+
+/// Polls the nodes on the current runtime, until the result is dropped.
+pub(crate) fn start(client: Client, shared: Arc<Shared>) -> watch::Receiver<Vec<String>> {
+    let (sender, receiver) = watch::channel(Vec::new());
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            () = poll(&client, &shared, &sender) => {}
+        }
+    });
+    receiver
+}
+
+async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String>>) {
+    for tick in (1..=TICKS).cycle() {
+        sleep(TICK).await;
+        if tick == TICKS || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_))) {
+            let mut addresses: Vec<_> =
+                client.reports().await.into_iter().map(|(address, _)| address).collect();
+            addresses.sort();
+            if addresses != *known.borrow() {
+                known.send_replace(addresses);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! A faulty embedded replica cannot affect the cluster (M1, M2).
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixStream};
+
+use headwater_attach::{Attached, attach_with_tos};
+use headwater_client::{ClientError, CommitMode};
+use headwater_protocol::formats::{Formats, WithFormats};
+use headwater_protocol::frame::REPLICATION;
+use headwater_protocol::regions::{BELL_WORDS, log, progress, region};
+use headwater_protocol::replication::{Attach, Stand, ToRo, ToRw, Transport, receive, send};
+use headwater_protocol::{Error, LastRecord};
+use headwater_rdma::{Access, Export, LinkError, Region, shm};
+
+use super::*;
+use crate::read_leases::grants;
+
+fn attach(peer: &Peer, transport: Choice) -> Attached {
+    attach_with_tos(peer, Stand::default(), transport, None).unwrap().0
+}
+
+fn report(attached: &Attached, words: &[u64]) {
+    attached.link.write(region::PROGRESS, progress::RECEIVED, words).unwrap();
+    attached.link.ring(region::PROGRESS).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m1_it_is_no_member_even_with_a_members_id() {
+    let (mut cluster, writer) = start(&[]).await;
+    cluster.add_ro("tcp").await;
+    cluster
+        .rw
+        .until("the RO counts", |status| status.replicas.iter().any(|ro| ro.uncounted.is_empty()))
+        .await;
+    let replicated = writer.with_commit(CommitMode::Received(1));
+    replicated.append(&shard("s"), "with an RO".into()).await.unwrap();
+    cluster.ros[0].kill();
+    let members = cluster.rw.until("the RO has left", |status| status.replicas.is_empty()).await.members;
+
+    let _replica = open(&cluster.rw, over(Choice::Shm)).await;
+    let mut peer = peer(&cluster.rw).await;
+    peer.hello.node = members.nodes.iter().find(|member| member.name == "ro0").unwrap().node;
+    peer.hello.keeps_log = true;
+    let attached = attach(&peer, Choice::Tcp);
+    report(&attached, &[u64::MAX; progress::PROGRESS_WORDS]);
+    let report = cluster.rw.until_report("both attach", |rw| listed(rw).len() + rw.replicas.len() == 2).await;
+    let written =
+        replicated.with_deadline(Duration::from_secs(1)).append(&shard("s"), "without".into()).await;
+    assert!(matches!(written, Err(ClientError::Refused(Error::Unknown(_)) | ClientError::Timeout { .. })));
+    assert_eq!((&report.members, report.replicas.len()), (&members, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m1_absurd_positions_do_not_affect_the_rw() {
+    let (mut cluster, writer) = start(&[]).await;
+    let (peer, replica) = (peer(&cluster.rw).await, open(&cluster.rw, over(Choice::Shm)).await);
+    let (rng, absurd) = (&mut fastrand::Rng::with_seed(1), [0, 1, 4099, 1 << 63, u64::MAX - 7, u64::MAX]);
+    for transport in [Choice::Shm, Choice::Tcp] {
+        let attached = attach(&peer, transport);
+        let written = attached.link.write(region::TIMESTAMPS, BELL_WORDS, &[u64::MAX]);
+        assert!(matches!(written, Err(LinkError::NotAllowed { .. })), "{written:?}");
+        for _ in 0..50 {
+            report(&attached, &[(); 16].map(|()| rng.choice(absurd).unwrap()));
+            writer.append(&shard("s"), vec![7; 8 << 10].into()).await.unwrap();
+            assert_eq!(grants(&cluster.rw).await.holders, []);
+        }
+    }
+    for (start, lsn) in absurd.into_iter().flat_map(|start| absurd[1..].iter().map(move |lsn| (start, *lsn)))
+    {
+        let last = LastRecord {
+            start: Lsn::new(start),
+            lsn: Lsn::new(lsn),
+            epoch: peer.at_least,
+            chain: 1,
+            time_ms: 0,
+        };
+        let error =
+            attach_with_tos(&peer, Stand { applied: last, received: last }, Choice::Tcp, None).err().unwrap();
+        assert!(error.is_divergence() || error.is_too_far_back(), "{last:?}: {error}");
+    }
+    let _stalled = attach(&peer, Choice::Shm);
+    assert_local(&replica, &writer).await;
+    cluster.rw.terminate();
+    assert!(cluster.rw.exited().await.success() && !cluster.rw.log().contains("panicked"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m2_a_silent_replica_is_disconnected() {
+    let cluster = Cluster::start(&[("lease", "200ms")], &[]).await;
+    let attached = attach(&peer(&cluster.rw).await, Choice::Shm);
+    eventually("the RW closes the link", async || attached.link.closed().then_some(())).await;
+    cluster.rw.until_report("its place is free", |report| listed(report).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shm_needs_the_token_and_a_ring_buffer_of_the_rws_size() {
+    let (cluster, _) = start(&[]).await;
+    let Peer { rw, hello, identity, .. } = peer(&cluster.rw).await;
+    let links = |has_token: bool, rings: usize| {
+        let stream = TcpStream::connect(&rw).unwrap();
+        let wire = &mut headwater_security::greet_blocking(stream, &rw, REPLICATION, &identity).unwrap();
+        send(wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
+        let ToRo::Welcome(welcome) = receive(wire).unwrap() else { panic!("expected a welcome") };
+        let address = SocketAddr::from_abstract_name(welcome.shm_socket.unwrap()).unwrap();
+        let mut socket = UnixStream::connect_addr(&address).unwrap();
+        let attach = Attach { stand: Stand::default(), transport: Transport::Shm, why: String::new() };
+        send(wire, &ToRw::Attach(attach)).unwrap();
+        let ToRo::Attached { token, .. } = receive(wire).unwrap() else { panic!("expected a token") };
+        socket.write_all(if has_token { token.as_bytes() } else { &[0; 16] }).unwrap();
+        let region = Region::create("ring", log::RING + rings * welcome.ring_bytes as usize / 8).unwrap();
+        shm::link(socket, vec![Export { id: region::LOG, region, access: Access::Write }], PATIENCE).is_ok()
+    };
+    assert_eq!([links(false, 1), links(true, 2), links(true, 1)], [false, false, true]);
+}

@@ -1,0 +1,54 @@
+//! `memory_bytes_max`, `embedded_max` and the deadline of `open`.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_beyond_the_memory_limit_is_read_from_a_node_until_it_is_truncated() {
+    let ((cluster, writer), mut small) = (start(&[]).await, over(Choice::Shm));
+    small.memory_bytes_max = 100 << 10;
+    let (replica, error) = (open(&cluster.rw, small.clone()).await, OpenError::TooLarge(100 << 10));
+    let head = fill(&writer).await;
+    until(&replica, "it is too small", |status| status.problem == Some(error.to_string())).await;
+    assert_eq!(replica.head(&shard("s"), Eventual).await.unwrap().entry.unwrap().seqno, head);
+    assert_eq!((counts(replica.status()), replica.status().memory_bytes), ((0, 1), 0));
+    assert_eq!(Replica::open(options(&cluster.rw), small.clone()).await.err(), Some(error));
+
+    small.newest = Some(2);
+    let partial = open(&cluster.rw, small).await;
+    writer.truncate(&shard("s"), fill(&writer).await).await.unwrap();
+    assert_local(&partial, &writer).await;
+    until_local(&replica, &writer).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rw_serves_at_most_embedded_max() {
+    let (cluster, _) = start(&[("embedded-max", "0")]).await;
+    let error = Replica::open(options(&cluster.rw), over(Choice::Auto)).await.err().unwrap();
+    assert!(matches!(&error, OpenError::Refused(why) if why.contains("embedded_max")), "{error}");
+
+    let (cluster, writer) = start(&[("embedded-max", "1")]).await;
+    let first = open(&cluster.rw, over(Choice::Shm)).await;
+    let (second, ()) = tokio::join!(open(&cluster.rw, over(Choice::Tcp)), async {
+        cluster.rw.logged("at most 1 embedded replicas").await;
+        assert_local(&first, &writer).await;
+        drop(first);
+    });
+    assert_local(&second, &writer).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_fails_if_the_rw_commits_but_grants_no_lease() {
+    let mut cluster = Cluster::start(&[("commit", "received 1")], &["tcp"]).await;
+    let writer = connect(options(&cluster.rw)).await.with_commit(headwater_client::CommitMode::Local);
+    cluster.ros[0].kill();
+    let is_expired = |rw: &NodeReport| rw.health.as_ref().unwrap().quorum_lease_expired;
+    cluster.rw.until_report("its quorum lease expires", is_expired).await;
+    let hasty = Options { deadline: Duration::from_secs(1), ..options(&cluster.rw) };
+    let opened = tokio::spawn(Replica::open(hasty, over(Choice::Shm)));
+    eventually("open returns", async || {
+        writer.append(&shard("s"), "new".into()).await.unwrap();
+        opened.is_finished().then_some(())
+    })
+    .await;
+    assert!(opened.await.unwrap().is_err());
+}
