@@ -4,6 +4,7 @@
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
 //! - [`batch`] sends encoded requests to either endpoint, at any pace.
+//! - [`application`] serves reads from an embedded replica.
 
 pub mod etcd;
 pub mod postgresql;
@@ -11,5 +12,6 @@ pub mod s3;
 pub mod faulty_host;
 pub mod browser;
 pub mod batch;
+pub mod application;
 
 pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};

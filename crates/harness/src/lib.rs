@@ -11,6 +11,7 @@
 //! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
 //! | `health` | decides whether a cluster has recovered |
 //! | `load` | clients whose operations are recorded in a history; `load::atomic` has those that use atomic commits |
+//! | `application` | test applications that hold an embedded replica |
 //! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
 //! | `bench` | the load generator that measures throughput and latency |
 
@@ -33,6 +34,8 @@ pub mod small_disk;
 pub mod promotion;
 #[cfg(feature = "cluster")]
 pub mod load;
+#[cfg(feature = "cluster")]
+pub mod application;
 #[cfg(feature = "cluster")]
 pub mod history;
 #[cfg(feature = "cluster")]

@@ -1,6 +1,7 @@
 //! Clients that keep writing and reading through faults, and record their calls in a history.
 
 pub mod atomic;
+mod application;
 mod read_pace;
 
 use std::sync::Arc;
@@ -89,6 +90,10 @@ impl Load {
     /// The recorded calls.
     pub fn history(&self) -> &Arc<History> {
         &self.history
+    }
+
+    pub(crate) fn shards(&self) -> &[ShardName] {
+        &self.shards
     }
 
     /// The counts of completed operations.

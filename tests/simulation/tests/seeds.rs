@@ -41,10 +41,27 @@ fn clusters_keep_their_promises() {
     }
 }
 
+/// Three seeds cover the links, and four turns cover the application's faults.
+#[test]
+fn embedded_replicas_are_never_stale() {
+    let (is_right, said) = simulate(&["--first", "102", "--seeds", "3", "--turns", "4", "--accidents", "0"]);
+    println!("{said}");
+    assert!(is_right, "{said}");
+    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    assert!(["promotions", "failovers"].iter().any(|count| report[count] != 0), "no RW changed: {said}");
+    for link in ["shm", "tcp", "lease"] {
+        assert!(report["embedded_reads"][link].as_u64() >= Some(30), "too few {link} reads: {said}");
+        for fault in ["killed", "frozen", "cut"].map(|fault| format!("embedded-{link}-{fault}")) {
+            assert!(report["faults"][&fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+        }
+    }
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {
     // The first seed uses etcd. Odd seeds use read leases, and multiples of 7 a memory quota.
+    // Both have an embedded replica: the first over shm, the second with a read lease.
     for seed in ["1000", "1029"] {
         let (args, log) =
             (["--seed", seed, "--turns", "2", "--accidents", "1"], NamedTempFile::new().unwrap());

@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use headwater_client::Promotion;
+use headwater_harness::application::{Applications, until_local};
 use headwater_harness::history::atomic::Counts;
 use headwater_harness::load::atomic::audit;
 use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, lease_reads};
 use headwater_tests::load::Load;
 use headwater_tests::promotion::promote;
-use headwater_tests::proxy::Mode;
+use headwater_tests::proxy::{Block, Mode, Proxy};
 use headwater_tests::snapshot::snapshot;
 
 use crate::read_leases::add_holder;
@@ -159,6 +160,47 @@ async fn read_lease_holders_show_no_part_of_a_commit() {
     cluster.ros[0].pause();
     commits(&cluster, 10).await;
     cluster.ros[0].resume();
+    finish(&cluster, load).await;
+}
+
+/// M3, M4. The applications also read a plain shard, so both checkers see their reads.
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_replicas_are_never_stale_when_killed_frozen_or_failed_over() {
+    // A busy machine would get holders of shorter leases suspended.
+    let flags = [
+        ("commit", "flushed 1"),
+        ("lease", "2s"),
+        ("read-lease-duration", "2s"),
+        ("embedded-read-leases", "on"),
+    ];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    let proxy = Proxy::start(cluster.rw.address()).await;
+    let mut load = start_load(&cluster, 6).await;
+    load.writer_of(&cluster.nodes().collect::<Vec<_>>(), 300).await;
+    load.pace(2 * PACE);
+    let addresses = [proxy.address(), cluster.ros[0].address()];
+    let mut applications = Applications::start(&cluster.rw, &addresses, &mut load).await.unwrap();
+    for round in 0..4 {
+        let [_, fetcher, holder] = &applications.processes;
+        let holds = async || until_local(holder, &load).await.unwrap().holds_lease.then_some(());
+        eventually("the application holds a read lease", holds).await;
+        // This replica falls behind while its epoch lease is valid.
+        proxy.block(fetcher.pid(), Block::HeldFromUpstream);
+        load.writes(20).await;
+        proxy.set(Mode::Open);
+        applications.recover(&load).await.unwrap();
+
+        applications.disturb().await;
+        if round == 3 {
+            cluster.rw.kill();
+            let next = promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
+            cluster.rw.start().await;
+            cluster.settled(next.epoch).await;
+        }
+        load.writes(20).await;
+        applications.recover(&load).await.unwrap();
+    }
+    assert!(applications.local_reads.values().all(|reads| *reads >= 200), "{:?}", applications.local_reads);
     finish(&cluster, load).await;
 }
 

@@ -86,6 +86,17 @@ impl Node {
         node
     }
 
+    /// Another program with this node's directory and history, not started yet. It gets the cluster's credentials,
+    /// but its own clients need none.
+    pub(crate) fn companion(&self, program: &'static str, name: &str) -> Node {
+        let mut companion = Node::new(program, &self.dir, name);
+        for (from, to) in [("secret-file", "cluster-secret-file"), ("tls-ca", "cluster-tls-ca")] {
+            companion.flags.extend(self.flags.get(from).map(|path| (to, path.clone())));
+        }
+        companion.record_in(&self.history);
+        companion
+    }
+
     /// Sets the listen address for the next start, and allows unauthenticated clients on it.
     pub fn listen_at(&mut self, address: &str) {
         // It may be one that other hosts reach: in a network of the test's own.

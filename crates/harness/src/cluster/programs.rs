@@ -1,4 +1,4 @@
-//! Locates `rw-node`, `ro-node` and `headwater`.
+//! Locates `rw-node`, `ro-node`, `headwater` and the programs that only tests use.
 //!
 //! Invariant: a test never runs a stale binary. Cargo does not rebuild another package's binaries for a test,
 //! so the test process has Cargo build them before their first use. To test prebuilt binaries instead, set
@@ -57,7 +57,13 @@ fn build(output_dir: &Path, ablations: bool) -> Result<(), String> {
     if ablations {
         cargo.args(["--bin", ABLATIONS, "--features=headwater-server/ablations"]);
     } else {
-        cargo.args(["--bin=rw-node", "--bin=ro-node", "--bin=headwater"]);
+        cargo.args([
+            "--bin=rw-node",
+            "--bin=ro-node",
+            "--bin=headwater",
+            "--bin",
+            crate::application::PROGRAM,
+        ]);
     }
     if cfg!(feature = "verbs") {
         cargo.arg("--features=verbs");

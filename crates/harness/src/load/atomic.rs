@@ -95,8 +95,12 @@ impl Load {
             let (context, client) = (self.context("appender", &mut rng), client(nodes, ReadFrom::Rw).await);
             self.clients.spawn(appender::run(context, client, number, 4 * pace));
         }
+        self.atomic_readers(nodes, &mut rng);
+    }
+
+    pub(super) fn atomic_readers(&mut self, nodes: &[&Node], rng: &mut Rng) {
         for reads in [Reads::SingleShard, Reads::MultiShard, Reads::Eventual] {
-            self.add_atomic_reader(nodes, reads, &mut rng);
+            self.add_atomic_reader(nodes, reads, rng);
         }
     }
 

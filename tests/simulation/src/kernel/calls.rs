@@ -301,6 +301,13 @@ fn address_in(call: &Call) -> Option<SocketAddrV4> {
         .then(|| SocketAddrV4::new(ip, u16::from_be(address.sin_port)))
 }
 
+/// The name in an abstract UNIX address. Concurrent runs of a seed draw the same names, so `raw` adds a prefix.
+fn abstract_name(call: &Call) -> Option<String> {
+    let is_abstract =
+        call.args[2] > 3 && call.read(1) == Some(libc::AF_UNIX as u16) && call.read_at(1, 2) == Some(0_u8);
+    is_abstract.then(|| (3..call.args[2]).filter_map(|i| call.read_at::<u8>(1, i)).map(char::from).collect())
+}
+
 fn write_address(call: &Call, address: SocketAddrV4) {
     let address = sockaddr_in {
         sin_family: libc::AF_INET as u16,
@@ -333,7 +340,7 @@ fn accept(look: Look, call: &Call) -> isize {
 fn connect(mut look: Look, call: &Call) -> isize {
     let fd = call.fd();
     if !look.is_network_socket(fd) {
-        return call.forward();
+        return abstract_name(call).map_or_else(|| call.forward(), |name| raw::connect(fd, &name));
     }
     let Some(to) = address_in(call) else { return error(libc::EAFNOSUPPORT) };
     let begun = look.connect(fd, to);
@@ -352,7 +359,8 @@ fn connect(mut look: Look, call: &Call) -> isize {
 fn about_socket(mut look: Look, call: &Call) -> isize {
     let fd = call.fd();
     if !look.is_network_socket(fd) {
-        return call.forward();
+        let name = if call.number == libc::SYS_bind { abstract_name(call) } else { None };
+        return name.map_or_else(|| call.forward(), |name| raw::listen(fd, &name));
     }
     match call.number {
         libc::SYS_bind => {

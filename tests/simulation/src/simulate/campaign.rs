@@ -30,6 +30,8 @@ struct Report {
     atomic: BTreeMap<String, u64>,
     lease_reads: u64,
     seeds_with_lease_reads: u64,
+    /// The reads that embedded replicas served themselves, by link.
+    embedded_reads: BTreeMap<String, u64>,
     /// The longest write pause that a failed lease holder caused, by fault.
     write_pause_ms_max: BTreeMap<String, u64>,
     simulated_s: f64,
@@ -104,6 +106,9 @@ impl Report {
                 self.strong_reads += outcome.strong_reads;
                 for (name, count) in outcome.atomic {
                     *self.atomic.entry(name).or_default() += count;
+                }
+                for (link, count) in outcome.embedded_reads {
+                    *self.embedded_reads.entry(link).or_default() += count;
                 }
                 self.lease_reads += outcome.lease_reads;
                 self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);

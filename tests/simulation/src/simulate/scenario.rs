@@ -1,6 +1,7 @@
 //! One seed's cluster, workload, injected faults and checks.
 
 mod accidents;
+mod application;
 mod faults;
 mod liveness;
 mod read_leases;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, JoinSet};
 use tracing::info;
 
+use self::application::Application;
 use self::read_leases::ReadLeases;
 use super::{Plan, etcd};
 use crate::kernel::{self, Faults, ProcessState};
@@ -68,6 +70,8 @@ pub(crate) struct Outcome {
     pub(crate) atomic: BTreeMap<String, u64>,
     /// A lower bound on the strong reads served under a read lease.
     pub(crate) lease_reads: u64,
+    /// A lower bound on the reads that the embedded replica served itself, by its link when they were counted.
+    pub(crate) embedded_reads: BTreeMap<String, u64>,
     /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     pub(crate) promotions: u32,
@@ -94,6 +98,7 @@ struct Cluster {
     transports: [&'static str; NODES],
     read_leases: ReadLeases,
     lease_reads: LeaseReadTally,
+    application: Option<Application>,
     /// Their present processes.
     processes: Vec<usize>,
     /// Why each of these has ended, if it says so.
@@ -153,6 +158,7 @@ impl Cluster {
             strong_reads: 0,
             atomic: BTreeMap::new(),
             lease_reads: 0,
+            embedded_reads: BTreeMap::new(),
             write_pause_ms: BTreeMap::new(),
             promotions: 0,
             failovers: 0,
@@ -180,6 +186,7 @@ impl Cluster {
             transports,
             read_leases,
             lease_reads: LeaseReadTally::default(),
+            application: None,
             processes: vec![0; NODES_MAX],
             errors: vec![Arc::default(); NODES_MAX],
             disks: [Faults::default(); NODES_MAX],
@@ -223,6 +230,7 @@ impl Cluster {
             let refused = async || (load.history().atomic_counts().over_quota > 0).then_some(());
             eventually("the memory quota refuses a commit", refused).await;
         }
+        self.start_application(&mut load).await?;
         let lived = self.inject_faults(&load, plan).await;
         let history = load.stop().await;
         lived?;
@@ -238,12 +246,15 @@ impl Cluster {
             if turn < plan.turns {
                 self.disturb(load).await?;
                 load.writes(10).await;
+                self.recover_application(load).await?;
             }
             if turn < plan.accidents {
                 self.inject_accident(load, turn == 0).await?;
                 load.writes(10).await;
+                self.recover_application(load).await?;
             }
         }
+        self.check_application_follows(load).await?;
         // The clients need an RW to settle their last writes.
         self.sample_lease_reads().await;
         self.end_promotions().await;
@@ -293,6 +304,9 @@ impl Cluster {
         }
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());
+        }
+        if self.outcome.seed >= application::FIRST_SEED {
+            set("embedded-read-leases", "on".into());
         }
         if self.read_leases.requested[like] {
             set("read-lease", "on".into());

@@ -117,6 +117,7 @@ impl Cluster {
     /// Injects up to [`FAULTS_MAX`] faults into a healthy cluster, checks liveness while they last, and repairs them.
     pub(super) async fn disturb(&mut self, load: &Load) -> Result<(), String> {
         let rw = self.heal().await?;
+        self.disturb_application(load, rw).await;
         let (limit, is_promoting) = (self.draw_limit(), !self.promotions.is_empty());
         let mut node = if self.chance.bool() { rw } else { self.chance.usize(..NODES) };
         let (count, mut faults) = (self.chance.usize(1..=FAULTS_MAX), Vec::new());
@@ -312,7 +313,7 @@ impl Cluster {
     }
 }
 
-fn cut(a: usize, b: usize) {
+pub(super) fn cut(a: usize, b: usize) {
     kernel::set_link(a, b, Link::DropsPackets);
     kernel::set_link(b, a, Link::DropsPackets);
 }
