@@ -8,6 +8,9 @@ use comfy_table::{CellAlignment, Table, presets};
 use plotters::prelude::*;
 use serde::Serialize;
 
+#[allow(deprecated)]
+pub use crate::compat::goals;
+
 const WIDTH: u32 = 760;
 const BAR: u32 = 34;
 
@@ -69,10 +72,10 @@ impl fmt::Display for Aim {
 /// A goal, its measured result, and whether it is met.
 #[derive(Serialize, Debug)]
 pub struct Judged {
-    goal: &'static str,
-    aim: String,
-    found: Spread,
-    met: bool,
+    pub(crate) goal: &'static str,
+    pub(crate) aim: String,
+    pub(crate) found: Spread,
+    pub(crate) met: bool,
 }
 
 impl Judged {
@@ -99,15 +102,6 @@ pub fn outputs(raw: &Path, plots: Option<&Path>) -> Result<File, String> {
         fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     }
     File::create(raw).map_err(|e| format!("{}: {e}", raw.display()))
-}
-
-/// A table of goals, and whether each is met.
-pub fn goals(judged: &[Judged]) -> Table {
-    let mut table = table(4, ["goal", "aim", "measured", ""]);
-    for Judged { goal, aim, found, met } in judged {
-        table.add_row([*goal, aim, &found.to_string(), if *met { "met" } else { "**not met**" }]);
-    }
-    table
 }
 
 /// One bar of a chart.

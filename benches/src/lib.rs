@@ -15,14 +15,17 @@
 //!
 //! # Cluster benchmarks
 //!
-//! Run the programs through `scripts/read-latency`, `scripts/peers`, `scripts/ablations`, `scripts/growth`,
-//! `scripts/heavy-requests`, `scripts/measure-recovery` and `scripts/measure-rdma`. Each script's header describes
-//! its method. `headwater bench` measures a cluster that is already running.
+//! The program `runner` has all suites. Run them through `scripts/read-latency`, `scripts/peers`, `scripts/ablations`,
+//! `scripts/growth`, `scripts/heavy-requests`, `scripts/measure` and `scripts/measure-recovery`.
+//! `scripts/measure-rdma` measures the link layer. Each script's header describes its method. `headwater bench`
+//! measures a cluster that is already running.
 //!
 //! Measure release builds. With each result, report the machine and its cores, the disk and its flush latency
 //! (`headwater doctor --data-dir DIR`), each RO's transport, the entry size, the numbers of clients and
 //! connections, and whether the load is closed or open loop.
 
+#[cfg(feature = "peers")]
+mod compat;
 #[cfg(feature = "peers")]
 pub mod figures;
 #[cfg(feature = "peers")]

@@ -1,5 +1,6 @@
 //! Launches the systems under comparison, and gives them a common client interface.
 
+mod cluster;
 mod etcd;
 mod headwater;
 mod postgresql;
@@ -11,9 +12,12 @@ use std::path::Path;
 
 use bytes::Bytes;
 use headwater_harness::cluster::Member;
+use tempfile::TempDir;
 
+#[allow(deprecated)]
+pub use crate::compat::{Topology, Transport};
+pub use cluster::{Headwater, program};
 pub use etcd::Etcd;
-pub use headwater::{Headwater, Topology, Transport};
 pub use postgresql::{Isolation, Postgresql, Standby};
 pub use redis::Redis;
 pub use route::Route;
@@ -35,6 +39,15 @@ impl<'a> Dirs<'a> {
     /// Puts every node in `dir`.
     pub fn shared(dir: &'a Path) -> Dirs<'a> {
         Dirs { primary: dir, replicas: dir }
+    }
+
+    /// Creates a temporary directory in each, the primary's first.
+    pub fn create(self) -> Result<[TempDir; 2], Failure> {
+        let create = |parent: &Path| {
+            TempDir::new_in(parent)
+                .map_err(|e| format!("cannot create a directory in {}: {e}", parent.display()))
+        };
+        Ok([create(self.primary)?, create(self.replicas)?])
     }
 }
 

@@ -1,65 +1,17 @@
-use std::path::Path;
+//! Native connections to a Headwater cluster.
+
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_harness::cluster::{LocalCluster, LocalOptions, Member};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{CommitMode, Consistency, Seqno, ShardName};
 
-use super::{Dirs, Failure, Reads};
+use super::{Failure, Headwater, Reads};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// The ROs' transport.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Transport {
-    /// Shared memory.
-    Shm,
-    /// TCP on loopback.
-    Tcp,
-}
-
-/// A cluster's nodes, and which of them a commit waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Topology {
-    /// An RW without ROs.
-    Lone,
-    /// An RW and two ROs, with commit mode `local`.
-    Local(Transport),
-    /// An RW and two ROs, with commit mode `flushed 1`.
-    Flushed(Transport),
-}
-
-/// A cluster with default settings, except for the commit mode.
-pub struct Headwater(LocalCluster);
-
 impl Headwater {
-    /// Starts the nodes. `programs` is the directory of `rw-node` and `ro-node`, if it is not the running program's.
-    pub async fn start(
-        dirs: Dirs<'_>,
-        topology: Topology,
-        programs: Option<&Path>,
-    ) -> Result<Headwater, Failure> {
-        let ros = match topology {
-            Topology::Lone => Vec::new(),
-            Topology::Local(transport) | Topology::Flushed(transport) => {
-                let transport = if transport == Transport::Shm { "shm" } else { "tcp" };
-                vec![("ro-1", transport), ("ro-2", transport)]
-            }
-        };
-        let commit = if matches!(topology, Topology::Flushed(_)) { "flushed 1" } else { "local" };
-        let flags = [("commit", commit.to_owned())];
-        let mut options = LocalOptions::default();
-        (options.flags, options.programs, options.ro_parent) = (&flags, programs, Some(dirs.replicas));
-        let cluster = LocalCluster::start_with(dirs.primary, "peers", &ros, options).await;
-        cluster.map(Headwater).map_err(|e| format!("Headwater: {e}"))
-    }
-
-    pub(crate) fn nodes(&self) -> &[Member] {
-        self.0.members()
-    }
-
     /// Opens a connection to the RW, whose appends request this commit mode.
     pub async fn connect_with(&self, commit: CommitMode) -> Result<super::Connection, Failure> {
         let connection = self.connect(Reads::Primary).await?;
@@ -68,18 +20,18 @@ impl Headwater {
 
     /// Where PostgreSQL's clients reach the RW.
     pub(crate) fn pg(&self) -> Result<String, Failure> {
-        self.0.rw().listeners.pg.clone().ok_or_else(|| "Headwater has no PostgreSQL listener".into())
+        self.nodes()[0].listeners.pg.clone().ok_or_else(|| "Headwater has no PostgreSQL listener".into())
     }
 
     /// Opens a connection.
     pub async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
         let reader = match reads {
-            Reads::Primary => self.0.rw(),
+            Reads::Primary => self.rw(),
             Reads::Replica | Reads::Eventual => {
-                self.0.ros().first().ok_or("Headwater: there is no RO to read from")?
+                self.ros().next().ok_or("Headwater: there is no RO to read from")?
             }
         };
-        Connection::open(self.0.rw().node.address(), reader.node.address(), reads).await
+        Connection::open(self.rw().address(), reader.address(), reads).await
     }
 }
 

@@ -1,0 +1,53 @@
+//! Runs the cluster benchmarks. Each suite has a script, whose header describes its method.
+//!
+//! A suite lists cases, tables and targets. The [`engine`] measures the cases in alternating rounds, and stores one
+//! sample per case and round. Tables, targets and plots are computed from those [`results`] alone.
+
+mod clients;
+mod engine;
+mod machine;
+mod process;
+mod raw;
+mod report;
+mod results;
+mod servers;
+mod soft_roce;
+mod suites;
+mod targets;
+mod workload;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::engine::Interrupted;
+use crate::suites::*;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Runs a suite of cluster benchmarks. TEST_PROGRAMS=DIR selects prebuilt nodes.
+#[derive(Parser)]
+enum Suite {
+    ReadLatency(read_latency::Args),
+    Peers(peers::Args),
+    Growth(growth::Args),
+    Ablations(ablations::Args),
+    MeasureRecovery(recovery::Args),
+    HeavyRequests(heavy_requests::Args),
+    Measure(measure::Args),
+}
+
+fn main() -> ExitCode {
+    let done = match &Suite::parse() {
+        Suite::ReadLatency(args) => read_latency::main(args),
+        Suite::Peers(args) => peers::main(args),
+        Suite::Growth(args) => growth::main(args),
+        Suite::Ablations(args) => ablations::main(args),
+        Suite::MeasureRecovery(args) => recovery::main(args),
+        Suite::HeavyRequests(args) => heavy_requests::main(args),
+        Suite::Measure(args) => measure::main(args),
+    };
+    let Err(error) = done else { return ExitCode::SUCCESS };
+    eprintln!("{}: {error}", std::env::args().nth(1).unwrap_or_default());
+    error.downcast_ref().map_or(ExitCode::FAILURE, |Interrupted(signal)| (128 + signal).into())
+}

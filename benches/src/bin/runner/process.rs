@@ -1,0 +1,93 @@
+//! The CPU time, memory and CPU affinity of processes.
+
+use std::collections::HashMap;
+use std::fs;
+use std::time::Duration;
+
+use headwater_harness::cluster::Member;
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::time::{ClockId, clock_gettime};
+use serde_json::{Value, json};
+
+use crate::Result;
+
+/// The CPU times of this process and of each node.
+pub(crate) fn cpu_times(nodes: &[Member]) -> Vec<Duration> {
+    let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("CPU time is not negative");
+    [own].into_iter().chain(nodes.iter().map(|member| member.node.processor_time())).collect()
+}
+
+/// The µs per operation between two [`cpu_times`]. Null without operations.
+pub(crate) fn cpu_per_operation(before: &[Duration], after: &[Duration], operations: f64) -> Value {
+    let mut times = before.iter().zip(after).map(|(from, to)| (*to - *from).as_micros() as f64 / operations);
+    let cpu = json!({ "generator": times.next(), "rw": times.next(), "ros": Vec::from_iter(times) });
+    if operations > 0.0 { cpu } else { Value::Null }
+}
+
+pub(crate) fn threads(pid: u32) -> Result<Vec<i32>> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| format!("process {pid}: {e}"))?;
+    Ok(threads.flatten().filter_map(|thread| thread.file_name().to_str()?.parse().ok()).collect())
+}
+
+/// Measures a process's CPU time in ns, through its threads. Its own counter only has ticks of 10 ms.
+pub(crate) struct CpuTimer(u32, HashMap<i32, u64>);
+
+impl CpuTimer {
+    pub(crate) fn start(pid: u32) -> Result<CpuTimer> {
+        let times = HashMap::from_iter(threads(pid)?.into_iter().filter_map(|thread| {
+            let text = fs::read_to_string(format!("/proc/{pid}/task/{thread}/schedstat")).ok()?;
+            Some((thread, text.split(' ').next()?.parse().ok()?))
+        }));
+        if times.is_empty() {
+            return Err(format!("cannot read /proc/{pid}/task/*/schedstat").into());
+        }
+        Ok(CpuTimer(pid, times))
+    }
+
+    /// The µs since the start, without those of threads that have exited.
+    pub(crate) fn micros(&self) -> Result<f64> {
+        let spent = |(thread, now): (i32, u64)| now.saturating_sub(*self.1.get(&thread).unwrap_or(&0));
+        Ok(CpuTimer::start(self.0)?.1.into_iter().map(spent).sum::<u64>() as f64 / 1e3)
+    }
+}
+
+/// A size in a file such as `/proc/meminfo`.
+pub(crate) fn proc_bytes(path: &str, field: &str) -> Result<u64> {
+    let kib = |line: &str| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse::<u64>().ok();
+    Ok(fs::read_to_string(path)?.lines().find_map(kib).ok_or(format!("{path} lacks {field}"))? << 10)
+}
+
+/// The resident anonymous memory. It excludes the ring buffers, which are shared memory.
+pub(crate) fn anonymous_bytes(member: &Member) -> Result<u64> {
+    proc_bytes(&format!("/proc/{}/status", member.node.pid()), "RssAnon:")
+}
+
+/// The CPUs that this thread may use.
+pub(crate) fn cpus() -> Result<Vec<usize>> {
+    let all = sched_getaffinity(None)?;
+    Ok((0..CpuSet::MAX_CPU).filter(|&cpu| all.is_set(cpu)).collect())
+}
+
+/// Pins every thread of a process. New threads and child processes inherit the affinity.
+pub(crate) fn pin(pid: u32, cpus: &[usize]) -> Result {
+    let mut set = CpuSet::new();
+    cpus.iter().for_each(|&cpu| set.set(cpu));
+    threads(pid)?.into_iter().try_for_each(|thread| match sched_setaffinity(Pid::from_raw(thread), &set) {
+        Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+        Err(e) => Err(format!("cannot set the CPU affinity: {e}").into()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_time_is_per_operation_and_per_process() {
+        let [before, after] = [[5, 10, 0, 1], [7, 16, 1, 4]].map(|times| times.map(Duration::from_millis));
+        let expected = json!({ "generator": 20.0, "rw": 60.0, "ros": [10.0, 30.0] });
+        assert_eq!(cpu_per_operation(&before, &after, 100.0), expected);
+        assert_eq!(cpu_per_operation(&before, &after, 0.0), Value::Null);
+    }
+}

@@ -1,0 +1,9 @@
+//! The suites. Each defines its flags, cases, tables and targets.
+
+pub(crate) mod ablations;
+pub(crate) mod growth;
+pub(crate) mod heavy_requests;
+pub(crate) mod measure;
+pub(crate) mod peers;
+pub(crate) mod read_latency;
+pub(crate) mod recovery;

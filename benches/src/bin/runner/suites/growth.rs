@@ -1,0 +1,98 @@
+//! Overload, log shipping, batches, scaling and network traffic. Each part starts its own clusters.
+
+mod batches;
+mod links;
+mod overload;
+mod series;
+mod shipping;
+
+use std::path::PathBuf;
+
+use benches::load::Work;
+use benches::workers::Stream;
+use futures_util::future::try_join_all;
+use headwater_client::Connection;
+use headwater_harness::cluster::{Node, PATIENCE};
+
+use crate::engine::Run;
+use crate::report::{self, Table};
+use crate::results::Figure::*;
+use crate::targets::{Target, at_least, at_most};
+use crate::{Result, raw};
+
+/// Measures overload, log shipping, batches, scaling and network traffic on local clusters, and prints Markdown tables.
+#[derive(clap::Args)]
+#[command(after_help = "The header of scripts/growth describes each part.")]
+pub(crate) struct Args {
+    /// Use fewer points and shorter runs; takes at most six minutes
+    #[arg(long)]
+    quick: bool,
+    /// Run only the parts whose name contains WORD: overload, shipping, batches, growth of shards, entries, ros,
+    /// clients or data, links
+    #[arg(long, value_name = "WORD", default_value = "")]
+    only: String,
+    /// File for the raw results, one JSON object per line; it is overwritten
+    #[arg(long, value_name = "FILE", default_value = "target/growth.jsonl")]
+    raw: PathBuf,
+    /// Directory to write SVG plots to
+    #[arg(long, value_name = "DIR")]
+    plots: Option<PathBuf>,
+}
+
+const TABLES: &[Table] = &[
+    Table("Overload", "overload", &[overload::COLUMNS]),
+    Table("Overload, by offered load / peak", "overload step", &[overload::STEP_COLUMNS]),
+    Table("Shipping", "shipping", &[shipping::COLUMNS]),
+    Table("Batches", "batches", &[batches::COLUMNS]),
+    Table("Scaling", "shards|entries|ros|clients|data", &[series::COLUMNS]),
+    Table("Network traffic, by writers", "links, writes", &[links::COLUMNS]),
+    Table("Network traffic, by readers", "links, reads", &[links::COLUMNS]),
+];
+const TARGETS: &[Target] = &[
+    at_least(0.9, "goodput at 300 % / peak").on("overload step", "5: 300 %", overload::GOODPUT),
+    at_most(2.0, "recovery of p99 after the load drops, s").on("overload", "", Field("/degraded_s")),
+    at_least(0.7, "log shipping / iperf3").on("shipping", "", Per("/shipped", "/iperf3")),
+    at_least(20.0, "entries/s: batched / single").on("batches", "", Per("/batched", "/single")),
+];
+
+pub(crate) fn main(Args { quick, only, raw, plots }: &Args) -> Result {
+    report::create_plot_dir(plots.as_deref())?;
+    let results = Run::new(raw, raw::growth)?.execute(None, async |run| {
+        if "overload".contains(only) {
+            overload::measure(run, *quick).await?;
+        }
+        if "shipping".contains(only) {
+            shipping::measure(run, *quick).await?;
+        }
+        if "batches".contains(only) {
+            batches::measure(run, *quick).await?;
+        }
+        series::measure(run, *quick, only).await?;
+        if "links".contains(only) { links::measure(run, *quick).await } else { Ok(()) }
+    })?;
+    if let Some(dir) = plots {
+        for (name, what) in series::SERIES.iter().flat_map(|(name, ..)| [(name, "cas"), (name, "heads")]) {
+            report::chart(&results, name, what, 1, &dir.join(format!("growth-{name}-{what}.svg")))?;
+        }
+    }
+    report::print(&results, TABLES, TARGETS)
+}
+
+async fn connections(node: &Node, count: usize) -> Result<Vec<Connection>> {
+    let mut connections = Vec::new();
+    for _ in 0..count {
+        connections.push(Connection::open(node.address(), PATIENCE).await?);
+    }
+    Ok(connections)
+}
+
+/// Writes `entries` entries with each stream.
+async fn fill(streams: impl Iterator<Item = Stream>, entries: usize) -> Result<Vec<Stream>> {
+    let streams = streams.map(Stream::from_nothing).map(async |mut stream| {
+        for _ in 0..entries {
+            stream.step().await?;
+        }
+        Ok(stream)
+    });
+    try_join_all(streams).await
+}

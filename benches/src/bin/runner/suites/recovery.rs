@@ -1,0 +1,92 @@
+//! Restarts, memory and the cost of a checkpoint with 1 GiB of data, and automatic failover.
+
+mod data;
+mod failover;
+mod restarts;
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+pub(crate) use self::restarts::restart;
+use crate::engine::Run;
+use crate::report::{self, Column, Column::*, Table};
+use crate::results::{Figure::*, MIB, WRITE_RATE};
+use crate::servers::programs_dir;
+use crate::targets::{Target, at_least, at_most};
+use crate::{Result, raw};
+
+/// How long a cluster must keep its RW on a saturated host.
+const CPU_LOAD: Duration = Duration::from_secs(20 * 60);
+
+/// Measures restarts, automatic failover, memory and the cost of a checkpoint, with 1 GiB of data
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Number of restarts and failovers
+    #[arg(default_value = "3")]
+    rounds: NonZeroUsize,
+    /// Directory with another rw-node and ro-node, which restart on the same data for comparison
+    #[arg(long, value_name = "DIR", value_parser = programs_dir)]
+    baseline: Option<PathBuf>,
+    /// The only part to run
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Memory and restarts, with one checkpoint and a log that replaces half of its entries
+    Restart,
+    /// The outage after each kind of single fault, with etcd and without data
+    Failover,
+    /// Twenty minutes beside busy threads, which must cause no failover; runs only on request
+    CpuLoad,
+}
+
+const COLUMNS: &[Column] = &[
+    Median("writes/s", Field(WRITE_RATE)),
+    Median("process MiB", InUnits("/bytes", MIB)),
+    Median("growth over an empty node / data", Per("/grown_bytes", "/data_bytes")),
+    Median("checkpoint MiB", InUnits("/checkpoint_bytes", MIB)),
+    Median("log MiB", InUnits("/log_bytes", MIB)),
+    Range("cat of the checkpoint, s", Field("/cat_s")),
+    Range("RW to first write, s", Field("/rw_s")),
+    Range("RO to first strong read, s", Field("/ro_s")),
+    Range("longest time without an acknowledged write, s", Field("/outage_s")),
+];
+const TABLES: &[Table] = &[
+    Table("Writes", "writes", &[COLUMNS]),
+    Table("Memory after the writes", "memory", &[COLUMNS]),
+    Table("What a restart reads", "recovered", &[COLUMNS]),
+    Table("Restarts", "restart", &[COLUMNS]),
+    Table("Faults", "fault|CPU load", &[COLUMNS]),
+];
+const TARGETS: &[Target] = &[
+    at_least(0.8, "writes/s: checkpoint / none").on(
+        "writes",
+        "checkpoint",
+        Ratio(WRITE_RATE, "no checkpoint"),
+    ),
+    at_most(1.2, "memory of the process / data").on("memory", "", Per("/bytes", "/data_bytes")),
+    at_most(0.5, "RW restart / baseline").on("restart", "this build", Ratio("/rw_s", "baseline")),
+    at_most(0.5, "RO restart / baseline").on("restart", "this build", Ratio("/ro_s", "baseline")),
+    at_most(2.0, "outage after the RW is killed, s").on("fault", "RwKilled", Field("/outage_s")),
+    at_most(8.0, "outage after any single fault, s").on("fault", "", Field("/outage_s")),
+];
+
+pub(crate) fn main(Args { rounds, baseline, only }: &Args) -> Result {
+    let results = Run::new("target/measure-recovery.jsonl", raw::plain)?.execute(None, async |run| {
+        if matches!(only, None | Some(Part::Restart)) {
+            let cluster = data::filled_cluster(run, only.is_some()).await?;
+            restarts::measure(run, cluster, baseline.as_deref(), rounds.get()).await?;
+        }
+        match only {
+            None | Some(Part::Failover) => failover::measure(run, rounds.get()).await,
+            Some(Part::CpuLoad) => failover::survive_cpu_load(run, CPU_LOAD).await,
+            Some(Part::Restart) => Ok(()),
+        }
+    })?;
+    report::print(&results, TABLES, TARGETS)
+}
