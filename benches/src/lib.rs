@@ -15,8 +15,8 @@
 //!
 //! # Cluster benchmarks
 //!
-//! The program `runner` has all suites. Run them through `scripts/read-latency`, `scripts/peers`, `scripts/ablations`,
-//! `scripts/growth`, `scripts/heavy-requests`, `scripts/measure` and `scripts/measure-recovery`.
+//! `runner` has all suites. Run them through `scripts/read-latency`, `scripts/read-limits`, `scripts/peers`,
+//! `scripts/ablations`, `scripts/growth`, `scripts/heavy-requests`, `scripts/measure` and `scripts/measure-recovery`.
 //! `scripts/measure-rdma` measures the link layer. Each script's header describes its method. `headwater bench`
 //! measures a cluster that is already running.
 //!

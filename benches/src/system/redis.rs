@@ -11,35 +11,17 @@ use super::{Failure, Reads};
 /// Redis with one replica and `appendfsync always`. It can still lose acknowledged writes, and its replica can be
 /// stale. It is therefore only a lower bound on the cost of an in-memory log with a flush.
 pub struct Redis {
-    processes: [Child; 2],
-    ports: [u16; 2],
+    processes: Vec<Child>,
+    ports: Vec<u16>,
 }
 
 impl Redis {
     /// Starts both servers, with their data in `dir`.
     pub async fn start(dir: &Path) -> Result<Redis, Failure> {
-        let ports = [free_port(), free_port()];
-        let start = |port: u16, primary: Option<u16>| {
-            let home = dir.join(format!("redis-{port}"));
-            std::fs::create_dir(&home).map_err(|e| format!("Redis: {e}"))?;
-            let mut command = Command::new("redis-server");
-            command.current_dir(home).args([
-                "--port",
-                &port.to_string(),
-                "--bind",
-                "127.0.0.1",
-                "--save",
-                "",
-            ]);
-            command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-            if let Some(primary) = primary {
-                command.args(["--replicaof", "127.0.0.1", &primary.to_string()]);
-            }
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            command.spawn().map_err(|e| format!("cannot start Redis (Debian package redis-server): {e}"))
-        };
-        let processes = [start(ports[0], None)?, start(ports[1], Some(ports[0]))?];
-        let redis = Redis { processes, ports };
+        let mut redis = Redis { processes: Vec::new(), ports: Vec::new() };
+        let durable = "--appendonly yes --appendfsync always";
+        redis.spawn(dir, durable)?;
+        redis.spawn(dir, &format!("{durable} --replicaof 127.0.0.1 {}", redis.ports[0]))?;
         eventually("Redis and its replica serve", async || {
             let mut replica = redis.open(1).await.ok()?;
             let role: Value = cmd("ROLE").query_async(&mut replica).await.ok()?;
@@ -47,6 +29,46 @@ impl Redis {
         })
         .await;
         Ok(redis)
+    }
+
+    /// Starts one server, without a replica or persistence, so that nothing slows its reads.
+    pub async fn in_memory(dir: &Path) -> Result<Redis, Failure> {
+        let mut redis = Redis { processes: Vec::new(), ports: Vec::new() };
+        redis.spawn(dir, "--appendonly no")?;
+        eventually("Redis serves", async || redis.open(0).await.ok()).await;
+        Ok(redis)
+    }
+
+    fn spawn(&mut self, dir: &Path, flags: &str) -> Result<(), Failure> {
+        let port = free_port();
+        let home = dir.join(format!("redis-{port}"));
+        std::fs::create_dir(&home).map_err(|e| format!("Redis: {e}"))?;
+        let mut command = Command::new("redis-server");
+        command
+            .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
+            .args(flags.split(' '));
+        command.current_dir(home).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let process =
+            command.spawn().map_err(|e| format!("cannot start Redis (Debian package redis-server): {e}"));
+        self.processes.push(process?);
+        self.ports.push(port);
+        Ok(())
+    }
+
+    /// The primary's address.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.ports[0])
+    }
+
+    /// The primary's process id.
+    pub fn pid(&self) -> u32 {
+        self.processes[0].id()
+    }
+
+    /// Replaces each key with a plain value, which `GET` can read.
+    pub async fn set(&self, keys: &[String], value: &[u8]) -> Result<(), Failure> {
+        let pairs = Vec::from_iter(keys.iter().map(|key| (key, value)));
+        cmd("MSET").arg(pairs).query_async(&mut self.open(0).await?).await.map_err(failed)
     }
 
     async fn open(&self, which: usize) -> Result<MultiplexedConnection, Failure> {
@@ -57,7 +79,7 @@ impl Redis {
     pub(crate) async fn connect(&self, reads: Reads) -> Result<Connection, Failure> {
         let reader = match reads {
             Reads::Primary => 0,
-            Reads::Eventual => 1,
+            Reads::Eventual => self.ports.len() - 1,
             Reads::Replica => return Err("Redis: a replica cannot serve strong reads".into()),
         };
         Ok(Connection { primary: self.open(0).await?, reader: self.open(reader).await? })

@@ -13,6 +13,7 @@ use headwater_client::{Client, Options, ReadFrom};
 use headwater_harness::cluster::{Node, PATIENCE, eventually};
 use serde_json::{Value, json};
 
+use crate::blocking::BlockingReader;
 use crate::results::merged;
 use crate::servers::Running;
 use crate::workload::{Access, Load, Worker};
@@ -39,7 +40,7 @@ pub(crate) fn without_errors(figures: Value) -> Result<Value> {
 
 async fn connect(servers: &Running, access: Access) -> Result<Connection> {
     Ok(match (access, &servers.system) {
-        (Access::Primary, system) => system.connect(Reads::Primary).await,
+        (Access::Primary | Access::Blocking(_), system) => system.connect(Reads::Primary).await,
         (Access::Strong, system) => system.connect(Reads::Replica).await,
         (Access::Eventual, system) => system.connect(Reads::Eventual).await,
         (Access::Commit(mode), _) => servers.cluster()?.connect_with(mode).await,
@@ -96,8 +97,13 @@ async fn drive(workers: &[Worker], schedule: Schedule) -> Value {
     })
 }
 
+enum Foreground {
+    Workers(Vec<Worker>),
+    Blocking(BlockingReader),
+}
+
 pub(crate) struct Clients {
-    foreground: Vec<Worker>,
+    foreground: Foreground,
     background: Vec<Worker>,
     pub(crate) servers: Rc<Running>,
 }
@@ -113,10 +119,15 @@ impl Clients {
                 try_join_all(shards.iter().map(|shard| fill(&primary, shard, load))).await?;
             }
         }
-        let foreground = workers(&servers, load, if shards.is_empty() { &written } else { &shards }).await?;
-        if let Ok(cluster) = servers.cluster() {
-            cluster.caught_up().await;
-        }
+        servers.caught_up().await;
+        let shards = if shards.is_empty() { written } else { shards };
+        let foreground = match load.access {
+            Access::Blocking(driver) => {
+                Foreground::Blocking(BlockingReader::open(&servers, driver, load, shards).await?)
+            }
+            _ => Foreground::Workers(workers(&servers, load, &shards).await?),
+        };
+        servers.caught_up().await;
         Ok(Clients { foreground, background, servers })
     }
 
@@ -146,8 +157,15 @@ impl Clients {
             tokio::time::sleep(schedule.warmup).await;
             process::cpu_times(nodes)
         };
+        let foreground = async {
+            match &self.foreground {
+                Foreground::Workers(workers) => Ok(drive(workers, schedule).await),
+                Foreground::Blocking(reader) => reader.measure(&self.servers, schedule).await,
+            }
+        };
         let (foreground, background, before) =
-            tokio::join!(drive(&self.foreground, schedule), drive(&self.background, schedule), after_warmup);
+            tokio::join!(foreground, drive(&self.background, schedule), after_warmup);
+        let foreground = foreground?;
         let errors: u64 = [&foreground, &background].iter().filter_map(|load| load["errors"].as_u64()).sum();
         let figures = merged(background, &foreground);
         let operations = figures["operations"].as_f64().unwrap_or(0.0);

@@ -3,9 +3,11 @@
 //! A suite lists cases, tables and targets. The [`engine`] measures the cases in alternating rounds, and stores one
 //! sample per case and round. Tables, targets and plots are computed from those [`results`] alone.
 
+mod blocking;
 mod clients;
 mod engine;
 mod machine;
+mod pipeline;
 mod process;
 mod raw;
 mod report;
@@ -29,6 +31,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 #[derive(Parser)]
 enum Suite {
     ReadLatency(read_latency::Args),
+    ReadLimits(read_limits::Args),
     Peers(peers::Args),
     Growth(growth::Args),
     Ablations(ablations::Args),
@@ -40,6 +43,7 @@ enum Suite {
 fn main() -> ExitCode {
     let done = match &Suite::parse() {
         Suite::ReadLatency(args) => read_latency::main(args),
+        Suite::ReadLimits(args) => read_limits::main(args),
         Suite::Peers(args) => peers::main(args),
         Suite::Growth(args) => growth::main(args),
         Suite::Ablations(args) => ablations::main(args),

@@ -27,6 +27,7 @@ pub(crate) enum Product {
     Etcd,
     Etcd3,
     Redis,
+    RedisInMemory,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -81,6 +82,13 @@ pub(crate) struct Running {
 }
 
 impl Running {
+    /// Waits until Headwater's ROs can serve eventual reads of everything that is committed.
+    pub(crate) async fn caught_up(&self) {
+        if let Ok(cluster) = self.cluster() {
+            cluster.caught_up().await;
+        }
+    }
+
     pub(crate) fn cluster(&self) -> Result<&Headwater> {
         let System::Headwater(cluster) = &self.system else { return Err("this case needs Headwater".into()) };
         Ok(cluster)
@@ -124,6 +132,7 @@ impl Servers {
             Product::Etcd => System::Etcd(Etcd::start(dirs.primary).await?),
             Product::Etcd3 if setup.delay.is_zero() => System::Etcd(Etcd::with_followers(dirs).await?),
             Product::Etcd3 => System::Etcd(Etcd::with_remote_follower(dirs.primary, setup.delay).await?),
+            Product::RedisInMemory => System::Redis(Redis::in_memory(dirs.primary).await?),
             Product::Redis => System::Redis(Redis::start(dirs.primary).await?),
         })
     }

@@ -6,4 +6,5 @@ pub(crate) mod heavy_requests;
 pub(crate) mod measure;
 pub(crate) mod peers;
 pub(crate) mod read_latency;
+pub(crate) mod read_limits;
 pub(crate) mod recovery;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use benches::load::{Kind, Work};
 use benches::system::{Connection, Failure, Stream};
-use headwater_protocol::CommitMode;
+use headwater_protocol::{CommitMode, Consistency};
 use tokio::sync::Mutex;
 
 pub(crate) const SCAN_ENTRIES: u32 = 10;
@@ -19,6 +19,14 @@ pub(crate) enum Access {
     Remote,
     Strong,
     Eventual,
+    /// Head reads that bypass the client libraries.
+    Blocking(Driver),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Driver {
+    /// Batches of pre-encoded requests to the first RO, or to Redis across the link.
+    Pipeline { depth: usize, consistency: Consistency },
 }
 
 /// How a client chooses a shard. It writes only its own shards, and takes the nearest of those.

@@ -51,7 +51,12 @@ const COLUMNS: &[Column] = &[
     ),
     Range("reads/s", Field("/read/per_s")),
     Range("/ eventual", Ratio("/read/per_s", "eventual")),
-    Range("fetches/read", Field("/fetches_per_strong_read")),
+    Range(
+        "fetches/read",
+        Computed(
+            |row| if row.contender == "strong" { row.get("/fetches_per_strong_read") } else { f64::NAN },
+        ),
+    ),
 ];
 const TABLES: &[Table] = &[Table("Writes", "machine|one.*", &[COLUMNS]), Table("Reads", "RO.*", &[COLUMNS])];
 

@@ -112,7 +112,7 @@ async fn measure(run: &mut Run, args: &Args, rounds: usize) -> Result {
             servers.running.clear();
         }
         let mut figures = match job {
-            Job::Clients(load, background) => {
+            Job::Clients(load, &background) => {
                 let duration = if (load.clients, load.writes) == (1, 100) { full / 2 } else { full };
                 loaded(servers.get(setup).await?, load, background, duration).await?
             }

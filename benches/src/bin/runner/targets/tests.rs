@@ -85,3 +85,13 @@ fn memory_is_the_growth_over_the_empty_node_and_the_larger_ro_counts() {
     let mix = Sample::new("mix", "Headwater", 0, json!({ "memory": [node(1600), node(1550), node(2000)] }));
     assert_eq!(worst(peers::TARGETS, &Results(vec![mix])), [(1.1, true), (1.5, false)]);
 }
+
+#[test]
+fn a_read_limit_must_hold_with_and_without_writes() {
+    let rates = [("fetching", &[90.0]), ("eventual", &[100.0]), ("lease", &[96.0]), ("Redis", &[64.0])];
+    let mut cases = Vec::from(rates.map(|(contender, rate)| ("pipelined, no writes", contender, &rate[..])));
+    assert_eq!(verdicts(read_limits::TARGETS, &cases), [(0.9, true), (1.5, true)]);
+    cases.push(("pipelined, 200 writes/s", "fetching", &[40.0]));
+    cases.push(("pipelined, 200 writes/s", "eventual", &[50.0]));
+    assert_eq!(verdicts(read_limits::TARGETS, &cases), [(0.8, false), (1.5, true)]);
+}

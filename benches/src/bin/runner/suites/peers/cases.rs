@@ -47,7 +47,7 @@ const MIX_LOAD: Load =
 #[derive(Clone, Copy)]
 pub(super) enum Job {
     /// The measured and the background load.
-    Clients(Load, Load),
+    Clients(Load, &'static Load),
     Visible,
     Machine(fn() -> Result<serde_json::Value>),
     File {
@@ -56,20 +56,20 @@ pub(super) enum Job {
 }
 
 const fn cas(streams: usize, connections: usize) -> Job {
-    Job::Clients(Load { connections, ..writers(streams, 1024) }, IDLE)
+    Job::Clients(Load { connections, ..writers(streams, 1024) }, &IDLE)
 }
 
 const fn commit(mode: CommitMode) -> Job {
-    Job::Clients(Load { access: Access::Commit(mode), ..writers(1, 1024) }, IDLE)
+    Job::Clients(Load { access: Access::Commit(mode), ..writers(1, 1024) }, &IDLE)
 }
 
 const fn heads(clients: usize, writes: usize) -> Job {
-    Job::Clients(Load { writes, ..readers(clients, 1024) }, IDLE)
+    Job::Clients(Load { writes, ..readers(clients, 1024) }, &IDLE)
 }
 
 const fn fresh(shards: usize, access: Access) -> Job {
     let load = Load { shards, access, pick: Pick::Uniform, ..readers(64, 256) };
-    Job::Clients(load, Load { connections: 1, ..background(2000.0) })
+    Job::Clients(load, &const { Load { connections: 1, ..background(2000.0) } })
 }
 
 const WRITERS: &[System] =
@@ -91,7 +91,7 @@ const ENTRIES: &[Entry] = &[
     // PostgreSQL executes a connection's statements serially, so it gains nothing from fewer connections.
     (CAS_ON_4, cas(64, 4), &[LONE, SHM, TCP, FLUSHED], 2, None),
     ("cas, 1024 streams on 64 connections", cas(1024, 64), WRITERS, 0, None),
-    (LARGE, Job::Clients(LARGE_LOAD, IDLE), &[LONE], 1, None),
+    (LARGE, Job::Clients(LARGE_LOAD, &IDLE), &[LONE], 1, None),
     (LARGE, Job::File { passes: 1 }, &[LONE], 1, Some("sequential write")),
     (LARGE, Job::File { passes: 2 }, &[LONE], 1, Some("sequential overwrite")),
     (ONE_READER, heads(1, 0), &[BASELINE_SHM, SHM, TCP, BASELINE_TCP, PG, ETCD, ETCD_3], 4, None),
@@ -102,7 +102,7 @@ const ENTRIES: &[Entry] = &[
     (OTHERS, fresh(64, Access::Strong), &[SHM], 1, Some("strong")),
     (SAME, fresh(0, Access::Eventual), &[SHM], 1, Some("eventual")),
     (SAME, fresh(0, Access::Strong), &[SHM], 1, Some("strong")),
-    (MIX, Job::Clients(MIX_LOAD, IDLE), &[SHM, BASELINE_SHM], 2, None),
+    (MIX, Job::Clients(MIX_LOAD, &IDLE), &[SHM, BASELINE_SHM], 2, None),
 ];
 
 /// The scenario, its servers and its job.
