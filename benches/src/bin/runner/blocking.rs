@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::Result;
+use crate::embedded::Embedded;
+use crate::in_process::{BATCH, Threads};
 use crate::pipeline::{Pipeline, Protocol};
 use crate::process::CpuTimer;
 use crate::results::merged;
@@ -43,6 +45,8 @@ impl BlockingReader {
         load: Load,
         shards: Arc<[String]>,
     ) -> Result<Self> {
+        let transport = servers.setup.transport;
+        let rw = || servers.cluster().map(|cluster| cluster.route().address().to_owned());
         match (driver, &servers.system) {
             (Driver::Pipeline { depth, .. }, System::Redis(redis)) => {
                 redis.set(&shards, &payload(load.entry_bytes)).await?;
@@ -55,6 +59,26 @@ impl BlockingReader {
                 let ro = servers.cluster()?.node(1).address();
                 let pipeline = Pipeline::open(ro, Protocol::Head(consistency), load, depth, &shards)?;
                 Self::spawn(|| Ok(pipeline), Pipeline::run).await
+            }
+            (Driver::Embedded { read_lease }, _) => {
+                let batch = if read_lease || transport == "shm" { BATCH } else { 1 };
+                let (rw, threads) = (rw()?, Threads::new(load, &shards, batch)?);
+                let open = move || Embedded::open(&rw, transport, read_lease);
+                Self::spawn(open, move |replica, duration| threads.read_replica(replica, duration)).await
+            }
+            (Driver::Map, _) => {
+                let threads = Threads::new(load, &shards, BATCH)?;
+                let map = shards.iter().map(|shard| (shard.clone(), payload(load.entry_bytes))).collect();
+                Self::spawn(|| Ok(map), move |map, duration| threads.read_map(map, duration)).await
+            }
+            (Driver::Followers, _) => {
+                let rw = rw()?;
+                let open = move || (0..load.clients).map(|_| Embedded::open(&rw, transport, false)).collect();
+                let follow = |_: &mut Vec<Embedded>, duration| {
+                    thread::sleep(duration);
+                    Ok(json!({}))
+                };
+                Self::spawn(open, follow).await
             }
         }
     }

@@ -5,7 +5,9 @@
 
 mod blocking;
 mod clients;
+mod embedded;
 mod engine;
+mod in_process;
 mod machine;
 mod pipeline;
 mod process;

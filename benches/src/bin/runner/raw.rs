@@ -36,6 +36,10 @@ pub(crate) fn plain(sample: &Sample) -> Option<Value> {
     Some(json!(sample))
 }
 
+pub(crate) fn from_plain(line: Value) -> Option<Sample> {
+    serde_json::from_value(line).ok()
+}
+
 pub(crate) fn peers(Sample { scenario, contender, round, figures }: &Sample) -> Option<Value> {
     let line = json!({
         "workload": scenario, "system": contender, "round": round, "reads": Summary::default(),

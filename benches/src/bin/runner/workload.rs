@@ -27,6 +27,12 @@ pub(crate) enum Access {
 pub(crate) enum Driver {
     /// Batches of pre-encoded requests to the first RO, or to Redis across the link.
     Pipeline { depth: usize, consistency: Consistency },
+    /// One embedded replica on the setup's transport, with a thread for each client.
+    Embedded { read_lease: bool },
+    /// A `DashMap`, with a thread for each client.
+    Map,
+    /// An embedded replica for each client, which follows the RW and serves no reads.
+    Followers,
 }
 
 /// How a client chooses a shard. It writes only its own shards, and takes the nearest of those.

@@ -24,9 +24,10 @@ use crate::engine::{Run, case};
 use crate::report::{self, Column, Column::*, LOAD, SERVED, Table};
 use crate::results::{Figure::Field, Results, Sample};
 use crate::servers::Servers;
+use crate::workload::Access;
 use crate::{Result, raw, soft_roce};
 
-/// Measures read latency on each link, beside etcd and PostgreSQL, and reports which targets are met.
+/// Measures read latency on each link, beside etcd, PostgreSQL and Redis, and reports which targets are met.
 ///
 /// Markdown tables go to standard output. The plot is written beside the raw file, with the extension `svg`,
 /// if `head` was measured with one client on at least two tcp links. Lists are comma-separated.
@@ -130,7 +131,10 @@ async fn slice(clients: &Clients, cell: Cell, contender: Contender, measured: Du
     if let Some(fastest) = fastest.filter(|&micros| micros < added.as_secs_f64() * 1e6) {
         return Err(format!("an operation took {fastest} µs, so it bypassed the delay of {added:?}").into());
     }
-    // Each closed-loop client finishes one operation after the end, which would inflate a short slice's rate.
+    if matches!(loads::setup(cell.link, contender).1, Access::Blocking(_)) {
+        return Ok(figures);
+    }
+    // Each closed-loop worker finishes one operation after the end, which would inflate a short slice's rate.
     let kind = if cell.workload == Workload::Commit { "writes" } else { "reads" };
     if let (None, Some(per_s)) = (loads::of(cell).0.rate, figures[kind]["per_s"].as_f64()) {
         let late = f64::from(cell.clients) / measured.as_secs_f64();

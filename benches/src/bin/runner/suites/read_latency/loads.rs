@@ -1,10 +1,12 @@
 //! Each cell's loads, and each contender's servers. Writers are next to the primary, and readers next to the replica.
 
 use benches::system::{Headwater, Route, Standby};
+use headwater_protocol::Consistency;
 
 use super::matrix::{Cell, Contender, Link, Workload};
 use crate::Result;
 use crate::clients::Clients;
+use crate::embedded::LEASES_ALLOWED;
 use crate::servers::*;
 use crate::workload::*;
 
@@ -50,6 +52,14 @@ pub(super) fn setup(link: Link, contender: Contender) -> (Setup, Access) {
         Contender::Etcd => (peer(Product::Etcd3), Access::Strong),
         Contender::PgPrimary => (postgresql(Standby::None), Access::Remote),
         Contender::PgStandby => (postgresql(Standby::RemoteApply), Access::Strong),
+        Contender::Embedded => (
+            Setup { ros: 0, ..pair(LEASES_ALLOWED) },
+            Access::Blocking(Driver::Embedded { read_lease: true }),
+        ),
+        Contender::Redis => (
+            peer(Product::RedisInMemory),
+            Access::Blocking(Driver::Pipeline { depth: 1, consistency: Consistency::Strong }),
+        ),
     };
     (Setup { delay: link.added(), ..setup }, access)
 }

@@ -115,6 +115,10 @@ pub(crate) enum Contender {
     PgPrimary,
     /// Reads on a PostgreSQL standby under `remote_apply`
     PgStandby,
+    /// Strong reads on an embedded replica with a read lease, timed in batches; only for the plot
+    Embedded,
+    /// GET on a Redis primary without persistence, across the link; only for the plot
+    Redis,
 }
 
 impl Contender {
@@ -122,7 +126,7 @@ impl Contender {
     pub(crate) fn crosses_link(self) -> Option<&'static str> {
         use Contender::*;
         match self {
-            Rw | Fetching | Etcd | PgPrimary => Some("reads"),
+            Rw | Fetching | Etcd | PgPrimary | Redis => Some("reads"),
             Received | PgStandby => Some("writes"),
             _ => None,
         }
@@ -152,6 +156,7 @@ impl Cell {
             Rw => link.is_tcp() && workload != Workload::Commit,
             Received => workload == Workload::Commit,
             Etcd | PgPrimary | PgStandby => link.is_tcp() && workload != Workload::OldPages,
+            Embedded | Redis => self.is_plotted(),
             IbReadLat => (workload, link, clients) == (Workload::Head, Link::Verbs, 1),
         }
     }

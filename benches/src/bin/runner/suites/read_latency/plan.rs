@@ -27,6 +27,10 @@ pub(crate) struct Plan {
     /// Only what the targets need: all, or those with these numbers in the target table
     #[arg(long, value_delimiter = ',', num_args = 0.., value_parser = value_parser!(u8).range(1..=8))]
     targets: Option<Vec<u8>>,
+    /// Only what the plot needs, with 11 slices by default; takes about two minutes
+    #[arg(long, conflicts_with = "targets")]
+    #[serde(default)]
+    plot: bool,
     /// Slices per contender and cell [default: 31 for targets (15 on verbs), 7 for the plot, 1 per failure, else 3]
     #[arg(long, value_parser = value_parser!(u32).range(1..=10_000))]
     rounds: Option<u32>,
@@ -59,6 +63,7 @@ impl Plan {
     pub(crate) fn contenders(&self, cell: Cell) -> Vec<Contender> {
         selected(&self.contenders)
             .filter(|&contender| cell.admits(contender))
+            .filter(|&contender| !self.plot || (cell.is_plotted() && super::plot::shows(contender)))
             .filter(|&contender| self.targets.is_none() || self.is_target(cell, contender))
             .collect()
     }
@@ -76,6 +81,7 @@ impl Plan {
     pub(crate) fn rounds(&self, cell: Cell, contender: Contender) -> usize {
         match (self.rounds, self.is_target(cell, contender)) {
             (Some(rounds), _) => rounds as usize,
+            _ if self.plot => 11,
             _ if cell.workload.is_outage() => 1,
             (_, true) if cell.link == Link::Verbs => 15,
             (_, true) => 31,
