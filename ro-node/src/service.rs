@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Read, Reply, Service, stream_changes,
+    Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes,
     stream_entries,
 };
 use headwater_protocol::replication::{Refusal, ToRo, send};
@@ -68,10 +68,19 @@ impl Service for Ro {
 
     fn prefetch(
         &self,
-        reads: &mut dyn Iterator<Item = &Read>,
+        reads: &mut dyn Iterator<Item = Lookup>,
         deadline: Instant,
     ) -> BoxFuture<'static, bool> {
-        self.state.prefetch(reads.map(Read::scope), deadline)
+        self.state.prefetch(reads, deadline)
+    }
+
+    fn serve_heads(&self, heads: &HeadRun<'_>) {
+        let state = &self.state;
+        if heads.consistency == Consistency::Strong {
+            state.strong_at_once(heads, Arrival::At(state.nanos(heads.arrival)));
+        } else if self.satisfies(heads.consistency) && state.positions.consistent().is_some() {
+            state.answer(heads, Served::Local);
+        }
     }
 
     fn attach(self: &Arc<Self>, mut stream: Wire) {
@@ -103,15 +112,20 @@ impl Ro {
         Error::NotWritable { rw: self.state.about.lock().rw_address.clone() }
     }
 
-    fn read(self: &Arc<Self>, query: Lookup, consistency: Consistency, origin: Origin<'_>) -> Handled {
-        let (state, deadline) = (&self.state, origin.deadline);
-        let has_it = match consistency {
+    /// Whether the state is recent enough without a timestamp.
+    fn satisfies(&self, consistency: Consistency) -> bool {
+        let state = &self.state;
+        match consistency {
             Consistency::Strong => false,
             Consistency::AtLeast(lsn) => state.positions.applied.get() >= lsn,
             Consistency::Bounded(age) => fresh_enough(state, age),
             Consistency::Eventual => true,
-        };
-        if has_it {
+        }
+    }
+
+    fn read(self: &Arc<Self>, query: Lookup, consistency: Consistency, origin: Origin<'_>) -> Handled {
+        let (state, deadline) = (&self.state, origin.deadline);
+        if self.satisfies(consistency) {
             // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).
             if state.positions.consistent().is_none()
                 && (state.log.format() > 1 || matches!(query, Lookup::Barrier(None)))

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_archive::Archiver;
 use headwater_node::{
-    Counters, Handled, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop, Timer, stream_changes,
-    stream_entries,
+    Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop, Timer,
+    stream_changes, stream_entries,
 };
 use headwater_protocol::order::Pledge;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
@@ -75,6 +75,26 @@ impl Service for Rw {
             Operation::Status => Handled::Now(self.status()),
             Operation::Command(json) => self.order(&json, deadline),
             _ => Handled::unsupported(),
+        }
+    }
+
+    /// The leases are checked first, as for a barrier: the state then has every write that any RW had acknowledged when
+    /// the reads arrived (E3).
+    fn serve_heads(&self, heads: &HeadRun<'_>) {
+        let Commit { log, quorum_lease, .. } = &*self.commit;
+        let is_current = match heads.consistency {
+            _ if !self.commit.is_confirmed() => false,
+            Consistency::Eventual => true,
+            Consistency::AtLeast(lsn) => self.commit.visible().get() >= lsn,
+            Consistency::Strong | Consistency::Bounded(_) => {
+                !self.stop.is_stopped()
+                    && quorum_lease.lacks(Duration::ZERO).is_none()
+                    && self.fence.as_ref().is_none_or(|fence| fence.holds())
+            }
+        };
+        if is_current {
+            self.counters
+                .count_reads(Served::Rw, heads.execute(log, self.commit.visible().get(), Served::Rw).0);
         }
     }
 
@@ -157,7 +177,7 @@ impl Rw {
     }
 
     fn answer(&self, lookup: &Lookup) -> Reply {
-        self.counters.count_read(Served::Rw);
+        self.counters.count_reads(Served::Rw, 1);
         let visible = self.commit.visible().get();
         lookup.execute(&self.commit.log, visible, Served::Rw).0
     }
@@ -180,7 +200,7 @@ impl Rw {
         }
         match self.commit.quorum_lease.lacks(age) {
             None => {
-                self.counters.count_read(Served::Rw);
+                self.counters.count_reads(Served::Rw, 1);
                 response
             }
             Some(why) => {

@@ -304,13 +304,13 @@ pub fn watch_prefix(
 }
 
 impl crate::Counters {
-    #[deprecated(note = "use `count_read`")]
+    #[deprecated(note = "use `count_reads`")]
     #[doc(hidden)]
     pub fn served(&self, served: headwater_protocol::Served) -> u64 {
         // Concurrent calls return distinct counts.
         static CALLS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _call = CALLS.lock();
-        self.count_read(served);
+        self.count_reads(served, 1);
         self.reads_served(served) - 1
     }
 }

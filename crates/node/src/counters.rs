@@ -45,10 +45,10 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Counts a read by the path that served it.
+    /// Counts reads by the path that served them.
     #[inline]
-    pub fn count_read(&self, served: Served) {
-        self.served.add(served as usize, 1);
+    pub fn count_reads(&self, served: Served, reads: u64) {
+        self.served.add(served as usize, reads);
     }
 
     pub(crate) fn reads_served(&self, served: Served) -> u64 {

@@ -4,7 +4,7 @@ use headwater_protocol::status::Timing;
 
 /// A latency histogram. Recording writes no memory that another thread writes.
 #[derive(Debug, Default)]
-pub struct Histogram(headwater_stats::Histogram);
+pub struct Histogram(pub(crate) headwater_stats::Histogram);
 
 impl Histogram {
     /// Records one duration.

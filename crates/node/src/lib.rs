@@ -64,6 +64,7 @@ pub use prefix_watch::stream_changes;
 pub use read::Lookup;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
 pub use service::{Handled, Origin, Service};
+pub use session::HeadRun;
 pub use stop::Stop;
 pub use stop::terminated;
 pub use watch::stream_entries;

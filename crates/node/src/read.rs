@@ -92,15 +92,6 @@ impl Query for Lookup {
 }
 
 impl Read {
-    /// The scope whose timestamps are worth fetching ahead of the read.
-    pub fn scope(&self) -> Scope<'_> {
-        match self {
-            Read::Head { shard } => Scope::Head(shard),
-            Read::Scan { shard, from, limit, .. } => Scope::Scan(shard, *from, *limit),
-            _ => Scope::All,
-        }
-    }
-
     /// Executes the read on `log`. `serve` serves one lookup at the read's consistency level.
     #[inline]
     pub fn execute(

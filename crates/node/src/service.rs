@@ -12,7 +12,7 @@ use tracing::{Instrument, Span, debug_span};
 
 use crate::memory::Account;
 use crate::operation::Kind;
-use crate::{Counters, Operation, Read, Reply, compat};
+use crate::{Counters, HeadRun, Lookup, Operation, Read, Reply, compat};
 
 /// When a request arrived, and from which connection.
 #[derive(Clone, Copy)]
@@ -145,11 +145,15 @@ pub trait Service: Send + Sync + 'static {
     /// caused a fetch. The connection's other requests continue meanwhile.
     fn prefetch(
         &self,
-        _reads: &mut dyn Iterator<Item = &Read>,
+        _reads: &mut dyn Iterator<Item = Lookup>,
         _deadline: Instant,
     ) -> BoxFuture<'static, bool> {
         async { false }.boxed()
     }
+
+    /// Executes and counts `heads` if all shards are current at their consistency level. Otherwise, and by default,
+    /// it does nothing, and each is [handled](Service::handle) alone.
+    fn serve_heads(&self, _heads: &HeadRun<'_>) {}
 
     /// Ends a batch of requests, so that work such as a flush is done once for all of them.
     ///

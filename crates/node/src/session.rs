@@ -4,6 +4,7 @@
 //! the arrival time that strong reads need (R1), and would queue requests that W6 requires to be rejected.
 
 mod deferred;
+mod head_run;
 mod in_flight;
 mod input;
 mod lane;
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 use crate::memory::{Account, BufferCharge, Memory};
 use crate::{Handled, Service, Stop, pace};
 use deferred::Deferred;
+pub use head_run::HeadRun;
 use in_flight::InFlight;
 use input::Input;
 pub(crate) use lane::Lane;
@@ -74,12 +76,10 @@ pub(crate) struct Session<S> {
     /// Invariant: it has one item for each of `watches`.
     pending: InFlight<Pending>,
     deferred: Deferred,
-    /// Whether the strong reads that are being taken are deferred, once the service has decided.
-    defers: Option<bool>,
     watches: HashMap<u64, AbortHandle>,
     /// At most one request that the following ones wait for. On its own task, it runs whatever the session awaits.
     preparing: JoinSet<(Started, Handled)>,
-    /// The memory of `pending` and `deferred`, which `pending_charge` covers unless it is small.
+    /// The memory of `pending`, which `pending_charge` covers unless it is small.
     pending_bytes: usize,
     pending_charge: BufferCharge,
     /// The requests in flight are at their limit and make no progress. Further ones are read and rejected, so that
@@ -105,7 +105,6 @@ impl<S: Service> Session<S> {
             output: Output::new(&account),
             pending: InFlight::default(),
             deferred: Deferred::default(),
-            defers: None,
             watches: HashMap::new(),
             preparing: JoinSet::new(),
             pending_bytes: 0,
@@ -159,7 +158,6 @@ impl<S: Service> Session<S> {
 
         loop {
             let taken = self.take().await;
-            self.deferred.submit(&*self.service);
             // A response that is ready must not wait for another request's flush.
             let unsent = !self.output.is_empty() || held_back;
             // Only this lane writes, and the listener thread must not flush for others.

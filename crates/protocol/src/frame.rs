@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io::IoSlice;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::Malformed;
 use crate::limits::FRAME_BYTES_MAX;
@@ -135,6 +135,7 @@ pub fn split(bytes: &mut BytesMut, frame_bytes_max: usize) -> Result<Option<Fram
 
 /// The id and total length of the first frame in `bytes`, if its length is valid for the protocol but exceeds
 /// `frame_bytes_max`. The receiver can then reject that request and skip the frame.
+#[inline]
 pub fn oversized(bytes: &[u8], frame_bytes_max: usize) -> Option<(u64, usize)> {
     let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     let id = u64::from_le_bytes(*bytes.get(5..)?.first_chunk()?);
@@ -144,9 +145,12 @@ pub fn oversized(bytes: &[u8], frame_bytes_max: usize) -> Option<(u64, usize)> {
 pub(crate) fn put_frame_start(out: &mut BytesMut, kind: u8, id: u64, body_bytes: usize) {
     let length = FRAME_FIXED_BYTES + body_bytes;
     debug_assert!(length <= FRAME_BYTES_MAX);
-    out.put_u32_le(u32::try_from(length).expect("a frame is bounded by FRAME_BYTES_MAX"));
-    out.put_u8(kind);
-    out.put_u64_le(id);
+    // Unlike the `put_` methods, this compiles to plain stores.
+    out.extend_from_slice(
+        &u32::try_from(length).expect("a frame is bounded by FRAME_BYTES_MAX").to_le_bytes(),
+    );
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(&id.to_le_bytes());
 }
 
 /// Data of at least this many bytes goes out as it is; below it a copy costs less than another entry in the list of buffers.
@@ -176,7 +180,7 @@ impl Outgoing {
 
     pub(crate) fn data(&mut self, data: &Bytes) {
         if data.len() < UNCOPIED_BYTES_MIN {
-            self.tail.put_slice(data);
+            self.tail.extend_from_slice(data);
         } else {
             self.end_tail();
             self.push(data.clone());
@@ -197,6 +201,7 @@ impl Outgoing {
 }
 
 impl Buf for Outgoing {
+    #[inline]
     fn remaining(&self) -> usize {
         self.chunk_bytes + self.tail.len()
     }
@@ -234,6 +239,8 @@ impl Buf for Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BufMut;
+
     use super::*;
 
     #[test]

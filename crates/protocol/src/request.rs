@@ -1,5 +1,7 @@
 //! Client requests.
 
+mod peek;
+
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -7,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::frame::{FRAME_FIXED_BYTES, put_frame_start};
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{CommitMode, Consistency, Lsn, Malformed, Seqno, ShardName};
+pub use peek::PeekedRead;
 
 /// A request with its id and deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -253,7 +256,11 @@ pub(crate) fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
 }
 
 pub(crate) fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
-    let (code, number) = (f.u8()?, f.u64()?);
+    consistency_of(f.u8()?, f.u64()?)
+}
+
+#[inline]
+fn consistency_of(code: u8, number: u64) -> Result<Consistency, Malformed> {
     Ok(match code {
         0 if number == 0 => Consistency::Strong,
         1 => Consistency::AtLeast(Lsn::new(number)),

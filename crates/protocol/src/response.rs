@@ -100,9 +100,7 @@ impl Response {
     pub fn encode(&self, id: u64, out: &mut Outgoing) {
         match self {
             Response::Head { entry, reflects } => {
-                out.frame(kind::HEAD, id, REFLECTS_BYTES + entries_bytes(entry.as_slice()));
-                put_reflects(out, *reflects);
-                put_entries(out, entry.as_slice());
+                encode_head(id, entry.as_ref().map(|entry| (entry.seqno, &entry.data)), *reflects, out);
             }
             Response::Scan { entries, more, reflects } => {
                 out.frame(kind::SCAN, id, REFLECTS_BYTES + 1 + entries_bytes(entries));
@@ -200,11 +198,22 @@ impl Response {
     }
 }
 
+/// Encodes a [`Response::Head`] from a borrowed entry.
+pub fn encode_head(id: u64, entry: Option<(Seqno, &Bytes)>, reflects: Reflects, out: &mut Outgoing) {
+    out.frame(kind::HEAD, id, REFLECTS_BYTES + 4 + entry.map_or(0, |(_, data)| 8 + 4 + data.len()));
+    put_reflects(out, reflects);
+    out.buffer().extend_from_slice(&u32::from(entry.is_some()).to_le_bytes());
+    if let Some((seqno, data)) = entry {
+        out.buffer().extend_from_slice(&seqno.get().to_le_bytes());
+        put_data(out, data);
+    }
+}
+
 pub(crate) const REFLECTS_BYTES: usize = 9;
 
 pub(crate) fn put_reflects(out: &mut Outgoing, reflects: Reflects) {
-    out.buffer().put_u64_le(reflects.lsn.get());
-    out.buffer().put_u8(reflects.served as u8);
+    out.buffer().extend_from_slice(&reflects.lsn.get().to_le_bytes());
+    out.buffer().extend_from_slice(&[reflects.served as u8]);
 }
 
 pub(crate) fn reflects(f: &mut Fields) -> Result<Reflects, Malformed> {
@@ -219,15 +228,15 @@ fn entries_bytes(entries: &[Entry]) -> usize {
 }
 
 fn put_entries(out: &mut Outgoing, entries: &[Entry]) {
-    out.buffer().put_u32_le(count(entries.len()));
+    out.buffer().extend_from_slice(&count(entries.len()).to_le_bytes());
     for entry in entries {
-        out.buffer().put_u64_le(entry.seqno.get());
+        out.buffer().extend_from_slice(&entry.seqno.get().to_le_bytes());
         put_data(out, &entry.data);
     }
 }
 
 pub(crate) fn put_data(out: &mut Outgoing, data: &Bytes) {
-    out.buffer().put_u32_le(count(data.len()));
+    out.buffer().extend_from_slice(&count(data.len()).to_le_bytes());
     out.data(data);
 }
 

@@ -121,7 +121,10 @@ impl Fields {
 
     pub(crate) fn name(&mut self) -> Result<ShardName, Malformed> {
         let bytes = usize::from(self.u16()?);
-        Ok(ShardName::from_bytes(&self.run(bytes)?)?)
+        self.need(bytes)?;
+        let name = ShardName::from_bytes(&self.0[..bytes])?;
+        self.0.advance(bytes);
+        Ok(name)
     }
 
     pub(crate) fn end(self) -> Result<(), Malformed> {

@@ -1,7 +1,7 @@
 //! ReplicaState tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 use futures_util::FutureExt;
@@ -24,6 +24,8 @@ use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
 const VERBS_READS_MAX: usize = 16;
 /// The words that add little to the cost of a tcp exchange.
 const TCP_CHEAP_WORDS: usize = 16;
+/// After this many fetches that needed only the global word, a tcp fetch carries no other.
+const CURRENT_FETCHES_MAX: u64 = 256;
 
 /// One link's timestamps and lease.
 ///
@@ -39,8 +41,8 @@ pub struct Upstream {
     pub(crate) queue: ReadQueue,
     /// Set if the RO requests a read lease on this link.
     pub(crate) read_lease: Option<ReadLease>,
-    /// Whether the last fetch returned a global timestamp that was not applied.
-    pub(crate) is_behind: AtomicBool,
+    /// The number of consecutive fetches whose global timestamp was applied, up to [`CURRENT_FETCHES_MAX`].
+    current_fetches: AtomicU64,
     pub(crate) transport: Transport,
     /// By word. Empty over shared memory.
     lamports: Box<[Lamport<Read>]>,
@@ -79,7 +81,7 @@ impl Upstream {
             pipeline,
             queue: ReadQueue::new(&layout),
             read_lease,
-            is_behind: AtomicBool::new(false),
+            current_fetches: AtomicU64::new(1),
             lamports: (0..cached_words).map(|_| Lamport::new()).collect(),
             layout,
             lease_us,
@@ -143,11 +145,19 @@ impl Upstream {
     /// How many words a fetch may carry before reads know that they need more than the global one. Mostly a lagging
     /// replica needs them. Over tcp a word adds 24 bytes to the exchange, and over verbs it is a READ of its own.
     pub(crate) fn speculative_words_max(&self) -> usize {
-        match (self.transport, self.is_behind.load(Ordering::Relaxed)) {
-            (Transport::Verbs, true) => VERBS_READS_MAX,
-            (Transport::Verbs, false) => 1,
-            (_, true) => FETCH_WORDS_MAX,
-            (_, false) => TCP_CHEAP_WORDS,
+        match (self.transport, self.current_fetches.load(Ordering::Relaxed)) {
+            (Transport::Verbs, 0) => VERBS_READS_MAX,
+            (_, 0) => FETCH_WORDS_MAX,
+            (Transport::Tcp, ..CURRENT_FETCHES_MAX) => TCP_CHEAP_WORDS,
+            _ => 1,
+        }
+    }
+
+    /// Records whether a fetch's global timestamp was applied. Only the fetcher calls this.
+    pub(crate) fn note_fetch(&self, is_current: bool) {
+        let before = self.current_fetches.load(Ordering::Relaxed);
+        if !is_current || before < CURRENT_FETCHES_MAX {
+            self.current_fetches.store(if is_current { before + 1 } else { 0 }, Ordering::Relaxed);
         }
     }
 

@@ -48,7 +48,8 @@ impl Principal {
                 "user {name} has the role {role}, but this request requires {needed}"
             )));
         }
-        if !name.starts_with(&self.shards) {
+        // `memcmp` can be very slow on the dangling pointer of an empty string.
+        if !self.shards.is_empty() && !name.starts_with(&self.shards) {
             let (name, prefix) = (Name(&self.name), Name(&self.shards));
             return Err(Error::Denied(format!(
                 "user {name} can access only shards with the prefix {prefix}"

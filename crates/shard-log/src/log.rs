@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use crossbeam::utils::CachePadded;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
 use parking_lot::{RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -43,7 +44,7 @@ const FREED_HERE: usize = 50_000;
 /// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
 /// lock its map and `names` together.
 pub struct ShardLog {
-    maps: Box<[RwLock<Map>]>,
+    maps: Box<[CachePadded<RwLock<Map>>]>,
     names: RwLock<Names>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
@@ -72,7 +73,7 @@ impl ShardLog {
     /// Creates a log without shards.
     pub fn new() -> ShardLog {
         ShardLog {
-            maps: (0..MAPS).map(|_| RwLock::default()).collect(),
+            maps: (0..MAPS).map(|_| CachePadded::default()).collect(),
             names: RwLock::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
@@ -184,6 +185,12 @@ impl ShardLog {
     /// The entry with the largest seqno and the shard's bounds at the same instant, or none if it was never written.
     pub fn head(&self, shard: &str) -> Option<(Entry, Bounds)> {
         self.read(shard, |shard| (shard.head_entry(), shard.bounds()))
+    }
+
+    /// Like [`ShardLog::visit`], for the head's data.
+    #[inline]
+    pub fn visit_head<R>(&self, shard: &str, read: impl FnOnce(Bounds, &Bytes) -> R) -> Option<R> {
+        self.read(shard, |shard| read(shard.bounds(), shard.head_data()))
     }
 
     /// Up to `limit` entries from `from`, ascending, with at most `bytes_max` bytes of data. The first entry
@@ -305,7 +312,7 @@ impl ShardLog {
             let map = map.read();
             map.iter().fold(0u64, |sum, (name, shard)| sum.wrapping_add(shard.digest(name.as_str())))
         };
-        let shards = self.maps.iter().map(digest_of).fold(0, u64::wrapping_add);
+        let shards = self.maps.iter().map(|map| digest_of(map)).fold(0, u64::wrapping_add);
         let names = self.names.read();
         let tombstones = names.deleted.iter();
         tombstones

@@ -44,6 +44,11 @@ pub trait Query {
     ///
     /// The caller must load `position` first, so that `log` contains every record up to it.
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>);
+
+    /// The number of reads that `output` stands for.
+    fn reads(_output: &Self::Output) -> u64 {
+        1
+    }
 }
 
 impl ShardLog {

@@ -16,10 +16,16 @@ impl Histogram {
     /// Records one duration.
     #[inline]
     pub fn record(&self, took: Duration) {
+        self.record_many(took, 1);
+    }
+
+    /// Records one duration `count` times.
+    #[inline]
+    pub fn record_many(&self, took: Duration, count: u64) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let bucket = ns.div_ceil(1000).max(1).next_power_of_two().trailing_zeros() as usize;
-        self.0.add(bucket.min(BUCKETS - 1), 1);
-        self.0.add(BUCKETS, ns);
+        self.0.add(bucket.min(BUCKETS - 1), count);
+        self.0.add(BUCKETS, ns.wrapping_mul(count));
     }
 
     /// Records the time since `began`.

@@ -1,52 +1,62 @@
-//! Strong reads that wait for their timestamps in batches.
+//! Strong heads and scans that wait for their timestamps in batches.
 //!
-//! The requests of one socket read share an arrival time, so one fetch serves them all (R1). They need no future,
-//! queue slot or wake-up of their own.
+//! The requests of one socket read share an arrival time, so one fetch serves them all (R1). They wait undecoded, and
+//! need no future, queue slot or wake-up of their own.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use bytes::{Buf, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
+use headwater_protocol::Consistency;
+use headwater_protocol::frame::{self, Frame};
+use headwater_protocol::request::PeekedRead;
 
+use super::Limits;
 use super::in_flight::InFlight;
-use super::requests::Started;
-use crate::{Read, Service};
+use crate::codec::{self, Message};
+use crate::memory::{Account, BufferCharge};
+use crate::service::is_traced;
+use crate::{Lookup, Operation, Read, Service};
 
-/// The largest buffer that is kept for the next batch.
-const KEPT_READS: usize = 64;
+/// The memory of a batch, apart from its frames.
+const BATCH_BYTES: usize = 768;
 
-pub(super) struct DeferredRead {
-    pub(super) started: Started,
-    pub(super) read: Read,
-    pub(super) deadline: Instant,
+/// When a request arrived, and whether it has caused a fetch.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    pub(super) at: Instant,
     pub(super) has_fetched: bool,
 }
 
-type Reads = VecDeque<DeferredRead>;
-
+/// Consecutive reads.
 struct Batch {
-    reads: Reads,
-    fetched: BoxFuture<'static, bool>,
+    frames: BytesMut,
+    arrival: Arrival,
+    _charge: BufferCharge,
 }
 
-impl Future for Batch {
-    type Output = Reads;
+/// A batch, until its fetch has ended.
+struct Waiting(Option<Batch>, BoxFuture<'static, bool>);
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reads> {
-        self.reads[0].has_fetched = std::task::ready!(self.fetched.poll_unpin(cx));
-        Poll::Ready(std::mem::take(&mut self.reads))
+impl Future for Waiting {
+    type Output = Batch;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Batch> {
+        let has_fetched = ready!(self.1.poll_unpin(cx));
+        let mut batch = self.0.take().expect("a future completes once");
+        batch.arrival.has_fetched = has_fetched;
+        Poll::Ready(batch)
     }
 }
 
-/// A read moves from `open` to `waiting` to `ready`. Invariant: `len` counts all three, and no batch is empty.
+/// Invariant: `len` counts the frames of all batches, and none is empty.
 #[derive(Default)]
 pub(super) struct Deferred {
-    open: Reads,
-    waiting: InFlight<Batch>,
-    ready: Reads,
+    waiting: InFlight<Waiting>,
+    ready: Option<Batch>,
     len: usize,
 }
 
@@ -55,52 +65,93 @@ impl Deferred {
         self.len
     }
 
+    /// Takes up to `limit` strong reads from the start of `requests` if they need a fetch, and returns their size.
     #[inline]
-    pub(super) fn push(&mut self, started: Started, read: Read, deadline: Instant) {
-        self.open.push_back(DeferredRead { started, read, deadline, has_fetched: false });
-        self.len += 1;
-    }
-
-    /// Makes a batch of the reads since the last call, and requests its fetch.
-    #[inline]
-    pub(super) fn submit(&mut self, service: &impl Service) {
-        let Some(deadline) = self.open.iter().map(|read| read.deadline).min() else { return };
-        let mut reads = std::mem::take(&mut self.open);
-        // The charge of its reads must cover each batch's buffer.
-        if self.waiting.len() > 0 {
-            reads.shrink_to(4 * reads.len());
+    pub(super) fn push(
+        &mut self,
+        requests: &[u8],
+        limit: usize,
+        at: Instant,
+        (service, limits, account): (&impl Service, &Limits, &Account),
+    ) -> Option<usize> {
+        let mut reads =
+            PeekedRead::all(requests).take_while(|read| read.consistency == Consistency::Strong).take(limit);
+        // A traced read waits alone, so that its span covers its fetch.
+        let first = reads.next().filter(|_| service.defers_strong_reads(at) && !is_traced())?;
+        let (mut count, mut bytes, mut deadline) =
+            (1, first.frame.len(), limits.deadline(at, first.deadline_ms));
+        for read in reads {
+            (count, bytes) = (count + 1, bytes + read.frame.len());
+            if read.deadline_ms != first.deadline_ms {
+                deadline = deadline.min(limits.deadline(at, read.deadline_ms));
+            }
         }
-        let fetched = service.prefetch(&mut reads.iter().map(|deferred| &deferred.read), deadline);
-        self.waiting.push(Batch { reads, fetched });
+        let mut charge = account.charge();
+        charge.raise_to((BATCH_BYTES + bytes) as u64).ok()?;
+        let frames = BytesMut::from(&requests[..bytes]);
+        let fetched = service.prefetch(&mut PeekedRead::all(&frames).filter_map(lookup), deadline);
+        let batch = Batch { frames, arrival: Arrival { at, has_fetched: false }, _charge: charge };
+        self.waiting.push(Waiting(Some(batch), fetched));
+        self.len += count;
+        Some(bytes)
     }
 
     /// Whether [`Deferred::fetched`] may be called.
     pub(super) fn is_waiting(&self) -> bool {
-        self.ready.is_empty() && self.waiting.len() > 0
+        self.ready.is_none() && self.waiting.len() > 0
     }
 
     /// Waits until a batch is ready. Cancel-safe.
     pub(super) async fn fetched(&mut self) {
-        self.ready = self.waiting.next().await.unwrap_or_default();
+        self.ready = self.waiting.next().await;
     }
 
     /// The next read whose batch has finished waiting.
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<DeferredRead> {
-        let read = self.ready.pop_front()?;
-        self.len -= 1;
-        if self.ready.is_empty() {
-            let used = std::mem::take(&mut self.ready);
-            if self.open.is_empty() && used.capacity() <= KEPT_READS {
-                self.open = used;
-            }
+    pub(super) fn pop(&mut self) -> Option<(Frame, Arrival)> {
+        // Batches that are ready together share a write.
+        if self.is_waiting() {
+            self.fetched().now_or_never();
         }
-        Some(read)
+        let batch = self.ready.as_mut()?;
+        let next = (split(&mut batch.frames)?, batch.arrival);
+        batch.arrival.has_fetched = false;
+        self.consume(1, 0);
+        Some(next)
     }
 
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Started> + use<> {
-        let Deferred { open, mut waiting, ready, .. } = std::mem::take(self);
-        let waiting = waiting.take_all().flat_map(|batch| batch.reads);
-        ready.into_iter().chain(waiting).chain(open).map(|read| read.started)
+    /// The rest of the batch of the last [`Deferred::pop`].
+    pub(super) fn frames(&self) -> &[u8] {
+        self.ready.as_ref().map_or(&[], |batch| &batch.frames)
+    }
+
+    /// Removes `count` reads of that size from the start of [`Deferred::frames`].
+    pub(super) fn consume(&mut self, count: usize, bytes: usize) {
+        self.len -= count;
+        self.ready.iter_mut().for_each(|batch| batch.frames.advance(bytes));
+        self.ready.take_if(|batch| batch.frames.is_empty());
+    }
+
+    /// Removes all reads, and returns their ids.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = u64> + use<> {
+        let Deferred { mut waiting, ready, .. } = std::mem::take(self);
+        let batches = ready.into_iter().chain(waiting.take_all().filter_map(|waiting| waiting.0));
+        batches.flat_map(|mut batch| std::iter::from_fn(move || Some(split(&mut batch.frames)?.id)))
+    }
+}
+
+fn split(frames: &mut BytesMut) -> Option<Frame> {
+    frame::split(frames, usize::MAX).expect("the frames were checked")
+}
+
+fn lookup(read: PeekedRead<'_>) -> Option<Lookup> {
+    let Ok((Message::Operation(Operation::Read(read, _)), _)) = codec::decode(split(&mut read.frame.into())?)
+    else {
+        return None;
+    };
+    match read {
+        Read::Head { shard } => Some(Lookup::Head(shard)),
+        Read::Scan { shard, from, limit, bytes_max } => Some(Lookup::Scan { shard, from, limit, bytes_max }),
+        _ => None,
     }
 }

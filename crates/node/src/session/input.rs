@@ -62,6 +62,17 @@ impl Input {
         self.has_grown
     }
 
+    /// The buffered bytes, if the next frame starts there. Otherwise none.
+    #[inline]
+    pub(super) fn frames(&self) -> &[u8] {
+        if self.skipped == 0 && self.put_back.is_none() { &self.bytes } else { &[] }
+    }
+
+    /// Removes whole frames from the start of [`Input::frames`].
+    pub(super) fn consume(&mut self, bytes: usize) {
+        self.bytes.advance(bytes);
+    }
+
     /// Makes `frame` the next frame again.
     pub(super) fn put_back(&mut self, frame: Frame) {
         self.put_back = Some(frame);

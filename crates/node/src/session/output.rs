@@ -18,6 +18,8 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 /// The memory that needs no charge, and the memory that is kept while nothing waits.
 const UNCHARGED_BYTES: usize = 16 << 10;
 const KEPT_BYTES: u64 = 64 << 10;
+/// The most that is queued before it is charged.
+const RUN_BYTES_MAX: u64 = 64 << 10;
 /// A response of up to this size is never rejected.
 const SMALL_BYTES: usize = 8 << 10;
 
@@ -73,6 +75,13 @@ impl Output {
     #[inline]
     pub(super) fn push(&mut self, id: u64, reply: Reply) {
         codec::encode(reply, id, &mut self.frames);
+    }
+
+    /// Lets `encode` queue responses of up to the given size, for which there is memory now, and then charges them.
+    pub(super) fn push_run<R>(&mut self, encode: impl FnOnce(&mut Outgoing, usize) -> R) -> R {
+        let result = encode(&mut self.frames, (self.account.room() / 4).min(RUN_BYTES_MAX) as usize);
+        let _ = self.reserve(Size::default(), false);
+        result
     }
 
     /// Writes some of the frames, or flushes if there are none. Returns whether it wrote.

@@ -8,17 +8,17 @@ use std::time::Instant;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
 use headwater_protocol::frame::Frame;
-use headwater_protocol::{Consistency, Error, Malformed};
+use headwater_protocol::{Error, Malformed};
 use tracing::debug;
 
-use super::deferred::DeferredRead;
+use super::deferred::Arrival;
 use super::input::Next;
-use super::{IN_FLIGHT_MAX, Session};
+use super::{IN_FLIGHT_MAX, Lane, Session, head_run};
 use crate::codec::{self, Message, Size};
 use crate::memory::BufferCharge;
 use crate::operation::Kind;
 use crate::pace::Sliced;
-use crate::service::{busy_log, is_traced, traced, unsupported};
+use crate::service::{busy_log, traced, unsupported};
 use crate::{Handled, Operation, Origin, Read, Reply, Service, Write, offload, reserved, slice_is_over};
 
 /// Watches on one connection.
@@ -76,28 +76,50 @@ impl<S: Service> Session<S> {
     /// slice ended first.
     pub(super) async fn take(&mut self) -> io::Result<bool> {
         while self.output.has_room()
-            && let Some(deferred) = self.deferred.pop()
+            && let Some((frame, arrival)) = self.deferred.pop()
         {
-            let DeferredRead { started, read, deadline, has_fetched } = deferred;
-            let operation = Operation::Read(read, Consistency::Strong);
-            if let Some(log) = busy_log(self.service.shard_log(), &operation) {
-                Box::pin(log.ready()).await;
-            }
-            let origin = Origin { has_fetched, ..Origin::new(started.arrival, deadline, &self.account) };
-            self.track(started, self.service.handle(operation, origin)).await;
+            self.start(frame, arrival).await?;
+            let (count, bytes) = head_run::serve(
+                self.deferred.frames(),
+                arrival.at,
+                &self.principal,
+                &*self.service,
+                &mut self.output,
+            );
+            self.deferred.consume(count, bytes);
             self.sheds &= self.is_saturated();
             if self.deferred.len() > 0 && slice_is_over() {
                 return Ok(true);
             }
         }
-        self.defers = None;
+        let at = self.input.arrival();
         while self.takes_requests() {
+            let node = (&*self.service, &*self.limits, &self.account);
+            if let Some(bytes) = self.deferred.push(self.input.frames(), self.room_for_reads(), at, node) {
+                self.input.consume(bytes);
+                // The loop must not reject the next request for the reads that it has just taken.
+                if !self.takes_requests() {
+                    break;
+                }
+            }
             match self.input.next(self.limits.frame_bytes_max).map_err(|malformed| garbled(&malformed))? {
                 Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, &self.principal) => {
                     self.input.put_back(frame);
                     break;
                 }
-                Next::Frame(frame) => self.start(frame).await?,
+                Next::Frame(frame) => {
+                    self.start(frame, Arrival { at, has_fetched: false }).await?;
+                    if self.room_for_reads() > 0 && self.preparing.is_empty() {
+                        let (_, bytes) = head_run::serve(
+                            self.input.frames(),
+                            at,
+                            &self.principal,
+                            &*self.service,
+                            &mut self.output,
+                        );
+                        self.input.consume(bytes);
+                    }
+                }
                 Next::Rejected(id, error) => self.reject(id, error),
                 Next::Incomplete => break,
             }
@@ -108,7 +130,13 @@ impl<S: Service> Session<S> {
         Ok(false)
     }
 
-    async fn start(&mut self, frame: Frame) -> io::Result<()> {
+    /// How many more reads the session admits.
+    fn room_for_reads(&self) -> usize {
+        let room = IN_FLIGHT_MAX.saturating_sub(self.in_flight() - self.watches.len());
+        if self.lane == Lane::Data && !self.stopping { room } else { 0 }
+    }
+
+    async fn start(&mut self, frame: Frame, Arrival { at: arrival, has_fetched }: Arrival) -> io::Result<()> {
         let (id, frame_bytes) = (frame.id, frame.body.len());
         let decoded = if !codec::is_costly(&frame) {
             codec::decode(frame)
@@ -136,21 +164,13 @@ impl<S: Service> Session<S> {
             }
             Err(malformed) => return Err(garbled(&malformed)),
         };
-        let (kind, arrival) = (operation.kind(), self.input.arrival());
+        let kind = operation.kind();
         let started =
             Started { id, kind, arrival, bytes: pending_bytes(&operation, frame_bytes), is_stream: false };
         if let Err(error) = operation.authorize(&self.principal).and_then(|()| self.admit(started)) {
             self.reject(id, error);
             return Ok(());
         }
-        let deadline = self.limits.deadline(arrival, deadline_ms);
-        let operation = match operation {
-            Operation::Read(read, Consistency::Strong) if self.defers(arrival) => {
-                self.deferred.push(started, read, deadline);
-                return Ok(());
-            }
-            operation => operation,
-        };
         let charge = match self.charge_commit(&operation) {
             Ok(charge) => charge,
             Err(error) => {
@@ -173,19 +193,18 @@ impl<S: Service> Session<S> {
             self.service.settle(false);
             Box::pin(log.ready()).await;
         }
-        let origin = Origin::new(arrival, deadline, &self.account);
+        let origin = Origin {
+            arrival,
+            deadline: self.limits.deadline(arrival, deadline_ms),
+            account: &self.account,
+            has_fetched,
+        };
         let mut handled = traced(kind, || self.service.handle(operation, origin));
         if let (Some(charge), Handled::Preparing(_)) = (charge, &handled) {
             handled = Handled::Preparing(handled.prepared().inspect(|_| drop(charge)).boxed());
         }
         self.track(started, handled).await;
         Ok(())
-    }
-
-    /// A traced read waits alone, so that its span covers its fetch.
-    #[inline]
-    fn defers(&mut self, arrival: Instant) -> bool {
-        *self.defers.get_or_insert_with(|| self.service.defers_strong_reads(arrival) && !is_traced())
     }
 
     /// Charges a decoded commit. Once it is decided, it counts toward the memory quota instead.
@@ -310,10 +329,7 @@ impl<S: Service> Session<S> {
     pub(crate) fn stop(&mut self) {
         self.stopping = true;
         self.watches.values().for_each(AbortHandle::abort);
-        for started in self.deferred.take_all() {
-            self.release(started);
-            self.reject(started.id, Error::Stopping);
-        }
+        self.deferred.take_all().for_each(|id| self.reject(id, Error::Stopping));
         for pending in self.pending.take_all() {
             match pending {
                 Pending::Reply(started @ Started { kind: Kind::Read, .. }, _) => {
@@ -334,9 +350,12 @@ impl<S: Service> Session<S> {
         }
         let pending =
             self.pending.take_all().map(|(Pending::Reply(started, _) | Pending::Watch(started, _))| started);
-        for started in pending.chain(self.deferred.take_all()) {
-            if matches!(started.kind, Kind::Read | Kind::Watch) && self.output.has_room() {
-                self.reject(started.id, error.clone());
+        let reads = pending
+            .filter(|started| matches!(started.kind, Kind::Read | Kind::Watch))
+            .map(|started| started.id);
+        for id in reads.chain(self.deferred.take_all()) {
+            if self.output.has_room() {
+                self.reject(id, error.clone());
             }
         }
         false

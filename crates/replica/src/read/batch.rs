@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use headwater_rdma::Transport;
-use headwater_shard_log::Scope;
+use headwater_shard_log::Query;
 
 use crate::read::levels::Levels;
 use crate::{ReplicaState, ablations};
@@ -24,11 +24,11 @@ impl ReplicaState {
         })
     }
 
-    /// Joins the next fetch for reads of `scopes`. The future ends with that fetch, the link or `deadline`, and returns
+    /// Joins the next fetch for `reads`. The future ends with that fetch, the link or `deadline`, and returns
     /// whether the batch was the first to request the fetch.
-    pub fn prefetch<'a>(
+    pub fn prefetch(
         &self,
-        scopes: impl Iterator<Item = Scope<'a>>,
+        reads: impl Iterator<Item = impl Query>,
         deadline: Instant,
     ) -> BoxFuture<'static, bool> {
         let Some(upstream) = self.current().clone().filter(|upstream| upstream.transport != Transport::Shm)
@@ -36,9 +36,10 @@ impl ReplicaState {
             return Box::pin(async { false });
         };
         let words_max = upstream.speculative_words_max();
-        // Finding a read's pages would block behind a large commit (C3).
-        let scopes = scopes.take(if self.log.is_busy() { 0 } else { words_max });
-        let words = scopes.flat_map(|scope| Levels::new(scope, &upstream.layout, &self.log).words());
+        // Finding a read's pages would block behind a large commit (C3). Most reads have two words.
+        let reads: Vec<_> = reads.take(if self.log.is_busy() { 0 } else { words_max / 2 }).collect();
+        let words =
+            reads.iter().flat_map(|read| Levels::new(read.scope(), &upstream.layout, &self.log).words());
         let (fetch, is_first) = upstream.queue.request(words, words_max);
         Box::pin(async move { upstream.queue.park(Some(fetch), deadline).await.is_ok() && is_first })
     }

@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Instant;
 
@@ -100,10 +99,7 @@ impl ReplicaState {
         for (word, value) in fetch.words.iter().zip(values) {
             upstream.publish(*word, Stamp { lsn: Lsn::new(*value), sent_at });
         }
-        let has_global = self.catch_up(upstream, Lsn::new(values[0]));
-        if upstream.is_behind.load(Ordering::Relaxed) == has_global {
-            upstream.is_behind.store(!has_global, Ordering::Relaxed);
-        }
+        upstream.note_fetch(self.catch_up(upstream, Lsn::new(values[0])));
     }
 }
 

@@ -11,7 +11,9 @@ use crate::ablations;
 /// The counters after those of the ways to serve a read.
 pub(crate) const BY_LEASE: usize = Served::ALL.len();
 pub(crate) const STRONG: usize = BY_LEASE + 1;
-pub(crate) const FETCHES: usize = STRONG + 1;
+/// Selects the reads that are timed.
+pub(crate) const EXECUTED: usize = STRONG + 1;
+pub(crate) const FETCHES: usize = EXECUTED + 1;
 
 /// How a replica's reads were served, and how long their stages took.
 #[derive(Debug, Default)]

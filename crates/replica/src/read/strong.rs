@@ -17,7 +17,7 @@ use tracing::{Instrument, debug_span};
 use crate::ablations;
 use crate::read::levels::{Blocked, Current, Levels};
 use crate::read::queue::{FETCH_WORDS_MAX, FetchId, Interrupted};
-use crate::read::stats::{BY_LEASE, FETCHES, STRONG};
+use crate::read::stats::{BY_LEASE, EXECUTED, FETCHES, STRONG};
 use crate::state::ReplicaState;
 use crate::upstream::Upstream;
 
@@ -230,16 +230,14 @@ impl ReplicaState {
             }
             let counts = &self.stats.counts;
             let read = || query.execute(&self.log, self.positions.applied.get(), served);
-            let (response, bounds) = self.timed(counts.add(STRONG, 0), read);
+            let (response, bounds) = self.timed(read);
             if pages.is_some_and(|pages| !levels.stays_within(&pages, bounds)) {
                 continue;
             }
             levels.has_waited = served == Served::Waited;
-            counts.add(
-                if source == Source::Lease && !levels.has_waited { BY_LEASE } else { served as usize },
-                1,
-            );
-            counts.add(STRONG, 1);
+            let way = if source == Source::Lease && !levels.has_waited { BY_LEASE } else { served as usize };
+            counts.add(way, Q::reads(&response));
+            counts.add(STRONG, Q::reads(&response));
             return Ok(response);
         }
     }
@@ -263,12 +261,14 @@ impl ReplicaState {
 
     /// Serves from the state as it is now.
     pub fn answer<Q: Query>(&self, query: &Q, served: Served) -> Q::Output {
-        let count = self.stats.counts.add(served as usize, 1);
-        self.timed(count, || query.execute(&self.log, self.positions.applied.get(), served).0)
+        let (response, _) = self.timed(|| query.execute(&self.log, self.positions.applied.get(), served));
+        self.stats.counts.add(served as usize, Q::reads(&response));
+        response
     }
 
-    fn timed<R>(&self, count: u64, read: impl FnOnce() -> R) -> R {
-        let began = count.is_multiple_of(TIMED_ONE_IN).then(Instant::now);
+    #[inline]
+    fn timed<R>(&self, read: impl FnOnce() -> R) -> R {
+        let began = self.stats.counts.add(EXECUTED, 1).is_multiple_of(TIMED_ONE_IN).then(Instant::now);
         let result = read();
         if let Some(began) = began {
             self.stats.serve.record_since(began);

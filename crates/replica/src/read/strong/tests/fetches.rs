@@ -103,7 +103,7 @@ async fn a_batch_waits_once_and_then_only_reads_that_are_behind_wait() {
     let _ = pair.append("a", 10, 300);
     let (queries, arrival) = ([head("b"), scan("a", 0, 3), head("a")], Instant::now());
     assert!(pair.state.needs_fetch(arrival));
-    let batch = pair.state.prefetch(queries.iter().map(Query::scope), arrival + Duration::from_secs(600));
+    let batch = pair.state.prefetch(queries.iter().cloned(), arrival + Duration::from_secs(600));
     assert!(pair.fetching(batch).await);
     let at_once = |query| {
         pair.state.strong_at_once(&query, Arrival::At(pair.state.nanos(arrival))).as_ref().map(served)

@@ -1,0 +1,100 @@
+//! Serves consecutive head requests behind one freshness check, from the input buffer straight into the output.
+//!
+//! A run only takes requests that succeed. It ends before any other, which then takes the general path (C1).
+
+use std::cell::RefCell;
+use std::time::Instant;
+
+use headwater_protocol::frame::Outgoing;
+use headwater_protocol::request::PeekedRead;
+use headwater_protocol::response::encode_head;
+use headwater_protocol::{Consistency, Lsn, Served};
+use headwater_security::{Principal, Role};
+use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
+
+use super::output::Output;
+use crate::Service;
+use crate::service::is_traced;
+
+/// The longest run, well within a slice (C3).
+const HEADS_MAX: usize = 128;
+
+/// Head requests with one arrival time and consistency level. Executing it queues their responses, so a role must
+/// check all its conditions first.
+#[non_exhaustive]
+pub struct HeadRun<'a> {
+    /// When the last of them had arrived (R1).
+    pub arrival: Instant,
+    /// Their consistency level.
+    pub consistency: Consistency,
+    principal: &'a Principal,
+    progress: RefCell<Progress<'a>>,
+}
+
+struct Progress<'a> {
+    unread: &'a [u8],
+    out: &'a mut Outgoing,
+    /// The bytes that further responses may take.
+    room: usize,
+    served: usize,
+}
+
+impl Query for HeadRun<'_> {
+    type Output = u64;
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::All
+    }
+
+    fn execute(&self, log: &ShardLog, position: Lsn, way: Served) -> (u64, Option<Bounds>) {
+        let Progress { unread, out, room, served } = &mut *self.progress.borrow_mut();
+        while *served < HEADS_MAX
+            && !log.is_busy()
+            && let Some(read) = PeekedRead::of(unread).filter(|read| read.consistency == self.consistency)
+            && let Some(shard) =
+                read.head().filter(|shard| self.principal.require(Role::Reader, shard).is_ok())
+        {
+            let mut respond = |head: Option<(Bounds, &bytes::Bytes)>| {
+                *room = room.checked_sub(64 + head.map_or(0, |(_, data)| data.len()))?;
+                let reflects = log.reflects(head.map(|(bounds, _)| bounds), position, way);
+                encode_head(read.id, head.map(|(bounds, data)| (bounds.head, data)), reflects, out);
+                Some(())
+            };
+            let found = log.visit_head(shard, |bounds, data| respond(Some((bounds, data))));
+            if found.unwrap_or_else(|| respond(None)).is_none() {
+                break;
+            }
+            (*unread, *served) = (&unread[read.frame.len()..], *served + 1);
+        }
+        (*served as u64, None)
+    }
+
+    fn reads(served: &u64) -> u64 {
+        *served
+    }
+}
+
+/// Serves a run from the start of `requests`, if there is one. Returns its number of requests, and their bytes.
+#[inline]
+pub(super) fn serve(
+    requests: &[u8],
+    arrival: Instant,
+    principal: &Principal,
+    service: &impl Service,
+    output: &mut Output,
+) -> (usize, usize) {
+    let is_wanted = |read: &PeekedRead<'_>| read.head().is_some() && output.has_room() && !is_traced();
+    let Some(PeekedRead { consistency, .. }) = PeekedRead::of(requests).filter(is_wanted) else {
+        return (0, 0);
+    };
+    output.push_run(|out, room| {
+        let progress = RefCell::new(Progress { unread: requests, out, room, served: 0 });
+        let run = HeadRun { arrival, consistency, principal, progress };
+        service.serve_heads(&run);
+        let Progress { unread, served, .. } = run.progress.into_inner();
+        if served > 0 {
+            service.counters().reads.0.record_many(arrival.elapsed(), served as u64);
+        }
+        (served, requests.len() - unread.len())
+    })
+}
