@@ -43,14 +43,19 @@ unsafe impl Sync for Mapping {}
 
 impl Mapping {
     /// Maps the first `words` words of `file`, which must have that many and be sealed against losing them.
-    pub(crate) fn new(file: BorrowedFd<'_>, words: usize, writable: bool) -> io::Result<Mapping> {
+    pub(crate) fn new(
+        file: BorrowedFd<'_>,
+        words: usize,
+        writable: bool,
+        populated: bool,
+    ) -> io::Result<Mapping> {
         // A file of huge pages can only be mapped, and unmapped, in whole ones.
         let page = usize::try_from(rustix::fs::fstat(file)?.st_blksize).unwrap_or(1).max(1);
         let bytes = words.checked_mul(WORD_BYTES).and_then(|bytes| bytes.checked_next_multiple_of(page));
         let bytes = bytes.ok_or(rustix::io::Errno::OVERFLOW)?;
         let access = if writable { ProtFlags::READ | ProtFlags::WRITE } else { ProtFlags::READ };
         // Populated: else every page costs a fault when it is first used, by whoever is in a hurry then.
-        let flags = MapFlags::SHARED | MapFlags::POPULATE;
+        let flags = if populated { MapFlags::SHARED | MapFlags::POPULATE } else { MapFlags::SHARED };
         // SAFETY: a fresh place of the kernel's choice: no memory that anybody uses changes.
         let start = unsafe { rustix::mm::mmap(std::ptr::null_mut(), bytes, access, flags, file, 0) }?;
         let start = NonNull::new(start.cast()).expect("mmap does not return address 0 without MAP_FIXED");
@@ -66,6 +71,12 @@ impl Mapping {
     pub(crate) fn words(&self) -> &[AtomicU64] {
         assert!(self.writable, "cannot write to a read-only mapping");
         self.all()
+    }
+
+    /// Removes the pages from this process's resident set. The next access maps them again.
+    pub(crate) fn unmap_pages(&self) {
+        // SAFETY: the range is this mapping. It is shared and backed by a file, so the advice changes no contents.
+        let _ = unsafe { rustix::mm::madvise(self.start.as_ptr().cast(), self.bytes, Advice::LinuxDontNeed) };
     }
 
     /// Reads one word, after everything that this thread has seen so far.

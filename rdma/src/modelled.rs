@@ -17,13 +17,15 @@ pub(crate) const WORD_BYTES: usize = size_of::<u64>();
 pub(crate) struct Mapping(Vec<AtomicU64>);
 
 impl Mapping {
-    pub(crate) fn new(_: BorrowedFd<'_>, words: usize, _: bool) -> io::Result<Mapping> {
+    pub(crate) fn new(_: BorrowedFd<'_>, words: usize, _: bool, _: bool) -> io::Result<Mapping> {
         Ok(Mapping((0..words).map(|_| AtomicU64::new(0)).collect()))
     }
 
     pub(crate) fn words(&self) -> &[AtomicU64] {
         &self.0
     }
+
+    pub(crate) fn unmap_pages(&self) {}
 
     pub(crate) fn load(&self, word: usize) -> u64 {
         self.0[word].load(Ordering::Acquire)

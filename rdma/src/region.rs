@@ -72,6 +72,11 @@ impl Region {
     ///
     /// Errors: [`RegionError`].
     pub fn create(name: &str, words: usize) -> Result<Arc<Region>, RegionError> {
+        Region::create_with(name, words, true)
+    }
+
+    /// Like [`Region::create`], but uses huge pages only if `huge_pages` is set.
+    pub fn create_with(name: &str, words: usize, huge_pages: bool) -> Result<Arc<Region>, RegionError> {
         if !(BELL_WORDS..=REGION_WORDS_MAX).contains(&words) {
             return Err(RegionError::Size { words });
         }
@@ -88,7 +93,7 @@ impl Region {
             rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, whole).ok()?;
             Some(file)
         };
-        let file = match (bytes >= HUGE_PAGE_BYTES).then(huge).flatten() {
+        let file = match (huge_pages && bytes >= HUGE_PAGE_BYTES).then(huge).flatten() {
             Some(file) => file,
             None => {
                 // Asked first, because the kernel does not refuse what it has not: it allocates, and kills processes to go on. Huge pages are
@@ -104,7 +109,7 @@ impl Region {
             }
         };
         rustix::fs::fcntl_add_seals(&file, SIZE_SEALS).map_err(|e| failed("seal")(e.into()))?;
-        let mapping = Mapping::new(file.as_fd(), words, true).map_err(failed("map"))?;
+        let mapping = Mapping::new(file.as_fd(), words, true, true).map_err(failed("map"))?;
         Ok(Arc::new(Region { file, mapping, bulk_from: AtomicUsize::new(words) }))
     }
 

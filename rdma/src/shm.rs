@@ -12,6 +12,7 @@ use std::io::{self, Read as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::closing::{Closing, Threads};
@@ -21,6 +22,9 @@ use crate::place::{place, place_shared};
 use crate::transfer::unreadable;
 use crate::{Link, Post, Read, Source, Transfer, TransferId, Transport, bell, memory};
 use handover::Handed;
+
+/// About the words of an untrusted peer that stay mapped.
+const RESIDENT_WORDS_MAX: usize = 64 << 10;
 
 /// Opens a link to a peer on this host. Exchanges `exports` for the peer's over a connected UNIX stream,
 /// which must be past any handshake and have no unread data. Keeps the stream to detect that the peer is
@@ -33,15 +37,27 @@ use handover::Handed;
 /// [`LinkError::Closed`] (the peer disconnected or rejected ours). Panics if `exports` has more than
 /// [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a duplicate id.
 pub fn link(stream: UnixStream, exports: Vec<Export>, timeout: Duration) -> Result<Arc<dyn Link>, LinkError> {
-    link_within(stream, exports, timeout, usize::MAX)
+    open(stream, exports, timeout, None)
 }
 
-/// Like [`link`], but refuses a peer whose regions together exceed `words_max`, because mapping them can allocate.
-pub fn link_within(
+/// Like [`link`], for a peer whose memory must not become this process's.
+///
+/// Its regions must be allocated, without huge pages, and have at most `words_max` words in total. Few of their pages stay
+/// mapped here, because the OOM killer counts those against this process.
+pub fn link_untrusted(
     stream: UnixStream,
     exports: Vec<Export>,
     timeout: Duration,
     words_max: usize,
+) -> Result<Arc<dyn Link>, LinkError> {
+    open(stream, exports, timeout, Some(words_max))
+}
+
+fn open(
+    stream: UnixStream,
+    exports: Vec<Export>,
+    timeout: Duration,
+    words_max: Option<usize>,
 ) -> Result<Arc<dyn Link>, LinkError> {
     stream.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let peer = handover::exchange(&stream, &exports, Instant::now() + timeout, words_max)?;
@@ -51,7 +67,12 @@ pub fn link_within(
         .map_err(LinkError::io("configure the socket"))?;
 
     let shared = Arc::new(Shared { stream, closing: Closing::new(Transport::Shm, exports) });
-    let mut link = ShmLink { peer, shared, threads: Threads::default() };
+    let mut link = ShmLink {
+        peer,
+        written: words_max.map(|_| AtomicUsize::new(0)),
+        shared,
+        threads: Threads::default(),
+    };
     let shared = link.shared.clone();
     link.threads
         .spawn("rdma-watch", move || {
@@ -71,6 +92,8 @@ pub fn boot_id() -> io::Result<String> {
 /// The handle. The peer's regions stay mapped as long as it lives.
 struct ShmLink {
     peer: Vec<Handed>,
+    /// For an untrusted peer: the words written since its pages were last unmapped.
+    written: Option<AtomicUsize>,
     shared: Arc<Shared>,
     threads: Threads,
 }
@@ -108,6 +131,15 @@ impl ShmLink {
         self.peer.iter().find(|handed| handed.extent.id == id).ok_or(LinkError::NoSuchRegion { region: id })
     }
 
+    fn limit_resident(&self, handed: &Handed, words: usize) {
+        if let Some(written) = &self.written
+            && written.fetch_add(words, Ordering::Relaxed) + words >= RESIDENT_WORDS_MAX
+        {
+            written.store(0, Ordering::Relaxed);
+            handed.mapping.unmap_pages();
+        }
+    }
+
     fn load(&self, region: RegionId, word: usize) -> Result<u64, LinkError> {
         let handed = self.region(region)?;
         handed.extent.allows_read(word)?;
@@ -124,6 +156,7 @@ impl Link for ShmLink {
         let handed = self.region(region)?;
         handed.extent.allows_write(at_word, words.len())?;
         place(&handed.mapping.words()[at_word..at_word + words.len()], words);
+        self.limit_resident(handed, words.len());
         Ok(())
     }
 
@@ -150,6 +183,7 @@ impl Link for ShmLink {
                 memory::read_exact_at(file, to, offset).map_err(unreadable)?
             }
         }
+        self.limit_resident(handed, to.len());
         self.post(then).map(|()| TransferId::default())
     }
 

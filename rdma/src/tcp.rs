@@ -63,7 +63,7 @@ pub fn link(
 }
 
 /// Like [`link`], but the thread that receives the results of reads starts at the first read, unless the caller has
-/// [taken its job](Link::take_receiver).
+/// called [`Link::take_receiver`].
 pub fn link_on_demand(
     out: Wire,
     agent: Wire,

@@ -94,7 +94,7 @@ impl Service for Ro {
         let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });
     }
 
-    fn attach_restricted(self: &Arc<Self>, stream: Wire, _: String, _: bool) {
+    fn attach_restricted(self: &Arc<Self>, stream: Wire, _: String) {
         self.attach(stream);
     }
 

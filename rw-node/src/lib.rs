@@ -195,6 +195,7 @@ pub fn run(
         refused_history: Default::default(),
         handshakes: Handshakes::new(config.embedded_max.into()),
         memory: host.memory().clone(),
+        places: host.places.clone(),
         fence: fence.clone(),
     });
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));

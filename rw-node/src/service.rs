@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
 use crate::lease::leader::{Fence, guarded, needs_leader_lease};
-use crate::replication::attach::{Attacher, Restricted, Stream};
+use crate::replication::attach::{Attacher, Stream};
 use crate::write::commit::Commit;
 use crate::write::condition::ros;
 
@@ -115,8 +115,8 @@ impl Service for Rw {
         self.attacher.spawn(Stream::Tcp(stream), None);
     }
 
-    fn attach_restricted(self: &Arc<Self>, stream: Wire, user: String, may_embed: bool) {
-        self.attacher.spawn(Stream::Tcp(stream), Some(Restricted { user, may_embed }));
+    fn attach_restricted(self: &Arc<Self>, stream: Wire, user: String) {
+        self.attacher.spawn(Stream::Tcp(stream), Some(user));
     }
 
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {

@@ -121,7 +121,7 @@ pub fn attach_with_tos(
     let why = why.join("; ");
     // The first may have waited for too long while the others were tried.
     let mut conversation = if better.is_empty() { first } else { by_tcp(peer)? };
-    let (log_region, exports) = own_region(&conversation.welcome)?;
+    let (log_region, exports) = own_region(peer, &conversation.welcome)?;
     let (token, keeps) = conversation.ask_for(attach_by(Transport::Tcp, stand, &why))?;
     let conversation::Conversation { address, stream, welcome, formats } = conversation;
     let second = join(peer, token)?;
@@ -162,13 +162,13 @@ fn by_shm(peer: &Peer, welcome: &Welcome, stand: Stand) -> Result<Up, Not> {
     let socket = shm_socket(welcome)?;
     if peer.hello.is_embedded() {
         let mut conversation = by_tcp(peer)?;
-        let (log_region, exports) = own_region(&conversation.welcome)?;
-        let (stream, keeps) = conversation.ask_for_shm(attach_by(Transport::Shm, stand, ""))?;
+        let (log_region, exports) = own_region(peer, &conversation.welcome)?;
+        let (stream, keeps) = conversation.request_shm(attach_by(Transport::Shm, stand, ""))?;
         let link = shm::link(stream, exports, STEP_MAX).map_err(AttachError::link(&peer.rw))?;
         return Ok((link, log_region, conversation.welcome, conversation.formats, keeps));
     }
     let mut conversation = by_unix(socket, peer)?;
-    let (log_region, exports) = own_region(&conversation.welcome)?;
+    let (log_region, exports) = own_region(peer, &conversation.welcome)?;
     let (_, keeps) = conversation.ask_for(attach_by(Transport::Shm, stand, ""))?;
     let link = shm::link(conversation.stream, exports, STEP_MAX).map_err(AttachError::link(socket))?;
     Ok((link, log_region, conversation.welcome, conversation.formats, keeps))
@@ -187,7 +187,7 @@ pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Not> {
 fn by_verbs(peer: &Peer, welcome: &Welcome, stand: Stand, tos: Option<u8>, why: &str) -> Result<Up, Not> {
     let route = route(peer, welcome, tos)?;
     let mut conversation = by_tcp(peer)?;
-    let (log_region, exports) = own_region(&conversation.welcome)?;
+    let (log_region, exports) = own_region(peer, &conversation.welcome)?;
     let (token, keeps) = conversation.ask_for(attach_by(Transport::Verbs, stand, why))?;
     let lease = conversation.welcome.lease();
     let side = Side::Connecting(route, token.into_bytes());
@@ -244,9 +244,9 @@ pub fn layout(welcome: &Welcome) -> Layout {
     }
 }
 
-fn own_region(welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export>), AttachError> {
+fn own_region(peer: &Peer, welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export>), AttachError> {
     let words = log::RING + (welcome.ring_bytes / 8) as usize;
-    let log_region = Region::create("headwater-ring", words)?;
+    let log_region = Region::create_with("headwater-ring", words, !peer.hello.is_embedded())?;
     log_region.set_bulk_area(log::RING);
     let export = Export { id: region::LOG, region: log_region.clone(), access: Access::Write };
     Ok((log_region, vec![export]))

@@ -6,9 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use headwater_protocol::Epoch;
-use headwater_protocol::formats::{Formats, WithFormats};
+use headwater_protocol::formats::{FIRST, Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
-use headwater_protocol::replication::{Hello, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
+use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
 use headwater_resolver::resolve_blocking;
 use headwater_security::{Identity, Wire, greet_blocking};
 use serde::Serialize;
@@ -38,9 +38,17 @@ impl<S: Read + Write> Conversation<S> {
         hello: &Hello,
         at_least: Epoch,
     ) -> Result<Conversation<S>, AttachError> {
-        let hello = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
-        let WithFormats { value: response, formats, .. } = ask(&mut stream, address, &hello)?;
+        let request = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
+        let WithFormats { value: response, formats, .. } = ask(&mut stream, address, &request)?;
         match response {
+            ToRo::Welcome(_) if hello.is_embedded() && formats.of(hello.node) == FIRST => {
+                Err(AttachError::Refused {
+                    address: address.to_owned(),
+                    refusal: Refusal::Invalid,
+                    message: "it is too old for embedded replicas; upgrade it".into(),
+                    rw: String::new(),
+                })
+            }
             ToRo::Welcome(welcome) => {
                 let layout = layout(&welcome).validate().err().map(|error| error.to_string());
                 let epoch = welcome.epoch().map(|epoch| epoch.epoch).unwrap_or_default();

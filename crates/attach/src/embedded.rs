@@ -22,7 +22,7 @@ pub fn request_copy(peer: &Peer, selection: &Selection) -> Result<(Welcome, Last
 
 impl Conversation<Wire> {
     /// Requests a shared memory link, and returns the socket on which to open it.
-    pub(crate) fn ask_for_shm(&mut self, request: ToRw) -> Result<(UnixStream, bool), Not> {
+    pub(crate) fn request_shm(&mut self, request: ToRw) -> Result<(UnixStream, bool), Not> {
         let address = SocketAddr::from_abstract_name(shm_socket(&self.welcome)?);
         let mut stream = address
             .and_then(|address| UnixStream::connect_addr(&address))

@@ -22,7 +22,7 @@ pub fn probe_with_tos(
     let ask = ToRw::Probe { transport };
     match transport {
         Transport::Shm if peer.hello.is_embedded() => {
-            shm::link(first.ask_for_shm(ask)?.0, Vec::new(), STEP_MAX).map_err(AttachError::link(&peer.rw))
+            shm::link(first.request_shm(ask)?.0, Vec::new(), STEP_MAX).map_err(AttachError::link(&peer.rw))
         }
         Transport::Shm => {
             let socket = shm_socket(&first.welcome)?;

@@ -1,9 +1,13 @@
-//! Keeps the nodes' addresses current. A link carries no member list, and the next RW may join after the handshake.
+//! Keeps the nodes' addresses and the latest epoch current.
+//!
+//! A link carries no member list, and the next RW may join after the handshake.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_client::Client;
+use headwater_protocol::status::Role;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -32,8 +36,13 @@ async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String
     for tick in (1..=TICKS).cycle() {
         sleep(TICK).await;
         if tick == TICKS || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_))) {
-            let mut addresses: Vec<_> =
-                client.reports().await.into_iter().map(|(address, _)| address).collect();
+            let reports = client.reports().await;
+            for report in
+                reports.iter().flat_map(|(_, report)| report).filter(|report| report.role == Role::Rw)
+            {
+                shared.latest_epoch.fetch_max(report.epoch.get(), Ordering::Relaxed);
+            }
+            let mut addresses: Vec<_> = reports.into_iter().map(|(address, _)| address).collect();
             addresses.sort();
             if addresses != *known.borrow() {
                 known.send_replace(addresses);

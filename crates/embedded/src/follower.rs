@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use headwater_attach::{AttachError, Attached, Peer, attach_with_tos, request_copy};
 use headwater_protocol::replication::{SILENT_LEASES, Stand, Welcome};
-use headwater_protocol::{EpochStart, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_rdma::Region;
 use headwater_replica::{
     Applier, ApplyError, Backoff, Held, LinkEnd, LogStream, Positions, ReplicaState, SeedAddresses,
@@ -29,7 +29,7 @@ use crate::shared::Shared;
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// The longest pause before another copy, after the data did not fit.
+/// The longest pause before another copy, after one was discarded.
 const COPY_RETRY_MAX: Duration = Duration::from_secs(60);
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a drop waits for the thread. One that waits for an unresponsive node ends at its own timeout.
@@ -84,7 +84,7 @@ impl Drop for Follower {
     }
 }
 
-/// The state, and its place in the log.
+/// The state, and its position in the log.
 #[derive(Clone)]
 struct StateCopy {
     state: Arc<ReplicaState>,
@@ -109,6 +109,7 @@ impl Driver {
         let (mut retry, mut copy_retry) =
             (Backoff::new(RETRY_MIN, RETRY_MAX), Backoff::new(RETRY_MAX, COPY_RETRY_MAX));
         while !self.shared.is_stopped() {
+            let copies = self.shared.copies.load(Ordering::Relaxed);
             let failure = match self.attach() {
                 Ok((attached, copy)) => {
                     let began = Instant::now();
@@ -129,8 +130,9 @@ impl Driver {
             if previous.as_ref() != Some(&failure) {
                 warn!(error = %failure, "embedded replica detached; reads go to a node");
             }
-            let backoff =
-                if matches!(failure, OpenError::TooLarge(_)) { &mut copy_retry } else { &mut retry };
+            // Copies cost the RW far more than handshakes.
+            let has_wasted_copy = self.copy.is_none() && self.shared.copies.load(Ordering::Relaxed) > copies;
+            let backoff = if has_wasted_copy { &mut copy_retry } else { &mut retry };
             let until = Instant::now() + Backoff::jittered(backoff.advance());
             while !self.shared.is_stopped()
                 && let Some(left) =
@@ -148,6 +150,8 @@ impl Driver {
     }
 
     fn attach(&mut self) -> Result<(Attached, StateCopy), OpenError> {
+        self.peer.at_least =
+            self.peer.at_least.max(Epoch::new(self.shared.latest_epoch.load(Ordering::Relaxed)));
         let copy = self.copy.clone().map_or_else(|| self.fetch_copy(), Ok)?;
         let (stand, options) =
             (Stand { applied: copy.applied, received: copy.applied }, &self.shared.options);
@@ -167,7 +171,8 @@ impl Driver {
         let (welcome, applied, stream) = requested.map_err(|error| self.rejected(&error))?;
         self.learn(&welcome);
         let memory_max = self.shared.options.memory_bytes_max;
-        let download = Download { stream, shared: &self.shared, bytes: 0 };
+        self.shared.copies.fetch_add(1, Ordering::Relaxed);
+        let download = Download { stream, shared: &self.shared };
         let copied = copy::read(&mut BufReader::with_capacity(64 << 10, download), memory_max);
         let (log, consistency_point) = copied.map_err(|error| match error.kind() {
             io::ErrorKind::QuotaExceeded => OpenError::TooLarge(memory_max),
@@ -187,9 +192,15 @@ impl Driver {
 
     /// Prepares the attempt after a failed handshake.
     fn rejected(&mut self, error: &AttachError) -> OpenError {
+        let why = match error {
+            AttachError::Refused { address, message, .. } => {
+                format!("{address} rejected this replica: {message}")
+            }
+            error => error.to_string(),
+        };
         if error.is_divergence() || error.is_too_far_back() {
             self.set_copy(None);
-            return OpenError::unavailable(error);
+            return OpenError::Unavailable(why);
         }
         match error.rw().filter(|rw| *rw != self.peer.rw) {
             Some(rw) => self.peer.rw = rw.into(),
@@ -199,8 +210,8 @@ impl Driver {
         match failure {
             // A redirect would hide why the RW has failed.
             Some(failure) if error.rw().is_some() => failure,
-            _ if error.is_final() => OpenError::Refused(error.to_string()),
-            _ => OpenError::unavailable(error),
+            _ if error.is_final() => OpenError::Refused(why),
+            _ => OpenError::Unavailable(why),
         }
     }
 
@@ -238,7 +249,8 @@ impl Driver {
             if upstream.lease_left_us() > 0 {
                 valid_at = Instant::now();
             }
-            shared.is_stopped() || valid_at.elapsed() > welcome.lease() * SILENT_LEASES
+            let is_superseded = shared.latest_epoch.load(Ordering::Relaxed) > welcome.history.epoch().get();
+            is_superseded || shared.is_stopped() || valid_at.elapsed() > welcome.lease() * SILENT_LEASES
         };
         let mut stream =
             LogStream::new(&state, &upstream, &log_region, stand, welcome.ring_bytes, welcome.lease());
@@ -257,7 +269,7 @@ impl Driver {
             LinkEnd::Apply(ApplyError::TooSmall(_)) => OpenError::TooLarge(memory_max),
             LinkEnd::Stopping | LinkEnd::Silent => {
                 self.try_next_seed();
-                OpenError::unavailable("the RW has not renewed the replica's lease")
+                OpenError::unavailable("the RW is superseded, or has not renewed the replica's lease")
             }
             end => OpenError::unavailable(end),
         }
@@ -268,7 +280,6 @@ impl Driver {
 struct Download<'a, R> {
     stream: R,
     shared: &'a Shared,
-    bytes: u64,
 }
 
 impl<R: Read> Read for Download<'_, R> {
@@ -277,8 +288,7 @@ impl<R: Read> Read for Download<'_, R> {
             return Err(io::Error::other("the replica was dropped"));
         }
         let read = self.stream.read(buffer)?;
-        self.bytes += read as u64;
-        self.shared.copied_bytes.fetch_max(self.bytes, Ordering::Relaxed);
+        self.shared.copied_bytes.fetch_add(read as u64, Ordering::Relaxed);
         Ok(read)
     }
 }

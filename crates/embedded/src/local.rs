@@ -59,7 +59,7 @@ impl Session {
         wait: impl FnOnce(headwater_rdma::Read, Duration) -> Option<u64>,
     ) -> Route<R::Output> {
         let Some(state) = &*self.shared.state.load() else { return Route::Node };
-        let wait = |fetch, upstream: &Upstream| wait(fetch, self.patience(upstream));
+        let wait = |fetch, upstream: &Upstream| wait(fetch, self.wait_max(upstream));
         let found = state.strong_by_rdma(&Selected(read, &self.shared.selection), wait);
         found.map_or(Route::Wait, |found| self.finish(found))
     }
@@ -73,7 +73,7 @@ impl Session {
     ) -> Option<R::Output> {
         let state = self.shared.state.load_full()?;
         let upstream = state.current().clone().filter(|upstream| check_current(&state, upstream).is_ok())?;
-        let (query, deadline) = (Selected(read, &self.shared.selection), began + self.patience(&upstream));
+        let (query, deadline) = (Selected(read, &self.shared.selection), began + self.wait_max(&upstream));
         let serve = async {
             let age = match consistency {
                 Consistency::Bounded(bound) if state.positions.applied.get() >= self.floor(consistency) => {
@@ -109,14 +109,14 @@ impl Session {
     }
 
     /// How long a read may wait for the replica.
-    fn patience(&self, upstream: &Upstream) -> Duration {
+    fn wait_max(&self, upstream: &Upstream) -> Duration {
         Duration::from_micros(upstream.lease_us).min(self.shared.deadline / 2)
     }
 
     /// The LSN that a weak read must reflect, so that the session stays monotonic.
     fn floor(&self, consistency: Consistency) -> Lsn {
-        let asked = if let Consistency::AtLeast(lsn) = consistency { lsn } else { Lsn::ZERO };
-        asked.max(self.client.position())
+        let requested = if let Consistency::AtLeast(lsn) = consistency { lsn } else { Lsn::ZERO };
+        requested.max(self.client.position())
     }
 
     #[inline]

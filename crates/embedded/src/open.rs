@@ -19,6 +19,8 @@ use crate::local::Session;
 use crate::shared::Shared;
 use crate::{OpenError, ReplicaOptions, discovery, fork};
 
+/// Further copies do not count as progress.
+const COPIES_MAX: u64 = 3;
 const RW_POLL: Duration = Duration::from_millis(150);
 const PROGRESS_POLL: Duration = Duration::from_millis(5);
 
@@ -31,9 +33,6 @@ pub(crate) async fn open(
     fork::detect_forks().map_err(OpenError::unavailable)?;
     let client = Client::connect(options.clone()).await?;
     let (addresses, rw, report) = find_rw(&client, options.deadline).await?;
-    if report.embedded.is_none() {
-        return Err(OpenError::Refused(format!("{rw} is too old for embedded replicas; upgrade the nodes")));
-    }
     let ReplicaOptions { name, rdma, .. } = shared.options.clone();
     let rdma = if rdma == "auto" && options.identity.uses_tls() { "off".into() } else { rdma };
     // The cluster id is the one that the client has pinned.
@@ -87,7 +86,7 @@ async fn until_current(shared: &Shared) -> Result<(), OpenError> {
             _ => 0,
         });
         let progress = (shared.copied_bytes.load(Ordering::Relaxed), replayed);
-        if progress > furthest {
+        if progress > furthest && shared.copies.load(Ordering::Relaxed) <= COPIES_MAX {
             (furthest, since) = (progress, Instant::now());
         }
         let failure = shared.failure.lock().clone().unwrap_or(OpenError::Unavailable(problem));

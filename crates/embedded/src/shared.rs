@@ -26,8 +26,11 @@ pub(crate) struct Shared {
     /// `None` without a copy of the shards. A new copy replaces the whole state, so no read sees two histories.
     pub(crate) state: ArcSwapOption<ReplicaState>,
     pub(crate) counts: Counts<2>,
-    /// The size of the largest copy so far, complete or not.
+    /// The number of copies that have started, and their bytes so far.
+    pub(crate) copies: AtomicU64,
     pub(crate) copied_bytes: AtomicU64,
+    /// The latest epoch of an RW that the client has seen.
+    pub(crate) latest_epoch: AtomicU64,
     pub(crate) rw: Mutex<String>,
     /// Why the follower is not attached.
     pub(crate) failure: Mutex<Option<OpenError>>,
@@ -37,8 +40,20 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(options: ReplicaOptions, deadline: Duration) -> Result<Shared, OpenError> {
         let selection = options.selection()?;
-        let (state, counts, copied_bytes, rw, failure, is_stopped) = Default::default();
-        Ok(Shared { options, selection, deadline, state, counts, copied_bytes, rw, failure, is_stopped })
+        let (state, counts, copies, copied_bytes, latest_epoch, rw, failure, is_stopped) = Default::default();
+        Ok(Shared {
+            options,
+            selection,
+            deadline,
+            state,
+            counts,
+            copies,
+            copied_bytes,
+            latest_epoch,
+            rw,
+            failure,
+            is_stopped,
+        })
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

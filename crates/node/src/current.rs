@@ -1,6 +1,7 @@
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{NodeReport, NodeStatus};
@@ -45,7 +46,7 @@ pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// A handle to the node's current role, for listeners that stay open across role changes.
 #[derive(Clone, Default)]
 pub struct Current {
-    role: Arc<RwLock<Option<Arc<dyn Role>>>>,
+    role: Arc<ShardedLock<Option<Arc<dyn Role>>>>,
     etcd: Arc<RwLock<Option<EtcdProbe>>>,
 }
 
@@ -55,6 +56,10 @@ impl Current {
         *self.etcd.write() = Some(Arc::new(probe));
     }
 
+    fn role(&self) -> ShardedLockReadGuard<'_, Option<Arc<dyn Role>>> {
+        self.role.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn etcd_probe(&self) -> Option<EtcdProbe> {
         self.etcd.read().clone()
     }
@@ -62,12 +67,19 @@ impl Current {
     /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`].
     pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
         let kind = operation.kind();
-        let busy = self.role.read().as_ref().and_then(|role| busy_log(role.shard_log(), &operation));
+        let busy = self.role().as_ref().and_then(|role| busy_log(role.shard_log(), &operation));
         if let Some(log) = busy {
             Box::pin(log.ready()).await;
         }
-        let (handled, role) = match &*self.role.read() {
-            Some(role) => (traced(kind, || role.handle(operation, origin)), role.clone()),
+        let (handled, role) = match &*self.role() {
+            Some(role) => match traced(kind, || role.handle(operation, origin)) {
+                // It needs no reference count, which all threads would write.
+                Handled::Now(reply) if kind == Kind::Read => {
+                    role.counters().ended(kind, origin.arrival, reply.error());
+                    return reply;
+                }
+                handled => (handled, role.clone()),
+            },
             None => return Error::Stopping.into(),
         };
         let handled = handled.prepared().await;
@@ -121,26 +133,26 @@ impl Current {
 
     /// Counts a connection that is turned away as there are too many.
     pub(crate) fn turned_away(&self) {
-        if let Some(role) = &*self.role.read() {
+        if let Some(role) = &*self.role() {
             role.counters().turned_away();
         }
     }
 
     /// The state of the current role. Reading it directly gives no consistency guarantee.
     pub fn shard_log(&self) -> Option<Arc<ShardLog>> {
-        self.role.read().as_ref()?.shard_log().cloned()
+        self.role().as_ref()?.shard_log().cloned()
     }
 
     /// Whether the node has recovered its log and is serving in a role.
     pub fn is_serving(&self) -> bool {
-        self.role.read().is_some()
+        self.role().is_some()
     }
 
     pub(crate) fn begin<S: Service>(&self, service: Arc<S>) {
-        *self.role.write() = Some(Arc::new(service));
+        *self.role.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(service));
     }
 
     pub(crate) fn end(&self) {
-        *self.role.write() = None;
+        *self.role.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }

@@ -30,7 +30,9 @@ const SMALL_STACK_BYTES: usize = 2 << 20;
 /// How long all runtimes together may take to end.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// The default number. One core is left to the threads that flush, ship and apply the log, because every session waits for them.
+/// The default number of session threads.
+///
+/// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
 /// The price is that a two-core node that only serves reads uses one core.
 /// The threads share one runtime: a runtime per thread makes the slowest reads much slower.
 pub(crate) fn session_threads() -> usize {

@@ -37,6 +37,11 @@ impl Places {
         self.free.clone().try_acquire_owned().ok()
     }
 
+    /// `count` shared permits, if they are free.
+    pub fn take_many(&self, count: u32) -> Option<Place> {
+        self.free.clone().try_acquire_many_owned(count).ok()
+    }
+
     /// A shared permit, or else one of those that are reserved for a listener.
     pub(crate) fn take(&self, kept: &Arc<Semaphore>) -> Option<Place> {
         self.take_shared().or_else(|| kept.clone().try_acquire_owned().ok())

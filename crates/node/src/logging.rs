@@ -26,7 +26,13 @@ pub fn init_logging(filter: &str) -> Result<impl Sized + use<>, String> {
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
         .with_filter(EnvFilter::new(directives));
     let (spans, exporter) = traces::export()?;
-    tracing_subscriber::registry().with(lines).with(spans).try_init().map_err(|e| format!("log: {e}"))?;
+    let subscriber = tracing_subscriber::registry().with(lines);
+    // An absent layer would still enable the debug spans of every module, once the filter has those of one.
+    match spans {
+        Some(spans) => subscriber.with(spans).try_init(),
+        None => subscriber.try_init(),
+    }
+    .map_err(|e| format!("log: {e}"))?;
     for module in unknown {
         tracing::warn!(module, "the log filter names an unknown module");
     }

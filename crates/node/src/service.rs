@@ -165,8 +165,8 @@ pub trait Service: Send + Sync + 'static {
     /// Takes over a replication connection. The stream is blocking, and the connection handshake is complete.
     fn attach(self: &Arc<Self>, stream: Wire);
 
-    /// Like [`Service::attach`], for a user that may not attach an RO. The default closes the connection.
-    fn attach_restricted(self: &Arc<Self>, _stream: Wire, _user: String, _may_embed: bool) {}
+    /// Like [`Service::attach`], for a user that may attach only embedded replicas. The default disconnects.
+    fn attach_restricted(self: &Arc<Self>, _stream: Wire, _user: String) {}
 
     /// The role's request counters.
     fn counters(&self) -> &Arc<Counters>;

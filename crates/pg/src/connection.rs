@@ -11,6 +11,7 @@ mod row;
 
 use std::io;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_node::pace;
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
@@ -103,6 +104,8 @@ impl Connection {
     /// Processes messages. Returns the fatal error to send, unless the client has left.
     async fn serve(&mut self) -> io::Result<Option<SqlError>> {
         let stop = self.session.node.shared.stop.clone();
+        // In a set of its own, it is polled only once it is ready. Each poll would take a lock that all sessions share.
+        let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
         loop {
             while let Some(incoming) = self.wire.take().await {
                 self.is_idle = false;
@@ -126,7 +129,7 @@ impl Connection {
             self.wire.flush().await?;
             let goes_on = tokio::select! {
                 biased;
-                () = stop.stopped() => return Ok(Some(stopping())),
+                _ = stopped.next() => return Ok(Some(stopping())),
                 read = self.wire.read() => read?,
                 why = idle_timeout(&self.session), if self.is_idle => return Ok(Some(why)),
             };

@@ -1,6 +1,7 @@
 //! How the [replication handshake](crate::replication) differs for an embedded replica.
 //!
 //! - It has no listener, so the `address` of its `hello` is [`ADDRESS`].
+//! - The `formats` of the `welcome` list the replica's id. An older RW lists only members, and must not be followed.
 //! - In place of `checkpoint`, it sends a [`Selection`]. The RW responds with a [`LastRecord`](crate::LastRecord), and
 //!   then with a copy of those shards, as `headwater_shard_log::copy` specifies. The log continues after that record.
 //! - `shm_socket` names an abstract UNIX socket for this one handshake. To use shared memory, the replica connects to

@@ -26,6 +26,11 @@ pub trait Budget: Send {
         false
     }
 
+    /// Whether commits can wait for this replica indefinitely, so that it must not wait indefinitely for them.
+    fn is_awaited(&self) -> bool {
+        false
+    }
+
     /// Reports the state's size.
     fn observe(&self, _stored: u64) {}
 }
@@ -86,7 +91,7 @@ impl Quota {
                 stored > self.stored && (stored > self.bound || self.memory.lacks_address_space());
             self.paused_since = None;
             self.memory.observe(stored);
-        } else if !self.has_room() {
+        } else if !self.has_room() && self.memory.is_awaited() {
             self.exceeded = self.paused_since.get_or_insert_with(Instant::now).elapsed() > PAUSE_MAX;
         }
     }

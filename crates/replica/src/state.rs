@@ -16,7 +16,7 @@ use crate::{Positions, ReadStats, Upstream};
 pub struct ReplicaState {
     /// The shards.
     pub log: Arc<ShardLog>,
-    /// How far replication has come.
+    /// The replication positions.
     pub positions: Positions,
     /// Counts and latencies of reads.
     pub stats: ReadStats,

@@ -1,4 +1,4 @@
-//! ReplicaState tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
+//! State tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -181,7 +181,9 @@ impl Upstream {
     #[inline]
     pub(crate) fn load(&self, word: usize) -> Result<u64, LinkError> {
         let read = self.link.read(region::TIMESTAMPS, word);
-        read.now_or_never().expect("a shared memory read completes immediately")
+        read.now_or_never()
+            .expect("a shared memory read completes immediately")
+            .inspect_err(|_| self.link.close())
     }
 
     /// Returns a timestamp that has been sampled, if the epoch lease is still valid (R6).

@@ -67,7 +67,7 @@ impl Resolver {
         query: impl FnOnce(&str) -> io::Result<Vec<SocketAddr>> + Send + 'static,
     ) -> io::Result<Arc<Lookup>> {
         let mut lookups = self.lookups.lock();
-        let last_known = match lookups.get(address) {
+        let last_known = match lookups.get(address).filter(|latest| latest.process == std::process::id()) {
             None => None,
             Some(latest) => match latest.result() {
                 None => return Ok(latest.clone()),
@@ -75,6 +75,7 @@ impl Resolver {
             },
         };
         let lookup = Arc::new(Lookup {
+            process: std::process::id(),
             last_known,
             grace_ends: Instant::now() + self.grace,
             result: Mutex::new(None),
@@ -92,6 +93,8 @@ impl Resolver {
 }
 
 struct Lookup {
+    /// A forked child lacks the thread of its parent's lookup.
+    process: u32,
     /// The result of the name's last successful lookup.
     last_known: Option<Vec<SocketAddr>>,
     grace_ends: Instant,

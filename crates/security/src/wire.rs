@@ -72,7 +72,11 @@ impl Read for &Wire {
 
 impl Write for &Wire {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_vectored(&[IoSlice::new(bytes)])
+        match &self.tls {
+            // Unlike a vectored write, this raises no SIGPIPE.
+            None => (&self.socket).write(bytes),
+            Some(tls) => tls.write(&self.socket, &[IoSlice::new(bytes)]),
+        }
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {

@@ -30,23 +30,25 @@ pub(super) struct Handed {
     pub(super) mapping: Mapping,
 }
 
+/// `words_max` is set for an untrusted peer.
+///
 /// Gives `exports`, takes the peer's, and makes sure that the peer took ours; all before `deadline`.
 pub(super) fn exchange(
     stream: &UnixStream,
     exports: &[Export],
     deadline: Instant,
-    words_max: usize,
+    words_max: Option<usize>,
 ) -> Result<Vec<Handed>, LinkError> {
     // What one side sends fits into the other's socket buffer: both may send before either receives.
     give(stream, exports, deadline)?;
     let (extents, files) = take(stream, deadline)?;
-    extents.iter().try_fold(words_max, |left, extent| {
+    extents.iter().try_fold(words_max.unwrap_or(usize::MAX), |left, extent| {
         left.checked_sub(extent.words).ok_or(Violation::Extent { region: extent.id })
     })?;
     let handed = extents
         .into_iter()
         .zip(files)
-        .map(|(extent, file)| map(extent, file.as_fd()))
+        .map(|(extent, file)| map(extent, file.as_fd(), words_max.is_none()))
         .collect::<Result<Vec<Handed>, LinkError>>()?;
 
     wait_until(stream, deadline)
@@ -65,6 +67,12 @@ pub(super) fn exchange(
 /// Sends the announcement with the descriptors.
 pub(super) fn give(stream: &UnixStream, exports: &[Export], deadline: Instant) -> Result<(), LinkError> {
     for export in exports.iter().filter(|export| export.access == Access::Read) {
+        // An earlier peer may have forbidden further seals.
+        if rustix::fs::fcntl_get_seals(export.region.file())
+            .is_ok_and(|seals| seals.contains(SealFlags::FUTURE_WRITE))
+        {
+            continue;
+        }
         // From here on the file cannot be written, nor mapped to be written, by anybody, whatever descriptor they have or make
         // of it. Our own mapping, older than the seal, stays writable.
         rustix::fs::fcntl_add_seals(export.region.file(), SealFlags::FUTURE_WRITE)
@@ -134,7 +142,7 @@ pub(super) fn take(stream: &UnixStream, deadline: Instant) -> Result<(Vec<Extent
 }
 
 /// Maps a region that was handed over, if that is safe.
-fn map(extent: Extent, file: BorrowedFd<'_>) -> Result<Handed, LinkError> {
+fn map(extent: Extent, file: BorrowedFd<'_>, is_trusted: bool) -> Result<Handed, LinkError> {
     let region = extent.id;
     // Only files that can be sealed have seals.
     let seals = rustix::fs::fcntl_get_seals(file).map_err(|_| Violation::NotSealed { region })?;
@@ -149,7 +157,14 @@ fn map(extent: Extent, file: BorrowedFd<'_>) -> Result<Handed, LinkError> {
     if found != announced && Some(found) != announced.checked_next_multiple_of(page) {
         return Err(Violation::Size { region, announced, found }.into());
     }
-    let mapping = Mapping::new(file, extent.words, extent.access == Access::Write)
+    // This process would allocate the missing pages, and get SIGBUS for a huge page that is unavailable.
+    let is_huge = || {
+        rustix::fs::fstatfs(file).map_or(true, |system| system.f_type as u32 == libc::HUGETLBFS_MAGIC as u32)
+    };
+    if !is_trusted && ((about.st_blocks as u64) < announced / 512 || is_huge()) {
+        return Err(Violation::Extent { region }.into());
+    }
+    let mapping = Mapping::new(file, extent.words, extent.access == Access::Write, is_trusted)
         .map_err(LinkError::io("map the peer's region"))?;
     Ok(Handed { extent, mapping })
 }

@@ -79,16 +79,16 @@ fn a_region_to_be_read_cannot_be_written_by_who_holds_its_descriptor() {
     let (near, far) = UnixStream::pair().unwrap();
     handover::give(&near, std::slice::from_ref(&table), soon()).unwrap();
     let (_, files) = handover::take(&far, soon()).unwrap();
-    let refusal = Mapping::new(files[0].as_fd(), WORDS, true).err().unwrap();
+    let refusal = Mapping::new(files[0].as_fd(), WORDS, true, true).err().unwrap();
     assert_eq!(refusal.kind(), io::ErrorKind::PermissionDenied);
     assert!(rustix::io::pwrite(&files[0], &[1], 0).is_err());
     // Nor by way of a new descriptor for the same memory.
     use std::os::fd::AsRawFd;
     let path = format!("/proc/self/fd/{}", files[0].as_raw_fd());
     let reopened = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
-    assert!(Mapping::new(reopened.as_fd(), WORDS, true).is_err());
+    assert!(Mapping::new(reopened.as_fd(), WORDS, true, true).is_err());
     // While its owner writes and the peer reads.
-    let mapping = Mapping::new(files[0].as_fd(), WORDS, false).unwrap();
+    let mapping = Mapping::new(files[0].as_fd(), WORDS, false, true).unwrap();
     table.region.words()[9].store(5, Ordering::SeqCst);
     assert_eq!(mapping.load(9), 5);
 }
@@ -97,7 +97,7 @@ fn a_region_to_be_read_cannot_be_written_by_who_holds_its_descriptor() {
 #[should_panic(expected = "read-only")]
 fn read_only_words_are_not_given_out_for_writing() {
     let table = export(1, Access::Read);
-    Mapping::new(table.region.file(), WORDS, false).unwrap().words();
+    Mapping::new(table.region.file(), WORDS, false, true).unwrap().words();
 }
 
 #[test]

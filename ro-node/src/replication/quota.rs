@@ -24,6 +24,10 @@ impl Budget for NodeBudget {
         self.0.lacks_address_space()
     }
 
+    fn is_awaited(&self) -> bool {
+        true
+    }
+
     fn observe(&self, stored: u64) {
         self.0.observe(stored);
     }

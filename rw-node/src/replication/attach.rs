@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
 use headwater_node::memory::Memory;
-use headwater_node::{ACCEPT_PAUSE, Stop};
+use headwater_node::{ACCEPT_PAUSE, Places, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::{PROBE_WORDS, progress, region};
@@ -108,6 +108,7 @@ pub(crate) struct Attacher {
     pub(crate) refused_history: AtomicBool,
     pub(crate) handshakes: Handshakes,
     pub(crate) memory: Memory,
+    pub(crate) places: Places,
     /// `None` without etcd.
     pub(crate) fence: Option<Arc<Fence>>,
 }
@@ -131,12 +132,6 @@ pub(crate) enum AttachError {
     OtherTransport,
     #[error("{0} may not replicate: that needs the cluster secret or an admin of all shards")]
     Denied(String),
-}
-
-/// A user that may not attach an RO.
-pub(crate) struct Restricted {
-    pub(crate) user: String,
-    pub(crate) may_embed: bool,
 }
 
 /// The permits for concurrent handshakes. Embedded replicas have their own, so that they cannot keep an RO out.
@@ -164,7 +159,9 @@ impl Handshakes {
 
 impl Attacher {
     /// Holds the conversation on a thread of its own; each of its steps is bounded in time, and so is how many there are.
-    pub(crate) fn spawn(self: &Arc<Self>, stream: Stream, restricted: Option<Restricted>) {
+    ///
+    /// `restricted` names a user that may attach only embedded replicas.
+    pub(crate) fn spawn(self: &Arc<Self>, stream: Stream, restricted: Option<String>) {
         let Some(permit) = self.handshakes.permit(restricted.is_some()) else { return };
         let attacher = self.clone();
         let spawned =
@@ -179,12 +176,17 @@ impl Attacher {
     }
 
     fn converse(
-        self: Arc<Self>,
+        &self,
         mut stream: Stream,
-        restricted: Option<Restricted>,
+        restricted: Option<String>,
         permit: OwnedSemaphorePermit,
     ) -> Result<(), AttachError> {
         stream.patience(Some(STEP_MAX))?;
+        let embedded = &self.commit.replicas.embedded;
+        let tracked = match (&stream, &restricted) {
+            (Stream::Tcp(wire), Some(_)) => Some(embedded.track(wire.socket())?),
+            _ => None,
+        };
         let bytes_max = if restricted.is_some() { RESTRICTED_HELLO_BYTES_MAX } else { u64::MAX };
         let WithFormats { value: first, formats, .. } = receive(&mut (&mut stream).take(bytes_max))?;
         let hello = match first {
@@ -199,17 +201,18 @@ impl Attacher {
         };
         let format = formats.of(hello.node);
         match (stream, restricted) {
-            (Stream::Tcp(wire), restricted) if hello.is_embedded() => {
+            (Stream::Tcp(wire), _) if hello.is_embedded() => {
                 drop(permit);
                 let Some(_permit) = self.handshakes.permit(true) else { return Ok(()) };
-                self.converse_embedded(wire, hello, format, restricted)
+                let _tracked = tracked.map_or_else(|| embedded.track(wire.socket()), Ok)?;
+                self.embedded_handshake(wire, hello, format)
             }
-            (_, Some(Restricted { user, .. })) => Err(AttachError::Denied(user)),
-            (stream, None) => self.converse_ro(stream, hello, format),
+            (_, Some(user)) => Err(AttachError::Denied(user)),
+            (stream, None) => self.ro_handshake(stream, hello, format),
         }
     }
 
-    fn converse_ro(&self, mut stream: Stream, hello: Hello, format: u32) -> Result<(), AttachError> {
+    fn ro_handshake(&self, mut stream: Stream, hello: Hello, format: u32) -> Result<(), AttachError> {
         if let Some((refusal, message)) = self.stranger(&hello).or_else(|| self.duplicate(&hello)) {
             return self.refuse(&mut stream, refusal, message);
         }
@@ -337,7 +340,7 @@ impl Attacher {
                     (Transport::Shm, Stream::Embedded(_, Some(listener))) => {
                         let (stream, words) =
                             (embedded::accept(&listener, token)?, self.log_region.words().len());
-                        Ok(headwater_rdma::shm::link_within(stream, exports, STEP_MAX, words)?)
+                        Ok(headwater_rdma::shm::link_untrusted(stream, exports, STEP_MAX, words)?)
                     }
                     (Transport::Tcp, Stream::Tcp(out) | Stream::Embedded(out, _)) => match second()? {
                         Second::Tcp(agent) => {

@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::net::{Shutdown, TcpStream};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
@@ -41,6 +42,7 @@ struct Inner {
     /// The latest `max` copies: for which replica, from which LSN and when.
     copies: VecDeque<(Uuid, Lsn, Instant)>,
     threads: Vec<JoinHandle<()>>,
+    handshakes: Vec<Weak<TcpStream>>,
     is_closed: bool,
 }
 
@@ -55,6 +57,18 @@ impl Embedded {
 
     pub(super) fn has_room_for(&self, node: Uuid) -> bool {
         others(&self.attached(), node) < self.max
+    }
+
+    /// Until the result is dropped, the end of the role shuts `socket` down. A stalled handshake would otherwise keep the
+    /// role's state in memory, beside that of the next role.
+    pub(super) fn track(&self, socket: &TcpStream) -> io::Result<Arc<TcpStream>> {
+        let (socket, mut inner) = (Arc::new(socket.try_clone()?), self.inner.lock());
+        if inner.is_closed {
+            return Err(io::Error::other("this node is no longer the RW"));
+        }
+        inner.handshakes.retain(|other| other.strong_count() > 0);
+        inner.handshakes.push(Arc::downgrade(&socket));
+        Ok(socket)
     }
 
     /// Retains the log from `from` on for a replica that is receiving a copy, or ends that with `None`.
@@ -139,6 +153,11 @@ impl Embedded {
         let threads = {
             let mut inner = self.inner.lock();
             inner.is_closed = true;
+            inner
+                .handshakes
+                .iter()
+                .filter_map(Weak::upgrade)
+                .for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
             std::mem::take(&mut inner.threads)
         };
         self.attached().iter().for_each(|replica| replica.link.close());

@@ -125,7 +125,7 @@ impl Shipper {
         loop {
             let seen = progress.rings();
             if let Step::Idle(timeout) = state.step(self)? {
-                // Only tcp notices a frozen peer, which would keep its place among `embedded_max`.
+                // Only tcp notices a frozen peer, which would keep counting toward `embedded_max`.
                 let silence_max = self.heartbeat * 4 * SILENT_LEASES;
                 if self.is_embedded && self.replica.heard.lock().elapsed() > silence_max {
                     return Err(LinkError::Closed { why: Why::Silent(silence_max) }.into());

@@ -49,6 +49,7 @@ mod faults;
 mod faulty_host;
 mod fencing;
 mod freshness;
+mod pipelining;
 mod histories;
 mod http;
 mod launcher;

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use headwater_protocol::frame::{
     CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
 };
-use headwater_security::{Guard, Principal, Stream, into_wire, take};
+use headwater_protocol::replication::{Refusal, ToRo, send};
+use headwater_protocol::text::Name;
+use headwater_security::{Guard, Principal, Stream, Wire, into_wire, take};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -94,13 +96,7 @@ impl<S: Service> Reception<S> {
         };
         let Some((mut stream, protocol, principal)) = handshake else { return Ok(None) };
         if protocol != CLIENT {
-            if principal.may_attach() {
-                self.service.attach(into_wire(stream)?);
-            } else {
-                let may_embed = self.guard.users.as_ref().is_some_and(|users| users.may_embed(&principal));
-                self.service.attach_restricted(into_wire(stream)?, principal.name, may_embed);
-            }
-            return Ok(None);
+            return self.attach(into_wire(stream)?, principal).map(|()| None);
         }
         let (memory, stop) = (&self.limits.memory, self.stop.clone());
         let reserved = || (memory.reserved_account(), Lane::Reserved { since: Instant::now() });
@@ -128,6 +124,28 @@ impl<S: Service> Reception<S> {
         }
         let moved = async move { session.run(&mut reregister(stream)?, Lane::Data, &stop).await };
         Ok(Some(self.sessions.spawn(Sliced::new(moved))))
+    }
+
+    /// Passes a replication connection to the role, if its user may replicate.
+    fn attach(&self, mut stream: Wire, principal: Principal) -> io::Result<()> {
+        if principal.may_attach() {
+            self.service.attach(stream);
+        } else if self.guard.users.as_ref().is_some_and(|users| users.may_embed(&principal)) {
+            self.service.attach_restricted(stream, principal.name);
+        } else {
+            let message = format!(
+                "user {} may not replicate: an embedded replica needs the role replica, writer or admin, for all shards, \
+                 and an RO needs the cluster secret",
+                Name(&principal.name)
+            );
+            // It fits into the socket's buffer.
+            send(
+                &mut stream,
+                &ToRo::Refused { refusal: Refusal::Invalid, message: message.clone(), rw: String::new() },
+            )?;
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+        }
+        Ok(())
     }
 
     /// Runs the connection handshake. Returns `None` if there is no permit for the client.

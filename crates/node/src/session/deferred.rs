@@ -13,6 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use headwater_protocol::Consistency;
 use headwater_protocol::frame::{self, Frame};
 use headwater_protocol::request::PeekedRead;
+use headwater_security::Principal;
 
 use super::Limits;
 use super::in_flight::InFlight;
@@ -58,6 +59,8 @@ pub(super) struct Deferred {
     waiting: InFlight<Waiting>,
     ready: Option<Batch>,
     len: usize,
+    /// An arrival for whose batch there was no memory. Trying again at each of its reads would take quadratic time.
+    unaffordable: Option<Instant>,
 }
 
 impl Deferred {
@@ -72,22 +75,30 @@ impl Deferred {
         requests: &[u8],
         limit: usize,
         at: Instant,
-        (service, limits, account): (&impl Service, &Limits, &Account),
+        (service, limits, account, user): (&impl Service, &Limits, &Account, &Principal),
     ) -> Option<usize> {
-        let mut reads =
-            PeekedRead::all(requests).take_while(|read| read.consistency == Consistency::Strong).take(limit);
+        // A forbidden read gets its error without a wait.
+        let is_allowed = |name: &[u8]| user.shards.is_empty() || name.starts_with(user.shards.as_bytes());
+        let may_wait =
+            |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && is_allowed(read.name);
+        let mut reads = PeekedRead::all(requests).take_while(may_wait).take(limit);
         // A traced read waits alone, so that its span covers its fetch.
-        let first = reads.next().filter(|_| service.defers_strong_reads(at) && !is_traced())?;
+        let first = reads
+            .next()
+            .filter(|_| self.unaffordable != Some(at) && service.defers_strong_reads(at) && !is_traced())?;
         let (mut count, mut bytes, mut deadline) =
             (1, first.frame.len(), limits.deadline(at, first.deadline_ms));
-        for read in reads {
+        // The earliest deadline ends the wait of all, so they must be similar.
+        for read in
+            reads.take_while(|read| read.deadline_ms.abs_diff(first.deadline_ms) <= first.deadline_ms / 8)
+        {
             (count, bytes) = (count + 1, bytes + read.frame.len());
             if read.deadline_ms != first.deadline_ms {
                 deadline = deadline.min(limits.deadline(at, read.deadline_ms));
             }
         }
         let mut charge = account.charge();
-        charge.raise_to((BATCH_BYTES + bytes) as u64).ok()?;
+        charge.raise_to((BATCH_BYTES + bytes) as u64).inspect_err(|_| self.unaffordable = Some(at)).ok()?;
         let frames = BytesMut::from(&requests[..bytes]);
         let fetched = service.prefetch(&mut PeekedRead::all(&frames).filter_map(lookup), deadline);
         let batch = Batch { frames, arrival: Arrival { at, has_fetched: false }, _charge: charge };

@@ -98,3 +98,34 @@ pub(super) fn serve(
         (served, requests.len() - unread.len())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use headwater_protocol::ShardName;
+    use headwater_protocol::request::{Request, RequestFrame};
+
+    use super::*;
+
+    #[test]
+    fn a_run_ends_before_a_forbidden_shard_another_level_or_the_end_of_its_memory() {
+        use Consistency::{Eventual, Strong};
+        let principal = Principal { shards: "a".into(), ..Principal::anybody() };
+        for (second, room, served) in [
+            (("a", Eventual), 999, 3),
+            (("b", Eventual), 999, 1),
+            (("a", Strong), 999, 1),
+            (("a", Eventual), 130, 2),
+        ] {
+            let (mut bytes, mut out) = (BytesMut::new(), Outgoing::default());
+            for (shard, consistency) in [("a", Eventual), second, ("a", Eventual)] {
+                let request = Request::Head { shard: ShardName::new(shard).unwrap(), consistency };
+                RequestFrame { id: 0, deadline_ms: 0, request }.encode(&mut bytes);
+            }
+            let progress = RefCell::new(Progress { unread: &bytes, out: &mut out, room, served: 0 });
+            let run =
+                HeadRun { arrival: Instant::now(), consistency: Eventual, principal: &principal, progress };
+            assert_eq!(run.execute(&ShardLog::new(), Lsn::ZERO, Served::Local).0, served, "{second:?}");
+        }
+    }
+}

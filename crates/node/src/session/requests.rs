@@ -94,13 +94,13 @@ impl<S: Service> Session<S> {
         }
         let at = self.input.arrival();
         while self.takes_requests() {
-            let node = (&*self.service, &*self.limits, &self.account);
+            let node = (&*self.service, &*self.limits, &self.account, &self.principal);
             if let Some(bytes) = self.deferred.push(self.input.frames(), self.room_for_reads(), at, node) {
                 self.input.consume(bytes);
-                // The loop must not reject the next request for the reads that it has just taken.
-                if !self.takes_requests() {
-                    break;
+                if !self.input.is_empty() && slice_is_over() {
+                    return Ok(true);
                 }
+                continue;
             }
             match self.input.next(self.limits.frame_bytes_max).map_err(|malformed| garbled(&malformed))? {
                 Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, &self.principal) => {

@@ -16,7 +16,8 @@ pub struct PeekedRead<'a> {
     pub deadline_ms: u32,
     /// The read's consistency level.
     pub consistency: Consistency,
-    name: &'a [u8],
+    /// The shard's name, which may be invalid.
+    pub name: &'a [u8],
     is_head: bool,
 }
 

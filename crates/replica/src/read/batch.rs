@@ -36,11 +36,12 @@ impl ReplicaState {
             return Box::pin(async { false });
         };
         let words_max = upstream.speculative_words_max();
-        // Finding a read's pages would block behind a large commit (C3). Most reads have two words.
-        let reads: Vec<_> = reads.take(if self.log.is_busy() { 0 } else { words_max / 2 }).collect();
-        let words =
-            reads.iter().flat_map(|read| Levels::new(read.scope(), &upstream.layout, &self.log).words());
-        let (fetch, is_first) = upstream.queue.request(words, words_max);
+        let mut words = Vec::new();
+        // Most reads have two words. Finding them would block behind a large commit (C3).
+        for read in reads.take(words_max / 2).take_while(|_| !self.log.is_busy()) {
+            words.extend(Levels::new(read.scope(), &upstream.layout, &self.log).words());
+        }
+        let (fetch, is_first) = upstream.queue.request(words.into_iter(), words_max);
         Box::pin(async move { upstream.queue.park(Some(fetch), deadline).await.is_ok() && is_first })
     }
 }

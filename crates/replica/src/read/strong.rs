@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use headwater_protocol::regions::region;
 use headwater_protocol::{Lsn, Served};
 use headwater_rdma::{Read, Transport};
-use headwater_shard_log::Query;
+use headwater_shard_log::{Bounds, Query};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 use tracing::{Instrument, debug_span};
@@ -229,8 +229,7 @@ impl ReplicaState {
                 served = Served::FetchedGlobal;
             }
             let counts = &self.stats.counts;
-            let read = || query.execute(&self.log, self.positions.applied.get(), served);
-            let (response, bounds) = self.timed(read);
+            let (response, bounds) = self.execute(query, served);
             if pages.is_some_and(|pages| !levels.stays_within(&pages, bounds)) {
                 continue;
             }
@@ -261,17 +260,17 @@ impl ReplicaState {
 
     /// Serves from the state as it is now.
     pub fn answer<Q: Query>(&self, query: &Q, served: Served) -> Q::Output {
-        let (response, _) = self.timed(|| query.execute(&self.log, self.positions.applied.get(), served));
+        let (response, _) = self.execute(query, served);
         self.stats.counts.add(served as usize, Q::reads(&response));
         response
     }
 
     #[inline]
-    fn timed<R>(&self, read: impl FnOnce() -> R) -> R {
+    fn execute<Q: Query>(&self, query: &Q, served: Served) -> (Q::Output, Option<Bounds>) {
         let began = self.stats.counts.add(EXECUTED, 1).is_multiple_of(TIMED_ONE_IN).then(Instant::now);
-        let result = read();
-        if let Some(began) = began {
-            self.stats.serve.record_since(began);
+        let result = query.execute(&self.log, self.positions.applied.get(), served);
+        if let Some(each) = began.and_then(|began| began.elapsed().checked_div(Q::reads(&result.0) as u32)) {
+            self.stats.serve.record_many(each, Q::reads(&result.0));
         }
         result
     }

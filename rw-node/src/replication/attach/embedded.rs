@@ -3,30 +3,32 @@
 use std::io::{self, BufWriter, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-use std::sync::Arc;
 
+use headwater_node::Place;
+use headwater_node::memory::BufferCharge;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
-use headwater_protocol::formats::NEWEST;
+use headwater_protocol::formats::{Formats, NEWEST, WithFormats};
 use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, send};
-use headwater_protocol::text::Name;
 use headwater_security::Wire;
 use headwater_shard_log::copy;
 use tracing::info;
 use uuid::{Builder, Uuid, Version};
 
-use super::{AttachError, Attacher, LOG_TARGET, Restricted, Stream, next_request};
+use super::{AttachError, Attacher, LOG_TARGET, Stream, next_request};
 
 /// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
 const MEMORY_BYTES: u64 = 1 << 20;
+/// Its file descriptors, each of which takes a connection permit.
+const FILES: u32 = 3;
 
 impl Attacher {
-    pub(super) fn converse_embedded(
-        self: Arc<Self>,
+    pub(super) fn embedded_handshake(
+        &self,
         wire: Wire,
         hello: Hello,
         format: u32,
-        restricted: Option<Restricted>,
     ) -> Result<(), AttachError> {
+        let formats = Formats::own(hello.node);
         let address = wire.socket().peer_addr()?.to_string();
         // No node's id has this version, so no RO inherits the suspension of this replica's read lease.
         let node = Builder::from_bytes(hello.node.into_bytes()).with_version(Version::Custom).into_uuid();
@@ -35,17 +37,14 @@ impl Attacher {
         let shm = self.memory.plan().limits.address_space.is_none().then(listen).and_then(Result::ok);
         let (shm_socket, listener) = shm.unzip();
         let mut stream = Stream::Embedded(wire, listener);
-        if let Some((refusal, message)) = self.check_embedded(&hello, format, restricted) {
+        if let Some((refusal, message)) = self.check_embedded(&hello, format) {
             return self.refuse(&mut stream, refusal, message);
         }
-        let mut charge = self.memory.reserved_account().charge();
-        if let Err(error) = charge.raise_to(MEMORY_BYTES) {
-            return self.refuse(&mut stream, Refusal::Stopping, error.to_string());
-        }
+        let resources = self.reserve().or_else(|why| self.refuse(&mut stream, Refusal::Stopping, why))?;
         let mut welcome = self.welcome.clone();
         (welcome.members, welcome.shm_socket) = (self.members.list(), shm_socket);
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        send(&mut stream, &ToRo::Welcome(Box::new(welcome)))?;
+        send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), formats))?;
 
         match next_request(&mut stream, MESSAGE_BYTES_MAX)? {
             None => Ok(()),
@@ -56,7 +55,7 @@ impl Attacher {
                 let replica = shipper.replica.clone();
                 let added = self.commit.replicas.embedded.add(&replica, move || {
                     shipper.run(start);
-                    drop(charge);
+                    drop(resources);
                 });
                 Ok(added.inspect_err(|_| replica.link.close())?)
             }
@@ -65,20 +64,9 @@ impl Attacher {
     }
 
     /// `Stopping` stands for every refusal that can end without an operator.
-    fn check_embedded(
-        &self,
-        hello: &Hello,
-        format: u32,
-        restricted: Option<Restricted>,
-    ) -> Option<(Refusal, String)> {
+    fn check_embedded(&self, hello: &Hello, format: u32) -> Option<(Refusal, String)> {
         let embedded = &self.commit.replicas.embedded;
-        Some(if let Some(Restricted { user, may_embed: false }) = restricted {
-            let needed = "the role replica, writer or admin, for all shards";
-            (
-                Refusal::Invalid,
-                format!("user {} may not run an embedded replica: that needs {needed}", Name(&user)),
-            )
-        } else if hello.name.len() > NAME_BYTES_MAX {
+        Some(if hello.name.len() > NAME_BYTES_MAX {
             (Refusal::Invalid, format!("the replica's name exceeds {NAME_BYTES_MAX} bytes"))
         } else if format < NEWEST {
             // An application must not keep the cluster from raising its log format.
@@ -94,36 +82,27 @@ impl Attacher {
     }
 
     /// Sends the selected shards from memory.
-    fn send_copy(self: Arc<Self>, hello: &Hello, selection: &Selection, stream: Stream) -> io::Result<()> {
-        let (log, from) = (self.commit.log.clone(), self.commit.last());
-        let (embedded, commit) = (self.commit.replicas.embedded.clone(), Arc::downgrade(&self.commit));
-        let mut out = BufWriter::with_capacity(64 << 10, UntilStopped(stream, self.stop.clone()));
-        // A slow replica must not keep the log open after the role has ended.
-        drop(self);
+    fn send_copy(&self, hello: &Hello, selection: &Selection, stream: Stream) -> io::Result<()> {
+        let (commit, mut out) = (&self.commit, BufWriter::with_capacity(64 << 10, stream));
+        let from = commit.last();
         info!(target: LOG_TARGET, replica = %hello.name, from = %from.lsn, "sending a copy of the state");
-        embedded.retain(hello.node, Some(from.lsn));
-        // Without `commit`, the role has stopped, so the last write fails.
-        let consistency_point = || commit.upgrade().map_or(from.lsn, |commit| commit.published_as_shown());
-        let sent =
-            send(&mut out, &from).and_then(|()| copy::write(&log, selection, &mut out, consistency_point));
-        sent.and_then(|()| out.flush()).inspect_err(|_| embedded.retain(hello.node, None))
+        commit.replicas.embedded.retain(hello.node, Some(from.lsn));
+        send(&mut out, &from)
+            .and_then(|()| copy::write(&commit.log, selection, &mut out, || commit.published_as_shown()))
+            .and_then(|()| out.flush())
+            .inspect_err(|_| commit.replicas.embedded.retain(hello.node, None))
     }
-}
 
-/// Fails every write once the role has stopped.
-struct UntilStopped(Stream, headwater_node::Stop);
-
-impl Write for UntilStopped {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.1.is_stopped() {
-            Err(io::Error::other("this node is no longer the RW"))
-        } else {
-            self.0.write(bytes)
+    /// Charges one handshake or link like a client. It cannot be evicted, so it leaves half of the memory to clients.
+    fn reserve(&self) -> Result<(BufferCharge, Place), String> {
+        let permits =
+            self.places.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;
+        let ((used, budget), mut charge) =
+            (self.memory.client_bytes(), self.memory.reserved_account().charge());
+        if used + MEMORY_BYTES > budget / 2 || charge.raise_to(MEMORY_BYTES).is_err() {
+            return Err("half of its memory for clients is in use".into());
         }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        Ok((charge, permits))
     }
 }
 

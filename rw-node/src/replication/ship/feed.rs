@@ -63,6 +63,11 @@ impl Feed {
         chunk.map_or(self.tail, |chunk| self.tail.max(chunk.from.advance(chunk.words as u64 * 8)))
     }
 
+    /// Whether the log before `end` is posted, and not due for a resend.
+    pub(super) fn has_sent(&self, end: Lsn) -> bool {
+        self.next >= end
+    }
+
     /// Selects the next chunk for an RO that has reported `received`, or `None` if there is nothing to send.
     pub(super) fn next_chunk<'a>(
         &mut self,

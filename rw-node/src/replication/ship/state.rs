@@ -89,6 +89,7 @@ impl ShipState {
         let Shipper { replica, wal, commit, heartbeat, .. } = shipper;
         let began = Instant::now();
         let [received, ..] = self.positions;
+        let appended = wal.appended();
         let chunk = self.feed.next_chunk(wal, replica, received)?;
         let (has_chunk, tail) = (chunk.is_some(), self.feed.tail_after(chunk.as_ref()));
 
@@ -136,7 +137,9 @@ impl ShipState {
             fence(Ordering::SeqCst);
         }
 
-        if has_chunk || commit.published() != flushed {
+        // An embedded replica gets later records at its next wake-up, in one batch (M2).
+        let is_paced = shipper.is_embedded && self.feed.has_sent(appended);
+        if !is_paced && (has_chunk || commit.published() != flushed) {
             return Ok(Step::Busy);
         }
         Ok(Step::Idle(self.beat.map_or(Duration::ZERO, |beat| heartbeat.saturating_sub(beat.elapsed()))))
