@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use headwater_harness::accidents::Recovery;
+use headwater_harness::application::Applications;
 use headwater_harness::files::copy_all;
 use headwater_harness::history::History;
 use headwater_harness::load::Load;
@@ -183,6 +184,11 @@ impl Chaos {
         self.cluster.start().await?;
         let mut rw = self.heal(Recovery::PATIENT).await?;
         self.start_load().await;
+        let mut applications = None;
+        if let Some(load) = self.load.as_mut().filter(|_| args.embedded) {
+            let addresses: Vec<_> = self.cluster.nodes.iter().map(|node| node.address()).collect();
+            applications = Some(Applications::start(&self.cluster.nodes[rw], &addresses, load).await?);
+        }
         self.began = Instant::now();
         for (fault, why) in self.skipped() {
             self.say(format!("skipping {fault}: {why}"));
@@ -199,9 +205,16 @@ impl Chaos {
                 continue;
             };
             *self.report.faults.entry(fault).or_default() += 1;
+            if let Some(applications) = &mut applications {
+                self.say(applications.disturb().await);
+            }
             self.inflict(fault, rw).await?;
             rw = self.heal(Recovery::PATIENT).await?;
             self.undisturbed().await?;
+            if let (Some(applications), Some(load)) = (&mut applications, &self.load) {
+                applications.recover(load).await?;
+                self.report.embedded_reads.clone_from(&applications.local_reads);
+            }
             // The next fault may reset the nodes' counters.
             self.report.lease_reads = self.cluster.sample_lease_reads().await;
             if judged * JUDGING_PART < self.began.elapsed() {

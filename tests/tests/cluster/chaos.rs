@@ -58,6 +58,18 @@ fn chaos_with_read_leases_shows_nothing_stale() {
     assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
 }
 
+/// During each fault, one application is dead, one is frozen and one runs.
+#[test]
+fn chaos_with_embedded_replicas_shows_nothing_stale() {
+    let only = "kill-rw,cut-rw,promotion";
+    let _shared = CPU.read();
+    let report =
+        run_briefly(&["--embedded", "--rounds", "1", "--pace-ms", "10", "--tls", "on", "--only", only]);
+    for application in ["app-shm", "app-tcp", "app-lease"] {
+        assert!(report["embedded_reads"][application].as_u64() >= Some(50), "{application}: {report:#}");
+    }
+}
+
 #[test]
 fn chaos_survives_every_operator_accident() {
     let accidents: Vec<_> = Accident::ALL.iter().map(|(_, name)| *name).collect();

@@ -63,6 +63,7 @@ pub(super) struct Cluster {
     lease_reads: LeaseReadTally,
     commit: CommitMode,
     read_leases: bool,
+    embedded: bool,
     history: Arc<History>,
 }
 
@@ -87,6 +88,7 @@ impl Cluster {
             lease_reads: LeaseReadTally::default(),
             commit: args.commit,
             read_leases: args.read_lease,
+            embedded: args.embedded,
             history: history.clone(),
         };
         for transport in TRANSPORTS {
@@ -117,6 +119,9 @@ impl Cluster {
             .set("archive-every", "200ms");
         if self.read_leases {
             node.set("read-lease", "on");
+        }
+        if self.embedded {
+            node.set("embedded-read-leases", "on");
         }
         if let Some(etcd) = &self.etcd {
             let proxy = Proxy::start(etcd.endpoint()).await;

@@ -40,6 +40,9 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
     #[arg(value_parser = headwater_settings::switch)]
     pub(super) tls: bool,
+    /// For tests: also run, kill and freeze applications with embedded replicas; needs `embedded-test-app`
+    #[arg(long, hide = true)]
+    pub(super) embedded: bool,
     /// Inject only these faults
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', ignore_case = true, value_parser = Trimmed(EnumValueParser::new()))]
     pub(super) only: Vec<Fault>,

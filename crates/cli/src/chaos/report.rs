@@ -30,6 +30,9 @@ pub(super) struct Report {
     tls: bool,
     /// A lower bound on the strong reads served under a read lease: a killed node loses its counters.
     pub(super) lease_reads: u64,
+    /// With `--embedded`: a lower bound on the reads that each application served locally.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) embedded_reads: BTreeMap<String, u64>,
     /// How often each fault was inflicted.
     pub(super) faults: BTreeMap<Fault, u64>,
     /// Faults that cannot be had here, and why.
@@ -99,6 +102,7 @@ impl Report {
             etcd: args.etcd,
             tls: args.tls,
             lease_reads: 0,
+            embedded_reads: BTreeMap::new(),
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
             operations: Operations::default(),
