@@ -232,6 +232,11 @@ pub trait Link: Send + Sync {
     /// future is polled. The future may be dropped.
     fn read(&self, region: RegionId, word: usize) -> Read;
 
+    /// Over shm, reads one word without a future. `None` where [`read`](Link::read) would fail, and over a network.
+    fn load(&self, _region: RegionId, _word: usize) -> Option<u64> {
+        None
+    }
+
     /// Reads several words without waiting between them; over tcp, in one request. Each word is sampled
     /// separately, as by [`read`](Link::read).
     fn read_many(&self, region: RegionId, words: &[usize]) -> ReadMany {

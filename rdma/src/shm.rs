@@ -140,7 +140,8 @@ impl ShmLink {
         }
     }
 
-    fn load(&self, region: RegionId, word: usize) -> Result<u64, LinkError> {
+    #[inline(always)]
+    fn try_load(&self, region: RegionId, word: usize) -> Result<u64, LinkError> {
         let handed = self.region(region)?;
         handed.extent.allows_read(word)?;
         Ok(handed.mapping.load(word))
@@ -194,7 +195,11 @@ impl Link for ShmLink {
     }
 
     fn read(&self, region: RegionId, word: usize) -> Read {
-        Read::ready(self.load(region, word))
+        Read::ready(self.try_load(region, word))
+    }
+
+    fn load(&self, region: RegionId, word: usize) -> Option<u64> {
+        self.try_load(region, word).ok()
     }
 
     fn closed(&self) -> bool {

@@ -37,6 +37,7 @@ impl Position {
     }
 
     /// The current LSN. Everything done before the position advanced to it is visible (`Acquire`).
+    #[inline]
     pub fn get(&self) -> Lsn {
         Lsn::new(self.lsn.load(Ordering::Acquire))
     }

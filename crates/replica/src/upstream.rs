@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
-use futures_util::FutureExt;
 use headwater_attach::{Attached, layout};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
 use headwater_protocol::status::ReadLeaseState;
-use headwater_rdma::{Link, LinkError, Read, Transport};
+use headwater_rdma::{Link, Read, Transport};
 use headwater_timestamp::{Lamport, Layout, Nanos, Stamp, lease_clock_us};
 use thread_local::ThreadLocal;
 use tokio::sync::Notify;
@@ -102,6 +101,7 @@ impl Upstream {
     }
 
     /// µs for which the RO may still read strongly.
+    #[inline]
     pub fn lease_left_us(&self) -> u64 {
         self.lease_until_us.load(Ordering::Acquire).saturating_sub(lease_clock_us())
     }
@@ -177,13 +177,10 @@ impl Upstream {
         self.loaded.get_or_default()
     }
 
-    /// Fetches a word over shared memory.
+    /// Fetches a word over shared memory. A failure closes the link.
     #[inline]
-    pub(crate) fn load(&self, word: usize) -> Result<u64, LinkError> {
-        let read = self.link.read(region::TIMESTAMPS, word);
-        read.now_or_never()
-            .expect("a shared memory read completes immediately")
-            .inspect_err(|_| self.link.close())
+    pub(crate) fn load(&self, word: usize) -> Result<u64, ()> {
+        self.link.load(region::TIMESTAMPS, word).ok_or_else(|| self.link.close())
     }
 
     /// Returns a timestamp that has been sampled, if the epoch lease is still valid (R6).

@@ -113,7 +113,7 @@ fn write_bytes(out: &mut impl Write, tag: u64, bytes: &[u8]) -> io::Result<()> {
 ///
 /// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
 pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn)> {
-    let (log, mut entries, mut entry_memory) = (ShardLog::new(), VecDeque::new(), 0);
+    let (log, mut entries, mut entry_memory) = (ShardLog::for_threads(), VecDeque::new(), 0);
     while log.memory_bytes() + entry_memory <= memory_max {
         match read_number(input)? {
             ENTRY => {

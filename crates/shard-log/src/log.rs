@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
@@ -29,6 +29,8 @@ pub use snapshot::Snapshot;
 /// Maps among which the shards are spread, each with its own lock. Many, so that a long scan holds up few other
 /// shards, and so that a map that grows moves few of them at a time.
 const MAPS: usize = 256;
+/// With this many, threads that read different shards rarely share a lock. They take up to 10 MiB.
+const MAPS_FOR_THREADS: usize = 16_384;
 
 /// Entries that a truncate frees in some ms at most; with millions it takes as long as a lease.
 const FREED_HERE: usize = 50_000;
@@ -37,7 +39,7 @@ const FREED_HERE: usize = 50_000;
 ///
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
-/// - Locks are taken in the order `names`, then `maps` by ascending index.
+/// - Locks are taken in the order `names`, `changed`, then `maps` by ascending index.
 /// - `shard_count`, `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
@@ -46,6 +48,8 @@ const FREED_HERE: usize = 50_000;
 pub struct ShardLog {
     maps: Box<[CachePadded<RwLock<Map>>]>,
     names: RwLock<Names>,
+    /// The LSN of the newest change. Every change holds this lock, so a [`Snapshot`] excludes them all.
+    changed: CachePadded<RwLock<Lsn>>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
@@ -72,8 +76,19 @@ pub struct Applied {
 impl ShardLog {
     /// Creates a log without shards.
     pub fn new() -> ShardLog {
+        ShardLog::with_maps(MAPS)
+    }
+
+    /// Like [`ShardLog::new`], for threads that each read millions of times a second.
+    pub(crate) fn for_threads() -> ShardLog {
+        ShardLog::with_maps(MAPS_FOR_THREADS)
+    }
+
+    /// `maps` is a power of two.
+    fn with_maps(maps: usize) -> ShardLog {
         ShardLog {
-            maps: (0..MAPS).map(|_| CachePadded::default()).collect(),
+            changed: CachePadded::default(),
+            maps: (0..maps).map(|_| CachePadded::default()).collect(),
             names: RwLock::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
@@ -144,7 +159,8 @@ impl ShardLog {
         }
         self.count(shard.size());
         let hash = hash_of(name.as_str());
-        let (mut names, mut map) = (self.names.write(), self.map(hash).write());
+        let (mut names, mut change, mut map) =
+            (self.names.write(), self.begin_change(), self.map(hash).write());
         // Dropped at the end, without the locks.
         let mut replaced = None;
         self.remove_tombstone(&name, &mut names);
@@ -152,9 +168,9 @@ impl ShardLog {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),
         }
-        map.changed_at(lsn);
+        change.applied(lsn);
         let watched = self.watches.note(&name);
-        drop((map, names));
+        drop((map, change, names));
         self.uncount(replaced.as_ref().map_or((0, 0), Shard::size));
         if watched {
             self.watches.wake(&name);
@@ -183,6 +199,7 @@ impl ShardLog {
     }
 
     /// The entry with the largest seqno and the shard's bounds at the same instant, or none if it was never written.
+    #[inline]
     pub fn head(&self, shard: &str) -> Option<(Entry, Bounds)> {
         self.read(shard, |shard| (shard.head_entry(), shard.bounds()))
     }
@@ -323,18 +340,18 @@ impl ShardLog {
     fn append(&self, name: ShardName, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<Applied, Violation> {
         let bytes = data.len() as u64;
         let hash = hash_of(name.as_str());
-        let mut map = self.map(hash).write();
+        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
             self.pins.save(&name, 1, || image(&name, Some(shard), None));
             if let Err(head) = shard.append(seqno, data, lsn) {
                 return Err(Violation::NotNext { shard: name, seqno, head });
             }
-            map.changed_at(lsn);
+            change.applied(lsn);
             let watched = self.watches.note(&name);
-            drop(map);
+            drop((map, change));
             watched
         } else {
-            drop(map);
+            drop((map, change));
             self.create(&name, Shard::new(seqno, data, lsn), hash)?
         };
         self.count((1, bytes));
@@ -352,10 +369,10 @@ impl ShardLog {
         if let Some(&Tombstone { head, .. }) = names.deleted.get(name) {
             return Err(Violation::NotNext { shard: name.clone(), seqno, head });
         }
-        let mut map = self.map(hash).write();
+        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         self.insert(name, shard, hash, &mut map, &mut names);
         self.pins.save(name, 1, || None);
-        map.changed_at(lsn);
+        change.applied(lsn);
         Ok(self.watches.note(name))
     }
 
@@ -376,7 +393,7 @@ impl ShardLog {
 
     fn truncate(&self, name: ShardName, cut: Seqno, lsn: Lsn) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
-        let mut map = self.map(hash).write();
+        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
@@ -388,9 +405,9 @@ impl ShardLog {
         };
         let count = removed.len();
         self.uncount((count as u64, before - shard.older_bytes()));
-        map.changed_at(lsn);
+        change.applied(lsn);
         let watched = self.watches.note(&name);
-        drop(map);
+        drop((map, change));
         if watched {
             self.watches.wake(&name);
         }
@@ -433,13 +450,32 @@ impl ShardLog {
     }
 
     fn map(&self, hash: u64) -> &RwLock<Map> {
-        &self.maps[map_index(hash)]
+        &self.maps[self.index(hash)]
+    }
+
+    fn index(&self, hash: u64) -> usize {
+        map_index(hash, self.maps.len())
+    }
+
+    #[inline]
+    fn begin_change(&self) -> Changing<'_> {
+        Changing(self.changed.write())
     }
 }
 
-fn map_index(hash: u64) -> usize {
+/// Excludes snapshots until it is dropped.
+struct Changing<'a>(RwLockWriteGuard<'a, Lsn>);
+
+impl Changing<'_> {
+    /// Keeps the larger LSN: replay applies changes that are older than other shards of a checkpoint.
+    fn applied(&mut self, lsn: Lsn) {
+        *self.0 = lsn.max(*self.0);
+    }
+}
+
+fn map_index(hash: u64, maps: usize) -> usize {
     // Not the lowest bits of the hash and not the highest: the map itself uses those.
-    (hash >> 32) as usize % MAPS
+    (hash >> 32) as usize & (maps - 1)
 }
 
 /// Drops `removed`, which holds `entries` entries. Call it without a lock.

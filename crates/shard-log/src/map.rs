@@ -1,5 +1,5 @@
 use hashbrown::HashTable;
-use headwater_protocol::{Lsn, ShardName};
+use headwater_protocol::ShardName;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::shard::Shard;
@@ -14,21 +14,10 @@ use crate::shard::Shard;
 pub(crate) struct Map {
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
-    /// The LSN of the last change to one of its shards, including a deletion.
-    changed: Lsn,
     fenced: Box<[u64]>,
 }
 
 impl Map {
-    pub(crate) fn changed(&self) -> Lsn {
-        self.changed
-    }
-
-    /// Keeps the larger LSN: replay applies changes that are older than other shards of a checkpoint.
-    pub(crate) fn changed_at(&mut self, lsn: Lsn) {
-        self.changed = self.changed.max(lsn);
-    }
-
     /// The shard of that name, whose hash is `hash`.
     pub(crate) fn get(&self, hash: u64, name: &str) -> Option<&Shard> {
         self.place(hash, name).map(|place| &self.shards[place].1)
@@ -100,7 +89,7 @@ pub(crate) fn hash_of(name: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use headwater_protocol::Seqno;
+    use headwater_protocol::{Lsn, Seqno};
 
     use super::*;
 

@@ -207,6 +207,10 @@ impl ReplicaState {
                     if is_cached { Source::SharedFetch } else { Source::OwnFetch },
                 ))
             }
+            // A span and a counter would cost more than the load.
+            (Transport::Shm, Arrival::Now) => {
+                Some((upstream.validate(Lsn::new(upstream.load(word).ok()?))?, Source::OwnFetch))
+            }
             (Transport::Shm, _) => Some((upstream.validate(Lsn::new(load().ok()?))?, Source::OwnFetch)),
             (_, Arrival::At(at)) => Some((upstream.fetched_since(word, at)?, Source::SharedFetch)),
             (_, Arrival::Fetched(at)) => Some((upstream.fetched_since(word, at)?, Source::OwnFetch)),
@@ -265,7 +269,7 @@ impl ReplicaState {
         response
     }
 
-    #[inline]
+    #[inline(always)]
     fn execute<Q: Query>(&self, query: &Q, served: Served) -> (Q::Output, Option<Bounds>) {
         let began = self.stats.counts.add(EXECUTED, 1).is_multiple_of(TIMED_ONE_IN).then(Instant::now);
         let result = query.execute(&self.log, self.positions.applied.get(), served);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use super::{ShardLog, free, image, map_index};
+use super::{ShardLog, free, image};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -23,12 +23,12 @@ impl ShardLog {
     pub fn apply_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
         self.format.fetch_max(2, Ordering::SeqCst);
         let hashes: Vec<u64> = steps.iter().map(|step| hash_of(step.shard.as_str())).collect();
-        let mut indexes: Vec<usize> = hashes.iter().copied().map(map_index).collect();
+        let mut indexes: Vec<usize> = hashes.iter().map(|hash| self.index(*hash)).collect();
         indexes.sort_unstable();
         indexes.dedup();
         let (count, mut removed, mut watched) = (steps.len(), Vec::new(), Vec::new());
         let busy = (count > LOCKED_STEPS_MAX).then(|| self.busy.begin());
-        let mut names = self.names.write();
+        let (mut names, mut change) = (self.names.write(), self.begin_change());
         // A snapshot needs `names`, so it finds either the commit and its notes, or neither.
         let notes = self.watches.plan_notes(&steps);
         let busy = busy.or_else(|| (notes.count() > LOCKED_STEPS_MAX).then(|| self.busy.begin()));
@@ -40,7 +40,7 @@ impl ShardLog {
             let name = &step.shard;
             self.pins
                 .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
-            map.changed_at(lsn);
+            change.applied(lsn);
             self.apply_step(step, lsn, hash, map, &mut names).map(|entries| removed.extend(entries))
         };
         let mut steps = steps.into_iter().zip(hashes.iter().copied());
@@ -48,7 +48,7 @@ impl ShardLog {
         // one change therefore finds all the others.
         if count <= LOCKED_STEPS_MAX {
             let mut maps: Vec<_> = indexes.iter().map(|index| self.maps[*index].write()).collect();
-            let place = |hash| indexes.partition_point(|index| *index < map_index(hash));
+            let place = |hash| indexes.partition_point(|index| *index < self.index(hash));
             steps.try_for_each(|(step, hash)| apply(step, hash, &mut maps[place(hash)]))?;
         } else {
             self.fence(hashes.clone());
@@ -56,7 +56,7 @@ impl ShardLog {
             indexes.iter().for_each(|index| self.maps[*index].write().fence(&[]));
             applied?;
         }
-        drop((names, busy));
+        drop((change, names, busy));
         watched.iter().for_each(|shard| self.watches.wake(shard));
         free(removed.iter().map(VecDeque::len).sum(), removed);
         Ok(())
@@ -64,8 +64,8 @@ impl ShardLog {
 
     /// Makes the reads of the shards with these hashes wait for `names`, which the caller has locked.
     fn fence(&self, mut hashes: Vec<u64>) {
-        hashes.sort_unstable_by_key(|hash| (map_index(*hash), *hash));
-        for hashes in hashes.chunk_by(|a, b| map_index(*a) == map_index(*b)) {
+        hashes.sort_unstable_by_key(|hash| (self.index(*hash), *hash));
+        for hashes in hashes.chunk_by(|a, b| self.index(*a) == self.index(*b)) {
             self.map(hashes[0]).write().fence(hashes);
         }
     }
@@ -84,11 +84,12 @@ impl ShardLog {
             return;
         }
         let hash = hash_of(name.as_str());
-        let (mut names, mut map) = (self.names.write(), self.map(hash).write());
+        let (mut names, mut change, mut map) =
+            (self.names.write(), self.begin_change(), self.map(hash).write());
         let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
-        map.changed_at(lsn);
+        change.applied(lsn);
         self.watches.note(&name);
-        drop((map, names));
+        drop((map, change, names));
         self.watches.wake(&name);
         free(removed.len(), removed);
     }

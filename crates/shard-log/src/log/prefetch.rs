@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use super::{MAPS, ShardLog, map_index};
+use super::{ShardLog, map_index};
 use crate::map::hash_of;
 
 /// The shards that are loaded together.
@@ -15,12 +15,12 @@ impl ShardLog {
     /// before the next, so that the misses overlap. It needs exclusive access, because a lock would serialize them.
     pub fn prefetch<'a>(&mut self, shards: impl IntoIterator<Item = &'a str>) {
         let mut shards = shards.into_iter().peekable();
-        let mut maps = self.maps.iter_mut();
-        let maps: [_; MAPS] = std::array::from_fn(|_| &*maps.next().expect("there are MAPS maps").get_mut());
+        let maps: Vec<_> = self.maps.iter_mut().map(|map| &*map.get_mut()).collect();
         while shards.peek().is_some() {
             let mut hashes = [None; BATCH];
             hashes.iter_mut().zip(&mut shards).for_each(|(hash, name)| *hash = Some(hash_of(name)));
-            let found = hashes.map(|hash| hash.and_then(|hash| maps[map_index(hash)].likely(hash)));
+            let found =
+                hashes.map(|hash| hash.and_then(|hash| maps[map_index(hash, maps.len())].likely(hash)));
             let found = || found.iter().flatten();
             black_box(found().fold(0, |sum, (name, _)| sum ^ name.as_str().len()));
             black_box(found().fold(0, |sum, (name, shard)| {

@@ -5,29 +5,30 @@ use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, Served, ShardInfo, ShardName};
 use parking_lot::RwLockReadGuard;
 
-use super::{ShardLog, map_index};
-use crate::map::{Map, hash_of};
+use super::ShardLog;
+use crate::map::hash_of;
 use crate::names::Names;
 
-/// The state between two records. It holds every read lock, so single changes need no extra lock to exclude it.
+/// The state between two records.
 ///
 /// Nothing is applied while it exists. Drop it within about a millisecond, and do not call the log meanwhile.
 pub struct Snapshot<'a> {
     names: RwLockReadGuard<'a, Names>,
-    maps: Vec<RwLockReadGuard<'a, Map>>,
+    changed: RwLockReadGuard<'a, Lsn>,
+    log: &'a ShardLog,
 }
 
 impl ShardLog {
     /// Pauses applying, so that several reads see the same state.
     pub fn snapshot(&self) -> Snapshot<'_> {
-        Snapshot { names: self.names.read(), maps: self.maps.iter().map(|map| map.read()).collect() }
+        Snapshot { names: self.names.read(), changed: self.changed.read(), log: self }
     }
 }
 
 impl Snapshot<'_> {
     /// The LSN of the newest change in the state.
     pub fn lsn(&self) -> Lsn {
-        self.maps.iter().map(|map| map.changed()).max().unwrap_or_default()
+        *self.changed
     }
 
     /// Like [`ShardLog::shards`] or, with `with_deleted`, like [`ShardLog::names`].
@@ -73,7 +74,8 @@ impl Snapshot<'_> {
     /// `wants_data` accepts its size.
     pub fn info(&self, name: &ShardName, wants_data: impl FnOnce(usize) -> bool) -> Option<ShardInfo> {
         let hash = hash_of(name.as_str());
-        let Some(shard) = self.maps[map_index(hash)].get(hash, name.as_str()) else {
+        let map = self.log.map(hash).read();
+        let Some(shard) = map.get(hash, name.as_str()) else {
             let tombstone = self.names.deleted.get(name)?;
             return Some(ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn));
         };

@@ -114,3 +114,32 @@ async fn shm_needs_the_token_and_a_ring_buffer_of_the_rws_size() {
     };
     assert_eq!([links(false, 1), links(true, 2), links(true, 1)], [false, false, true]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m2_a_switchover_ends_a_stalled_handshake() {
+    let cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
+    let Peer { rw, hello, identity, .. } = peer(&cluster.rw).await;
+    let stream = TcpStream::connect(&rw).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let wire = &mut headwater_security::greet_blocking(stream, &rw, REPLICATION, &identity).unwrap();
+    send(wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
+    assert!(matches!(receive(wire).unwrap(), ToRo::Welcome(_)));
+    let mut command = std::process::Command::new(headwater_tests::cluster::program("headwater"));
+    let output = command.args(["--nodes", &rw, "switchover", "--to", "ro0"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(receive::<ToRo>(wire).unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replicas_ring_buffer_stays_out_of_the_rws_resident_set() {
+    let (cluster, writer) = start(&[("ring-bytes", "16MiB"), ("entry-bytes-max", "1MiB")]).await;
+    let replica = open(&cluster.rw, over(Choice::Shm)).await;
+    for _ in 0..40 {
+        writer.append(&shard("s"), vec![7; 200 << 10].into()).await.unwrap();
+    }
+    assert_local(&replica, &writer).await;
+    let maps = std::fs::read_to_string(format!("/proc/{}/smaps", cluster.rw.pid())).unwrap();
+    let resident = maps.split_once("headwater-ring").unwrap().1.split_once("Rss:").unwrap().1;
+    let kib: u64 = resident.split_whitespace().next().unwrap().parse().unwrap();
+    assert!(kib <= 4096, "{kib} KiB");
+}

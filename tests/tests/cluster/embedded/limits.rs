@@ -52,3 +52,25 @@ async fn open_fails_if_the_rw_commits_but_grants_no_lease() {
     .await;
     assert!(opened.await.unwrap().is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_counts_toward_the_rws_connections() {
+    let cluster = Cluster::start(&[("connections-max", "2")], &[]).await;
+    let error = headwater_attach::look(&peer(&cluster.rw).await).unwrap_err();
+    assert!(error.to_string().contains("connections_max") && !error.is_final(), "{error}");
+}
+
+#[tokio::test]
+async fn an_invalid_option_is_named() {
+    for option in ["name", "prefixes", "newest", "memory_bytes_max"] {
+        let mut invalid = ReplicaOptions::default();
+        match option {
+            "name" => invalid.name.clear(),
+            "prefixes" => invalid.prefixes = vec!["p".repeat(1000); 17],
+            "newest" => invalid.newest = Some(0),
+            _ => invalid.memory_bytes_max = 0,
+        }
+        let error = Replica::open(Options::default(), invalid).await.err().unwrap();
+        assert!(matches!(&error, OpenError::InvalidOption(why) if why.contains(option)), "{error}");
+    }
+}

@@ -58,6 +58,10 @@ impl Link for TableLink {
         Read::ready(Ok((*self.words).as_ref()[word].load(Ordering::SeqCst)))
     }
 
+    fn load(&self, id: RegionId, word: usize) -> Option<u64> {
+        futures_util::FutureExt::now_or_never(self.read(id, word))?.ok()
+    }
+
     fn closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
