@@ -23,7 +23,7 @@ use crate::transfer::unreadable;
 use crate::{Link, Post, Read, Source, Transfer, TransferId, Transport, bell, memory};
 use handover::Handed;
 
-/// About the words of an untrusted peer that stay mapped.
+/// The approximate number of an untrusted peer's words that stay mapped.
 const RESIDENT_WORDS_MAX: usize = 64 << 10;
 
 /// Opens a link to a peer on this host. Exchanges `exports` for the peer's over a connected UNIX stream,

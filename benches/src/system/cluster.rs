@@ -32,6 +32,10 @@ pub struct Headwater {
     _dirs: [TempDir; 2],
 }
 
+// The released type has these traits. A panic cannot leave the route's stop signal inconsistent.
+impl std::panic::UnwindSafe for Headwater {}
+impl std::panic::RefUnwindSafe for Headwater {}
+
 impl Headwater {
     /// Configures the nodes, which [`Headwater::launch`] starts. `programs` is as for [`program`].
     pub fn new(

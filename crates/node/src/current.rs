@@ -73,7 +73,7 @@ impl Current {
         }
         let (handled, role) = match &*self.role() {
             Some(role) => match traced(kind, || role.handle(operation, origin)) {
-                // It needs no reference count, which all threads would write.
+                // A completed read needs no reference count, which all threads would write.
                 Handled::Now(reply) if kind == Kind::Read => {
                     role.counters().ended(kind, origin.arrival, reply.error());
                     return reply;

@@ -30,9 +30,9 @@ pub(super) struct Handed {
     pub(super) mapping: Mapping,
 }
 
-/// `words_max` is set for an untrusted peer.
-///
 /// Gives `exports`, takes the peer's, and makes sure that the peer took ours; all before `deadline`.
+///
+/// `words_max` is set for an untrusted peer.
 pub(super) fn exchange(
     stream: &UnixStream,
     exports: &[Export],

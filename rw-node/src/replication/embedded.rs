@@ -51,7 +51,7 @@ impl Embedded {
         Embedded { max, read_leases, ..Embedded::default() }
     }
 
-    fn attached(&self) -> Arc<Vec<Arc<Replica>>> {
+    pub(super) fn attached(&self) -> Arc<Vec<Arc<Replica>>> {
         self.inner.lock().attached.clone()
     }
 

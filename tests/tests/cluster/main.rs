@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | An RO is ahead of a restarted RW; `fsync = off` | `histories`, `fencing`, `durability` |
 //! | All nodes crash; an RO has an uncommitted tail | `histories`, `durability`, `promotion` |
-//! | Log is overwritten before an RO reads it | `faults`, `checkpoints`, `ro-node/src/replication/apply/` |
+//! | Log is overwritten before an RO reads it | `faults`, `checkpoints`, `crates/replica/src/apply/` |
 //! | Choosing and following a new RW | `promotion`, `fencing` |
 //! | Split brain; no promotion quorum | `fencing`, `automatic_failover`, `promotion`, `commit_losses` |
 //! | Reading positions without an RW | `faults`, `promotion` |

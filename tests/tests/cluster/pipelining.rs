@@ -63,8 +63,16 @@ impl Pipeline {
 
 #[tokio::test]
 async fn every_head_of_a_burst_is_current_and_counted() {
-    let mut cluster =
-        Cluster::start(&[("lease", "30s"), ("read-lease-duration", "10s")], &["tcp", "shm"]).await;
+    let mut cluster = Cluster::start(
+        &[
+            ("lease", "30s"),
+            ("read-lease-duration", "10s"),
+            ("ring-bytes", "1MiB"),
+            ("entry-bytes-max", "256KiB"),
+        ],
+        &["tcp", "shm"],
+    )
+    .await;
     let holder = cluster.ro("holder", cluster.rw.address(), "tcp");
     add_holder(&mut cluster, holder).await;
     let large = Bytes::from(vec![7; 100_000]);

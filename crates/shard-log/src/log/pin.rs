@@ -44,7 +44,7 @@ struct Images {
 /// The pins of one log.
 #[derive(Default)]
 pub(super) struct Pins {
-    /// Set while every map is locked, so a change that holds its map's lock misses no pin.
+    /// Set within a snapshot, which excludes changes, so none misses a pin.
     is_any: AtomicBool,
     /// The oldest first.
     recorders: RwLock<Vec<Arc<Recorder>>>,

@@ -93,15 +93,16 @@ impl Attacher {
             .inspect_err(|_| commit.replicas.embedded.retain(hello.node, None))
     }
 
-    /// Charges one handshake or link like a client. It cannot be evicted, so it leaves half of the memory to clients.
+    /// Charges one handshake or link like a client. Links cannot be evicted, so they get only half of the memory.
     fn reserve(&self) -> Result<(BufferCharge, Place), String> {
         let permits =
             self.places.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;
-        let ((used, budget), mut charge) =
-            (self.memory.client_bytes(), self.memory.reserved_account().charge());
-        if used + MEMORY_BYTES > budget / 2 || charge.raise_to(MEMORY_BYTES).is_err() {
-            return Err("half of its memory for clients is in use".into());
+        let replicas = self.commit.replicas.embedded.attached().len() as u64 + 1;
+        if replicas * MEMORY_BYTES > self.memory.client_bytes().1 / 2 {
+            return Err("embedded replicas use half of its memory for clients; give it more memory".into());
         }
+        let mut charge = self.memory.reserved_account().charge();
+        charge.raise_to(MEMORY_BYTES).map_err(|error| error.to_string())?;
         Ok((charge, permits))
     }
 }

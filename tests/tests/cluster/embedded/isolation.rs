@@ -91,7 +91,7 @@ async fn m2_a_silent_replica_is_disconnected() {
     let cluster = Cluster::start(&[("lease", "200ms")], &[]).await;
     let attached = attach(&peer(&cluster.rw).await, Choice::Shm);
     eventually("the RW closes the link", async || attached.link.closed().then_some(())).await;
-    cluster.rw.until_report("its place is free", |report| listed(report).is_empty()).await;
+    cluster.rw.until_report("it is no longer listed", |report| listed(report).is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

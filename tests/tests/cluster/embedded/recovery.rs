@@ -29,12 +29,13 @@ fn copies(node: &Node) -> usize {
 async fn a_restart_and_a_switchover_need_no_new_copy() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
     let replicas = open_both(&cluster.ros[0]).await;
+    let at_open = copies(&cluster.rw);
     assert_follow(&replicas, &cluster.rw, "first").await;
     cluster.crash_rw().await;
     assert_follow(&replicas, &cluster.rw, "restarted").await;
     hand_over(&cluster.client().await, "ro0").await;
     assert_follow(&replicas, &cluster.ros[0], "switched").await;
-    assert!(copies(&cluster.rw) <= 2 && copies(&cluster.ros[0]) == 0);
+    assert!(copies(&cluster.rw) <= at_open && copies(&cluster.ros[0]) == 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +61,8 @@ async fn it_follows_a_node_that_joined_after_it_attached() {
     let replica = open(&cluster.rw, over(Choice::Tcp)).await;
     cluster.add_ro("tcp").await;
     // In place of waiting for the replica's own periodic request.
-    replica.client().unwrap().reports().await;
+    let client = replica.client().unwrap();
+    eventually("its client knows the RO", async || (client.reports().await.len() == 2).then_some(())).await;
     cluster.rw.kill();
     promote(&cluster.client().await, &Promotion { force: true, ..Promotion::default() }).await;
     assert_follow(&[replica], &cluster.ros[0], "promoted").await;

@@ -27,11 +27,15 @@ const fn pipelined(connections: usize, depth: usize, consistency: Consistency) -
 }
 
 const fn over_sockets(connections: usize, depth: usize) -> [Contender; 4] {
-    let (pair, strong) = (headwater(1, "tcp"), pipelined(connections, depth, Strong));
+    // Redis has one thread too.
+    const ONE_THREAD: (&str, &str) = ("session-threads", "1");
+    const LEASED: &[(&str, &str)] = &[READ_LEASE[0], ONE_THREAD];
+    let (pair, strong) =
+        (Setup { flags: &[ONE_THREAD], ..headwater(1, "tcp") }, pipelined(connections, depth, Strong));
     [
         ("fetching", pair, strong),
         ("eventual", pair, pipelined(connections, depth, Eventual)),
-        ("lease", Setup { flags: READ_LEASE, ..pair }, strong),
+        ("lease", Setup { flags: LEASED, ..pair }, strong),
         ("Redis", peer(Product::RedisInMemory), strong),
     ]
 }
@@ -103,7 +107,9 @@ const CPU: &[Column] = &[
     Median("client CPU µs/read", Field("/cpu_us/generator")),
 ];
 const SCALING: Figure = Ratio(READ_RATE, "one");
-const REDIS_OVER: Figure = Computed(|row| row.of("Redis").get(READ_P50) / row.get(READ_P50));
+/// These use the mean latency of embedded reads, because the median of batches would hide their stalls.
+const REDIS_OVER: Figure = Computed(|row| row.of("Redis").get(READ_P50) * row.get(READ_RATE) / 1e6);
+const OVER_MAP: Figure = Computed(|row| row.of("DashMap").get(READ_RATE) / row.get(READ_RATE));
 const COST: &[Column] = &[
     Median("write rate / none", Ratio(WRITE_RATE, "none")),
     Median("write p50 / none", Ratio(WRITE_P50, "none")),
@@ -125,11 +131,11 @@ pub(super) const TABLES: &[Table] = &[
 
 #[rustfmt::skip]
 pub(crate) const TARGETS: &[Target] = &[
-    at_most(4.0, "embedded latency: shm / `DashMap`").on("embedded latency.*", "shm", Ratio(READ_P50, "DashMap")),
-    at_most(4.0, "embedded latency: lease / `DashMap`").on("embedded latency.*", "lease", Ratio(READ_P50, "DashMap")),
+    at_most(4.0, "embedded latency: shm / `DashMap`").on("embedded latency.*", "shm", OVER_MAP),
+    at_most(4.0, "embedded latency: lease / `DashMap`").on("embedded latency.*", "lease", OVER_MAP),
     at_least(100.0, "latency: Redis GET / embedded on shm").on("embedded latency.*", "shm", REDIS_OVER),
     at_least(100.0, "latency: Redis GET / embedded with a lease").on("embedded latency.*", "lease", REDIS_OVER),
-    at_least(1.8, "embedded rate: two threads / one").on("embedded threads, (shm|lease).*", "two", SCALING),
+    at_least(1.8, "rate on own shards: two threads / one").on("embedded threads, (shm|lease).*", "two", SCALING),
     at_most(1.3, "embedded p50: verbs / `ib_read_lat`").on(".*verbs.*", "fetching", Ratio(READ_P50, PERFTEST)),
     at_least(0.85, "pipelined rate: fetching / eventual").on("pipelined.*", "fetching", Ratio(READ_RATE, "eventual")),
     at_least(0.9, "64 connections' rate: fetching / eventual").on("64 c.*", "fetching", Ratio(READ_RATE, "eventual")),
