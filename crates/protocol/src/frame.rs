@@ -145,7 +145,6 @@ pub fn oversized(bytes: &[u8], frame_bytes_max: usize) -> Option<(u64, usize)> {
 pub(crate) fn put_frame_start(out: &mut BytesMut, kind: u8, id: u64, body_bytes: usize) {
     let length = FRAME_FIXED_BYTES + body_bytes;
     debug_assert!(length <= FRAME_BYTES_MAX);
-    // Unlike the `put_` methods, this compiles to plain stores.
     out.extend_from_slice(
         &u32::try_from(length).expect("a frame is bounded by FRAME_BYTES_MAX").to_le_bytes(),
     );

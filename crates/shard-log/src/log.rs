@@ -199,7 +199,6 @@ impl ShardLog {
     }
 
     /// The entry with the largest seqno and the shard's bounds at the same instant, or none if it was never written.
-    #[inline]
     pub fn head(&self, shard: &str) -> Option<(Entry, Bounds)> {
         self.read(shard, |shard| (shard.head_entry(), shard.bounds()))
     }
