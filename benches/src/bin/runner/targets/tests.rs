@@ -98,8 +98,9 @@ fn a_read_limit_must_hold_with_and_without_writes() {
 
 #[test]
 fn embedded_latency_is_compared_with_a_map_and_with_redis() {
-    let p50s = [("shm", &[0.125]), ("lease", &[0.5]), ("DashMap", &[0.0625]), ("Redis", &[25.0])];
-    let cases = p50s.map(|(contender, p50)| ("embedded latency, no writes", contender, &p50[..]));
+    // Reads per second within the process, and Redis's p50 in microseconds.
+    let figures = [("shm", &[8e6]), ("lease", &[2e6]), ("DashMap", &[16e6]), ("Redis", &[25.0])];
+    let cases = figures.map(|(contender, figure)| ("embedded latency, no writes", contender, &figure[..]));
     let expected = [(2.0, true), (8.0, false), (200.0, true), (50.0, false)];
     assert_eq!(verdicts(read_limits::TARGETS, &cases), expected);
 }
