@@ -36,9 +36,10 @@ impl ReplicaState {
             return Box::pin(async { false });
         };
         let words_max = upstream.speculative_words_max();
+        let room = if words_max > 1 { words_max.saturating_sub(upstream.queue.requested_words()) } else { 0 };
         let mut words = Vec::new();
         // Most reads have two words. Finding them would block behind a large commit (C3).
-        for read in reads.take(words_max / 2).take_while(|_| !self.log.is_busy()) {
+        for read in reads.take(room / 2).take_while(|_| !self.log.is_busy()) {
             words.extend(Levels::new(read.scope(), &upstream.layout, &self.log).words());
         }
         let (fetch, is_first) = upstream.queue.request(words.into_iter(), words_max);

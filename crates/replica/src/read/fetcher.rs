@@ -15,11 +15,12 @@ use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_rdma::{LinkError, ReadMany};
+use headwater_rdma::{LinkError, ReadMany, Transport};
 use headwater_timestamp::Stamp;
 use tokio::time::sleep_until;
 use tracing::debug;
 
+use crate::read::polling::{POLL_MAX, Polling};
 use crate::read::stats::FETCHES;
 use crate::state::ReplicaState;
 use crate::upstream::Upstream;
@@ -31,6 +32,17 @@ struct Fetch {
     words: Vec<usize>,
     sent_at: Instant,
     values: ReadMany,
+    is_polled: bool,
+}
+
+impl Fetch {
+    fn keeps_polling(&mut self, polling: &mut Polling) -> bool {
+        if self.is_polled && self.sent_at.elapsed() >= POLL_MAX {
+            self.is_polled = false;
+            polling.timed_out();
+        }
+        self.is_polled
+    }
 }
 
 impl ReplicaState {
@@ -65,6 +77,7 @@ impl ReplicaState {
         let mut in_flight: VecDeque<Fetch> = VecDeque::new();
         let mut buffers: Vec<Vec<usize>> = Vec::new();
         let mut wakers: Vec<Waker> = Vec::new();
+        let mut polling = Polling::default();
         let mut timer = pin!(sleep_until(Instant::now().into()));
         while let Some(work) = queue.work() {
             if work.is_fetch_due {
@@ -75,21 +88,29 @@ impl ReplicaState {
                 let sent_at = Instant::now();
                 self.stats.counts.add(FETCHES, 1);
                 let values = upstream.link.read_many(region::TIMESTAMPS, &words);
-                in_flight.push_back(Fetch { words, sent_at, values });
+                // A verbs link polls its completion queue itself.
+                let is_polled = upstream.transport == Transport::Tcp && polling.sent();
+                in_flight.push_back(Fetch { words, sent_at, values, is_polled });
             }
             if let Some(at) = work.timer.filter(|at| timer.deadline() != (*at).into()) {
                 timer.as_mut().reset(at.into());
             }
+            let polls = in_flight.front_mut().is_some_and(|fetch| fetch.keeps_polling(&mut polling));
             tokio::select! {
                 biased;
                 () = &mut timer, if work.timer.is_some() => queue.expire(Instant::now(), &mut wakers),
                 completed = oldest(&mut in_flight) => {
                     let (fetch, values) = completed?;
+                    if polls {
+                        polling.succeeded();
+                    }
                     self.publish(upstream, &fetch, &values);
                     queue.complete_fetch(&mut wakers);
                     buffers.push(fetch.words);
                 }
                 () = queue.changed.notified() => {}
+                // Tokio checks the sockets without blocking before it resumes a task that has yielded.
+                () = tokio::task::yield_now(), if polls => {}
             }
             wakers.drain(..).for_each(Waker::wake);
         }

@@ -107,6 +107,11 @@ impl ReadQueue {
         (FetchId(inner.sent.0 + 1), inner.pacing.waiting() == 1)
     }
 
+    /// The number of words that the next fetch has so far.
+    pub(super) fn requested_words(&self) -> usize {
+        self.inner.lock().words.len()
+    }
+
     /// Waits for `fetch` to complete, or without one only to be interrupted.
     pub(super) fn park(&self, fetch: Option<FetchId>, deadline: Instant) -> Park<'_> {
         Park { queue: self, fetch, deadline, key: None }
