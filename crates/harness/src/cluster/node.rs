@@ -54,7 +54,8 @@ pub struct Node {
     address: String,
     flags: BTreeMap<&'static str, OsString>,
     variables: BTreeMap<&'static str, OsString>,
-    open_files: Option<u32>,
+    /// Resource limits, by their `ulimit` option.
+    limits: BTreeMap<char, u64>,
     process: Option<Child>,
     history: Arc<History>,
 }
@@ -131,7 +132,7 @@ impl Node {
             address: String::new(),
             flags: BTreeMap::new(),
             variables: BTreeMap::new(),
-            open_files: None,
+            limits: BTreeMap::new(),
             process: None,
             history: Arc::default(),
         };
@@ -176,7 +177,12 @@ impl Node {
 
     /// Limits its open files, from the next start on.
     pub fn limit_open_files(&mut self, open_files: u32) {
-        self.open_files = Some(open_files);
+        self.limits.insert('n', open_files.into());
+    }
+
+    /// Limits its address space, from the next start on.
+    pub fn limit_address_space(&mut self, bytes: u64) {
+        self.limits.insert('v', bytes >> 10);
     }
 
     /// Records the calls of its future clients in `history`. All nodes that share a history must serve the same log.
@@ -258,9 +264,11 @@ impl Node {
             None => find_program(self.program).ok_or(LaunchError::Missing(self.program))?,
         };
         let mut command = Command::new(&program);
-        if let Some(open_files) = self.open_files {
+        if !self.limits.is_empty() {
+            let limits: String =
+                self.limits.iter().map(|(option, value)| format!("ulimit -{option} {value} && ")).collect();
             command = Command::new("sh");
-            command.args(["-c", &format!("ulimit -n {open_files} && exec \"$0\" \"$@\"")]);
+            command.args(["-c", &format!("{limits}exec \"$0\" \"$@\"")]);
             command.arg(&program);
         }
         for (flag, value) in &self.flags {

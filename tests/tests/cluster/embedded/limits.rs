@@ -1,4 +1,4 @@
-//! `memory_bytes_max`, `embedded_max` and the deadline of `open`.
+//! `memory_bytes_max`, the RW's limits, and the deadline of `open`.
 
 use super::*;
 
@@ -73,4 +73,15 @@ async fn an_invalid_option_is_named() {
         let error = Replica::open(Options::default(), invalid).await.err().unwrap();
         assert!(matches!(&error, OpenError::InvalidOption(why) if why.contains(option)), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_with_an_address_space_limit_offers_no_shm() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    rw.set("rdma", "off").limit_address_space(64 << 30);
+    rw.start().await;
+    let replica = open(&rw, over(Choice::Auto)).await;
+    until(&replica, "it is attached over tcp", |status| status.transport == "tcp").await;
+    until_local(&replica, &connect(options(&rw)).await).await;
 }

@@ -2,8 +2,9 @@
 
 use futures_util::future::join_all;
 use headwater_client::Promotion;
+use headwater_protocol::status::Role;
 use headwater_tests::promotion::{hand_over, promote};
-use headwater_tests::proxy::Mode;
+use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
 
@@ -120,4 +121,60 @@ async fn m3_no_read_is_stale_behind_a_frozen_link() {
         );
         until_local(&replica, &writer).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m4_a_copy_with_lost_writes_is_discarded_before_it_is_consistent() {
+    let (mut cluster, proxy) =
+        Cluster::start_behind_proxy(&[("ring-bytes", "32MiB"), ("entry-bytes-max", "1MiB")]).await;
+    cluster.add_ro("tcp").await;
+    let (writer, shards) =
+        (cluster.rw.connect().await, Vec::from_iter((0..32).map(|n| shard(&format!("s{n}")))));
+    // More than the sockets buffer, so that the RW reads the last shards after the lost writes.
+    let mut lsn = Lsn::ZERO;
+    for shard in &shards {
+        lsn = writer.begin(shard, Seqno::ZERO, vec![7; 512 << 10].into(), PATIENCE).await.unwrap();
+    }
+    cluster.rw.on_an_ros_disk(lsn).await;
+    cluster.ros[0].kill();
+
+    proxy.set(Mode::HeldAfter(256 << 10));
+    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let opening = tokio::spawn(Replica::open(proxied, over(Choice::Tcp)));
+    cluster.rw.logged("sending a copy of the state").await;
+    let lose = async |shard| {
+        writer.compare_and_set(shard, Some(Seqno::ZERO), "lost".into(), PATIENCE).await.unwrap()
+    };
+    join_all(shards.iter().map(lose)).await;
+    let link = proxy.accepted();
+    proxy.set(Mode::HeldFromUpstream(link));
+    eventually("it has the copy, and starts to attach", async || (proxy.accepted() > link).then_some(()))
+        .await;
+    cluster.rw.kill();
+    proxy.set(Mode::Refused);
+
+    cluster.ros[0].start().await;
+    promote(&cluster.client().await, &Promotion { force: true, ..Promotion::default() }).await;
+    // Past the copy's consistency point.
+    fill(&connect(options(&cluster.ros[0])).await).await;
+    assert_follow(&[opening.await.unwrap().unwrap()], &cluster.ros[0], "promoted").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_leaves_a_superseded_rw_that_still_renews_its_lease() {
+    let (cluster, to_rw) = Cluster::start_behind_proxy(&[]).await;
+    let mut ro = cluster.ro("ro", to_rw.address(), "tcp");
+    let to_ro = Proxy::start(ro.address()).await;
+    ro.set("advertise", to_ro.address()).start().await;
+    ro.attached().await;
+    let replica = open(&cluster.rw, over(Choice::Tcp)).await;
+    to_rw.set(Mode::Refused);
+    to_ro.set(Mode::CutOf(cluster.rw.pid()));
+    promote(&ro.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
+
+    let writer = connect(options(&ro)).await;
+    writer.append(&shard("s"), "promoted".into()).await.unwrap();
+    until(&replica, "it follows the new RW", |status| status.rw == to_ro.address()).await;
+    until_local(&replica, &writer).await;
+    assert_eq!(cluster.rw.status().await.role, Role::Rw);
 }
