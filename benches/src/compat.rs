@@ -11,7 +11,6 @@ use crate::system::{Dirs, Failure, Headwater};
 
 /// The ROs' transport.
 #[deprecated(note = "use `Headwater::new`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Transport {
     /// Shared memory.
@@ -22,7 +21,6 @@ pub enum Transport {
 
 /// A cluster's nodes, and which of them a commit waits for.
 #[deprecated(note = "use `Headwater::new`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topology {
     /// An RW without ROs.
