@@ -90,19 +90,20 @@ async fn exchange(
 
 /// Performs the handshake of [`negotiate`] with blocking I/O. The socket's timeouts apply.
 pub fn greet_blocking(
-    mut stream: TcpStream,
+    stream: TcpStream,
     address: &str,
     protocol: [u8; 8],
     identity: &Identity,
 ) -> Result<Wire, GreetingError> {
+    let plain = Wire::from(stream);
     let wire = match identity.tls(address) {
-        None => stream.into(),
+        None => plain,
         Some((config, name)) => {
             let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
             while tls.is_handshaking() {
-                tls.complete_io(&mut stream).map_err(tls_failed)?;
+                tls.complete_io(&mut &plain).map_err(tls_failed)?;
             }
-            Wire::encrypted(stream, tls.into())
+            Wire::encrypted(plain.socket, tls.into())
         }
     };
     let mut stream = Blocking(wire);

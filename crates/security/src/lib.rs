@@ -51,4 +51,4 @@ pub use stream::Stream;
 pub use tls::Certificate;
 #[cfg(feature = "server")]
 pub use users::{Challenge, User, Users, UsersFile, WrongSecret};
-pub use wire::Wire;
+pub use wire::{Wire, send_vectored};

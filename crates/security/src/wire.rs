@@ -1,5 +1,6 @@
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 
 use parking_lot::Mutex;
 use rustls::Connection;
@@ -11,7 +12,7 @@ type Receive = fn(&TcpStream, &mut [u8]) -> io::Result<usize>;
 
 /// A blocking connection, with or without TLS. One thread may read while others write.
 pub struct Wire {
-    socket: TcpStream,
+    pub(crate) socket: TcpStream,
     tls: Option<Box<Tls>>,
 }
 
@@ -73,7 +74,6 @@ impl Read for &Wire {
 impl Write for &Wire {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
-            // Unlike a vectored write, this raises no SIGPIPE.
             None => (&self.socket).write(bytes),
             Some(tls) => tls.write(&self.socket, &[IoSlice::new(bytes)]),
         }
@@ -81,7 +81,7 @@ impl Write for &Wire {
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.tls {
-            None => (&self.socket).write_vectored(parts),
+            None => send_vectored(&self.socket, parts),
             Some(tls) => tls.write(&self.socket, parts),
         }
     }
@@ -89,6 +89,12 @@ impl Write for &Wire {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// A vectored write that raises no SIGPIPE, which an application may not ignore. The standard library's does.
+pub fn send_vectored(socket: &impl AsFd, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    let parts = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
+    socket2::SockRef::from(socket).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
 }
 
 impl Read for Wire {
@@ -260,5 +266,29 @@ mod tests {
         });
         left.shutdown().unwrap();
         assert_eq!((&right).read(&mut [0]).unwrap(), 0);
+    }
+
+    #[test]
+    #[allow(unsafe_code)]
+    fn writing_to_a_closed_connection_raises_no_sigpipe() {
+        // A blocked signal stays pending, although the process ignores it.
+        let mut signals = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
+        // SAFETY: the set is initialized.
+        unsafe { libc::sigaddset(signals.as_mut_ptr(), libc::SIGPIPE) };
+        // SAFETY: the set is initialized, and the previous mask is not requested.
+        assert_eq!(
+            unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, signals.as_ptr(), std::ptr::null_mut()) },
+            0
+        );
+
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let wire = Wire::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        wire.shutdown().unwrap();
+        for written in [(&wire).write(b"x"), (&wire).write_vectored(&[IoSlice::new(b"x")])] {
+            assert_eq!(written.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+        }
+        assert!(greet_blocking(wire.socket, "localhost:1", CLIENT, &trusted_server().0).is_err());
+        let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+        assert!(status.contains("SigPnd:\t0000000000000000"), "{status}");
     }
 }
