@@ -21,8 +21,6 @@ use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
 
 /// RDMA READs that a queue pair has in flight at most. More would take another round trip.
 const VERBS_READS_MAX: usize = 16;
-/// The words that add little to the cost of a tcp exchange.
-const TCP_CHEAP_WORDS: usize = 16;
 /// After this many fetches that needed only the global word, a tcp fetch carries no other.
 const CURRENT_FETCHES_MAX: u64 = 256;
 
@@ -147,10 +145,14 @@ impl Upstream {
     pub(crate) fn speculative_words_max(&self) -> usize {
         match (self.transport, self.current_fetches.load(Ordering::Relaxed)) {
             (Transport::Verbs, 0) => VERBS_READS_MAX,
-            (_, 0) => FETCH_WORDS_MAX,
-            (Transport::Tcp, ..CURRENT_FETCHES_MAX) => TCP_CHEAP_WORDS,
+            (_, 0) | (Transport::Tcp, ..CURRENT_FETCHES_MAX) => FETCH_WORDS_MAX,
             _ => 1,
         }
+    }
+
+    /// Whether the last fetch's global timestamp was ahead of the applied LSN.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.current_fetches.load(Ordering::Relaxed) == 0
     }
 
     /// Records whether a fetch's global timestamp was applied. Only the fetcher calls this.

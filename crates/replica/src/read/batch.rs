@@ -12,6 +12,10 @@ use headwater_shard_log::Query;
 use crate::read::levels::Levels;
 use crate::{ReplicaState, ablations};
 
+/// The reads of a batch whose words are requested while the replica keeps up. Finding a read's words costs as much as
+/// serving it, which matters only in a long batch.
+const SPECULATIVE_READS_MAX: usize = 4;
+
 impl ReplicaState {
     /// Whether strong reads that arrived at `arrival` need a fetch over the network, and can get one.
     pub fn needs_fetch(&self, arrival: Instant) -> bool {
@@ -37,9 +41,11 @@ impl ReplicaState {
         };
         let words_max = upstream.speculative_words_max();
         let room = if words_max > 1 { words_max.saturating_sub(upstream.queue.requested_words()) } else { 0 };
+        // Most reads have two words.
+        let reads_max = if upstream.is_behind() { room / 2 } else { SPECULATIVE_READS_MAX.min(room / 2) };
         let mut words = Vec::new();
-        // Most reads have two words. Finding them would block behind a large commit (C3).
-        for read in reads.take(room / 2).take_while(|_| !self.log.is_busy()) {
+        // Finding them would block behind a large commit (C3).
+        for read in reads.take(reads_max).take_while(|_| !self.log.is_busy()) {
             words.extend(Levels::new(read.scope(), &upstream.layout, &self.log).words());
         }
         let (fetch, is_first) = upstream.queue.request(words.into_iter(), words_max);

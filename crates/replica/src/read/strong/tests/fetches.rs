@@ -42,6 +42,20 @@ async fn verbs_fetches_shard_words_in_advance_only_while_the_ro_lags() {
 }
 
 #[tokio::test]
+async fn soon_after_a_lag_one_fetch_has_the_shard_words_of_many_connections() {
+    let pair = Pair::over(Transport::Tcp, Layout { shard_slots: 1 << 14, ..LAYOUT });
+    [false, true].into_iter().for_each(|is_current| pair.upstream().note_fetch(is_current));
+    pair.table.stamp_global(Lsn::new(100));
+    let (arrival, deadline) = (pair.now(), Instant::now() + Duration::from_secs(600));
+    let batches = (0..64).map(|n| pair.state.prefetch([head(&n.to_string())].into_iter(), deadline));
+    pair.fetching(join_all(batches)).await;
+    for n in 0..64 {
+        let response = pair.state.strong_at_once(&head(&n.to_string()), Arrival::At(arrival));
+        assert_eq!(response.as_ref().map(served), Some(Served::Shard), "{n}");
+    }
+}
+
+#[tokio::test]
 async fn reads_that_overflow_a_fetch_are_served_by_later_ones() {
     let pair = Pair::over(Transport::Tcp, Layout { shard_slots: 1 << 14, ..LAYOUT });
     pair.table.stamp_global(Lsn::new(100));
