@@ -32,6 +32,8 @@ pub(crate) struct Embedded {
     pub(super) max: usize,
     /// The setting `embedded_read_leases`.
     pub(super) read_leases: bool,
+    /// Each handshake and link holds a clone, so that they can be counted.
+    pub(super) reservation: Arc<()>,
     inner: Mutex<Inner>,
     waker: OnceLock<Thread>,
 }

@@ -54,8 +54,7 @@ pub struct Node {
     address: String,
     flags: BTreeMap<&'static str, OsString>,
     variables: BTreeMap<&'static str, OsString>,
-    /// Resource limits, by their `ulimit` option.
-    limits: BTreeMap<char, u64>,
+    open_files: Option<u32>,
     process: Option<Child>,
     history: Arc<History>,
 }
@@ -132,7 +131,7 @@ impl Node {
             address: String::new(),
             flags: BTreeMap::new(),
             variables: BTreeMap::new(),
-            limits: BTreeMap::new(),
+            open_files: None,
             process: None,
             history: Arc::default(),
         };
@@ -177,12 +176,7 @@ impl Node {
 
     /// Limits its open files, from the next start on.
     pub fn limit_open_files(&mut self, open_files: u32) {
-        self.limits.insert('n', open_files.into());
-    }
-
-    /// Limits its address space, from the next start on.
-    pub fn limit_address_space(&mut self, bytes: u64) {
-        self.limits.insert('v', bytes >> 10);
+        self.open_files = Some(open_files);
     }
 
     /// Records the calls of its future clients in `history`. All nodes that share a history must serve the same log.
@@ -264,11 +258,9 @@ impl Node {
             None => find_program(self.program).ok_or(LaunchError::Missing(self.program))?,
         };
         let mut command = Command::new(&program);
-        if !self.limits.is_empty() {
-            let limits: String =
-                self.limits.iter().map(|(option, value)| format!("ulimit -{option} {value} && ")).collect();
+        if let Some(open_files) = self.open_files {
             command = Command::new("sh");
-            command.args(["-c", &format!("{limits}exec \"$0\" \"$@\"")]);
+            command.args(["-c", &format!("ulimit -n {open_files} && exec \"$0\" \"$@\"")]);
             command.arg(&program);
         }
         for (flag, value) in &self.flags {

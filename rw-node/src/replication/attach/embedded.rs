@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::sync::Arc;
 
 use headwater_node::Place;
 use headwater_node::memory::BufferCharge;
@@ -94,16 +95,16 @@ impl Attacher {
     }
 
     /// Charges one handshake or link like a client. Links cannot be evicted, so they get only half of the memory.
-    fn reserve(&self) -> Result<(BufferCharge, Place), String> {
+    fn reserve(&self) -> Result<(BufferCharge, Place, Arc<()>), String> {
         let permits =
             self.places.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;
-        let replicas = self.commit.replicas.embedded.attached().len() as u64 + 1;
-        if replicas * MEMORY_BYTES > self.memory.client_bytes().1 / 2 {
+        let reservation = self.commit.replicas.embedded.reservation.clone();
+        if (Arc::strong_count(&reservation) as u64 - 1) * MEMORY_BYTES > self.memory.client_bytes().1 / 2 {
             return Err("embedded replicas use half of its memory for clients; give it more memory".into());
         }
         let mut charge = self.memory.reserved_account().charge();
         charge.raise_to(MEMORY_BYTES).map_err(|error| error.to_string())?;
-        Ok((charge, permits))
+        Ok((charge, permits, reservation))
     }
 }
 

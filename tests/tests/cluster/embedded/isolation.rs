@@ -13,12 +13,23 @@ use headwater_protocol::regions::{BELL_WORDS, log, progress, region};
 use headwater_protocol::replication::{Attach, Stand, ToRo, ToRw, Transport, receive, send};
 use headwater_protocol::{Error, LastRecord};
 use headwater_rdma::{Access, Export, LinkError, Region, shm};
+use headwater_security::Wire;
 
 use super::*;
 use crate::read_leases::grants;
 
 fn attach(peer: &Peer, transport: Choice) -> Attached {
     attach_with_tos(peer, Stand::default(), transport, None).unwrap().0
+}
+
+/// Starts a handshake, and returns the RW's first message.
+fn hello(Peer { rw, hello, identity, .. }: &Peer) -> (Wire, ToRo) {
+    let stream = TcpStream::connect(rw).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let mut wire = headwater_security::greet_blocking(stream, rw, REPLICATION, identity).unwrap();
+    send(&mut wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
+    let response = receive(&mut wire).unwrap();
+    (wire, response)
 }
 
 fn report(attached: &Attached, words: &[u64]) {
@@ -97,12 +108,9 @@ async fn m2_a_silent_replica_is_disconnected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shm_needs_the_token_and_a_ring_buffer_of_the_rws_size() {
     let (cluster, _) = start(&[]).await;
-    let Peer { rw, hello, identity, .. } = peer(&cluster.rw).await;
+    let peer = peer(&cluster.rw).await;
     let links = |has_token: bool, rings: usize| {
-        let stream = TcpStream::connect(&rw).unwrap();
-        let wire = &mut headwater_security::greet_blocking(stream, &rw, REPLICATION, &identity).unwrap();
-        send(wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
-        let ToRo::Welcome(welcome) = receive(wire).unwrap() else { panic!("expected a welcome") };
+        let (ref mut wire, ToRo::Welcome(welcome)) = hello(&peer) else { panic!("expected a welcome") };
         let address = SocketAddr::from_abstract_name(welcome.shm_socket.unwrap()).unwrap();
         let mut socket = UnixStream::connect_addr(&address).unwrap();
         let attach = Attach { stand: Stand::default(), transport: Transport::Shm, why: String::new() };
@@ -118,14 +126,12 @@ async fn shm_needs_the_token_and_a_ring_buffer_of_the_rws_size() {
 #[tokio::test(flavor = "multi_thread")]
 async fn m2_a_switchover_ends_a_stalled_handshake() {
     let cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let Peer { rw, hello, identity, .. } = peer(&cluster.rw).await;
-    let stream = TcpStream::connect(&rw).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    let wire = &mut headwater_security::greet_blocking(stream, &rw, REPLICATION, &identity).unwrap();
-    send(wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
-    assert!(matches!(receive(wire).unwrap(), ToRo::Welcome(_)));
+    let (ref mut wire, ToRo::Welcome(_)) = hello(&peer(&cluster.rw).await) else {
+        panic!("expected a welcome")
+    };
     let mut command = std::process::Command::new(headwater_tests::cluster::program("headwater"));
-    let output = command.args(["--nodes", &rw, "switchover", "--to", "ro0"]).output().unwrap();
+    let output =
+        command.args(["--nodes", cluster.rw.address(), "switchover", "--to", "ro0"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(receive::<ToRo>(wire).unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
 }
@@ -142,4 +148,22 @@ async fn a_replicas_ring_buffer_stays_out_of_the_rws_resident_set() {
     let resident = maps.split_once("headwater-ring").unwrap().1.split_once("Rss:").unwrap().1;
     let kib: u64 = resident.split_whitespace().next().unwrap().parse().unwrap();
     assert!(kib <= 4096, "{kib} KiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_handshakes_get_half_of_the_memory_for_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    crate::memory::limit(&mut rw, "rw-node", 'd', 256);
+    rw.set("session-threads", 1).start().await;
+    let (peer, budget) = (peer(&rw).await, rw.report().await.memory.unwrap().client_budget_bytes);
+    let handshakes = Vec::from_iter((0..=budget >> 21).map(|_| hello(&peer)));
+    let ((_, last), admitted) = handshakes.split_last().unwrap();
+    assert!(admitted.iter().all(|(_, response)| matches!(response, ToRo::Welcome(_))));
+    assert!(
+        matches!(last, ToRo::Refused { message, .. } if message.contains("half of its memory")),
+        "{last:?}"
+    );
+    drop(handshakes);
+    until_local(&open(&rw, over(Choice::Tcp)).await, &connect(options(&rw)).await).await;
 }

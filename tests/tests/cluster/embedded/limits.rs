@@ -79,8 +79,8 @@ async fn an_invalid_option_is_named() {
 async fn an_rw_with_an_address_space_limit_offers_no_shm() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = Node::rw(dir.path(), "rw");
-    rw.set("rdma", "off").limit_address_space(64 << 30);
-    rw.start().await;
+    crate::memory::limit(&mut rw, "rw-node", 'v', 64 << 10);
+    rw.set("rdma", "off").start().await;
     let replica = open(&rw, over(Choice::Auto)).await;
     until(&replica, "it is attached over tcp", |status| status.transport == "tcp").await;
     until_local(&replica, &connect(options(&rw)).await).await;
