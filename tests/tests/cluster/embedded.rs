@@ -24,6 +24,10 @@ pub(crate) use reads::assert_local_from_threads;
 /// RW settings under which no lease expires on a busy machine, so that no read goes to a node by accident.
 pub(crate) const LONG_LEASES: [(&str, &str); 2] = [("lease", "30s"), ("read-lease-duration", "10s")];
 
+/// RW settings for entries of up to 1 MiB. Records that span several segments could outrun their preallocation.
+pub(crate) const LARGE_ENTRIES: [(&str, &str); 3] =
+    [("entry-bytes-max", "1MiB"), ("ring-bytes", "16MiB"), ("segment-bytes", "16MiB")];
+
 /// An RW with [`LONG_LEASES`] and `flags`, and a client of it.
 pub(crate) async fn start(flags: &[(&'static str, &str)]) -> (Cluster, Client) {
     let cluster = Cluster::start(&[&LONG_LEASES, flags].concat(), &[]).await;

@@ -10,6 +10,7 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::embedded::{LARGE_ENTRIES, LONG_LEASES};
 use crate::read_leases::{add_holder, append};
 
 const LONG_MS: u32 = 600_000;
@@ -63,16 +64,7 @@ impl Pipeline {
 
 #[tokio::test]
 async fn every_head_of_a_burst_is_current_and_counted() {
-    let mut cluster = Cluster::start(
-        &[
-            ("lease", "30s"),
-            ("read-lease-duration", "10s"),
-            ("ring-bytes", "1MiB"),
-            ("entry-bytes-max", "256KiB"),
-        ],
-        &["tcp", "shm"],
-    )
-    .await;
+    let mut cluster = Cluster::start(&[&LONG_LEASES[..], &LARGE_ENTRIES].concat(), &["tcp", "shm"]).await;
     let holder = cluster.ro("holder", cluster.rw.address(), "tcp");
     add_holder(&mut cluster, holder).await;
     let large = Bytes::from(vec![7; 100_000]);

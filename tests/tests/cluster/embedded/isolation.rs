@@ -138,7 +138,7 @@ async fn m2_a_switchover_ends_a_stalled_handshake() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replicas_ring_buffer_stays_out_of_the_rws_resident_set() {
-    let (cluster, writer) = start(&[("ring-bytes", "16MiB"), ("entry-bytes-max", "1MiB")]).await;
+    let (cluster, writer) = start(&LARGE_ENTRIES).await;
     let replica = open(&cluster.rw, over(Choice::Shm)).await;
     for _ in 0..40 {
         writer.append(&shard("s"), vec![7; 200 << 10].into()).await.unwrap();

@@ -125,8 +125,7 @@ async fn m3_no_read_is_stale_behind_a_frozen_link() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn m4_a_copy_with_lost_writes_is_discarded_before_it_is_consistent() {
-    let (mut cluster, proxy) =
-        Cluster::start_behind_proxy(&[("ring-bytes", "32MiB"), ("entry-bytes-max", "1MiB")]).await;
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&LARGE_ENTRIES).await;
     cluster.add_ro("tcp").await;
     let (writer, shards) =
         (cluster.rw.connect().await, Vec::from_iter((0..32).map(|n| shard(&format!("s{n}")))));
