@@ -276,10 +276,8 @@ mod tests {
         // SAFETY: the set is initialized.
         unsafe { libc::sigaddset(signals.as_mut_ptr(), libc::SIGPIPE) };
         // SAFETY: the set is initialized, and the previous mask is not requested.
-        assert_eq!(
-            unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, signals.as_ptr(), std::ptr::null_mut()) },
-            0
-        );
+        let error = unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, signals.as_ptr(), std::ptr::null_mut()) };
+        assert_eq!(error, 0);
 
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let wire = Wire::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
