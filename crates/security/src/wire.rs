@@ -91,7 +91,7 @@ impl Write for &Wire {
     }
 }
 
-/// A vectored write that raises no SIGPIPE, which an application may not ignore. The standard library's does.
+/// Unlike `write_vectored` on a socket, this raises no SIGPIPE, which by default ends the process.
 pub fn send_vectored(socket: &impl AsFd, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let parts = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
     socket2::SockRef::from(socket).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)

@@ -12,8 +12,8 @@ use headwater_shard_log::Query;
 use crate::read::levels::Levels;
 use crate::{ReplicaState, ablations};
 
-/// The reads of a batch whose words are requested while the replica keeps up. Finding a read's words costs as much as
-/// serving it, which matters only in a long batch.
+/// The reads of a batch whose words are requested while the replica keeps up. Finding a read's words needs a second
+/// lookup, which matters only in a long batch.
 const SPECULATIVE_READS_MAX: usize = 4;
 
 impl ReplicaState {
