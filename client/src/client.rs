@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::ClientError;
 use crate::nodes::{Nodes, STATUS_TIMEOUT};
 use crate::operation::{self, Cas, Head, Message, Operation, Scan, Shards, Truncated};
-use crate::session::Session;
+use crate::session::{ReadResult, Session};
 use crate::socket::expiry;
 use crate::watch::{Cursor, Watch};
 
@@ -332,13 +332,14 @@ impl Client {
         readers.iter().map(|node| node.address.clone()).collect()
     }
 
-    pub(crate) async fn read<T, R: Message>(
+    pub(crate) async fn read<T: ReadResult, R: Message>(
         &self,
         asked: Consistency,
         operation: impl Fn(Consistency) -> Operation<T, R>,
         expires: Instant,
     ) -> Result<T, ClientError> {
         self.nodes.refresh();
+        let position = self.position();
         let mut consistency = self.session.consistency(asked);
         let mut retries = Retries::until(expires);
         let mut error = None;
@@ -366,7 +367,8 @@ impl Client {
                 match result {
                     Ok((answer, lsn)) => {
                         self.session.observe(lsn.unwrap_or_default());
-                        return Ok(answer);
+                        let is_strong = consistency == Consistency::Strong;
+                        return Ok(if is_strong { answer.at_least(position) } else { answer });
                     }
                     Err(failure) if failure.is_old_protocol() => {
                         too_old += 1;

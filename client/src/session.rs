@@ -2,6 +2,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::{Consistency, Lsn};
 
+use crate::{Head, Heads, List, Scan, Shards};
+
 /// How far one session has seen.
 ///
 /// - The position only grows, and covers every answer that the session was given.
@@ -35,6 +37,32 @@ impl Session {
         }
     }
 }
+
+/// The result of a read.
+pub(crate) trait ReadResult: Sized {
+    fn lsn_mut(&mut self) -> &mut Lsn;
+
+    /// Raises a strong read's LSN to `position`, which the session must have had before it sent the read.
+    ///
+    /// A replica that is current only for the shard or page reports its lower applied LSN (R3). Every write up to
+    /// `position` was stamped before the read began (W3), so a strong result also holds at `position`.
+    fn at_least(mut self, position: Lsn) -> Self {
+        let lsn = self.lsn_mut();
+        *lsn = position.max(*lsn);
+        self
+    }
+}
+
+macro_rules! read_results {
+    ($($result:ty),*) => {$(
+        impl ReadResult for $result {
+            fn lsn_mut(&mut self) -> &mut Lsn {
+                &mut self.reflects.lsn
+            }
+        }
+    )*};
+}
+read_results!(Head, Heads, List, Scan, Shards);
 
 #[cfg(test)]
 mod tests {

@@ -301,6 +301,17 @@ async fn a_bounded_read_does_not_go_back_within_a_session() {
 }
 
 #[tokio::test]
+async fn a_strong_read_reflects_the_position_at_its_start() {
+    let replica = Node::start(ro(), |_, _| Reply::Answer(head(1, 72))).await;
+    let (client, shard) = (connect(&[&replica], LONG).await, shard());
+    client.observe(Lsn::new(80));
+    // The result may lack a write that a clone observes while the read is in flight.
+    let later = async { client.observe(Lsn::new(96)) };
+    let (read, ()) = tokio::join!(biased; client.head(&shard, Consistency::Strong), later);
+    assert_eq!(read.unwrap().reflects.lsn, Lsn::new(80));
+}
+
+#[tokio::test]
 async fn an_append_takes_the_head_from_the_mismatch() {
     let main = Node::start(rw(&[]), |nth, _| {
         let mismatch = |number| Response::Mismatch { head: Some(seqno(number)), lsn: Lsn::new(64) };

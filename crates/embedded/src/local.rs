@@ -31,8 +31,10 @@ pub(crate) enum Route<T> {
 impl Session {
     #[inline]
     pub(crate) fn at_once<R: Read>(&self, read: R, consistency: Consistency) -> Route<R::Output> {
-        let (state, query) = (self.shared.state.load(), Selected(read, &self.shared.selection));
-        let Some(state) = state.as_deref().filter(|_| read.is_within(query.1)) else { return Route::Node };
+        let (state, query) = (self.shared.state.load(), self.query(read));
+        let Some(state) = state.as_deref().filter(|_| read.is_within(query.selection)) else {
+            return Route::Node;
+        };
         if state.log.is_busy() && read.scope().shard().is_none_or(|shard| state.log.is_fenced(shard.as_str()))
         {
             return Route::Wait;
@@ -60,7 +62,7 @@ impl Session {
     ) -> Route<R::Output> {
         let Some(state) = &*self.shared.state.load() else { return Route::Node };
         let wait = |fetch, upstream: &Upstream| wait(fetch, self.wait_max(upstream));
-        let found = state.strong_by_rdma(&Selected(read, &self.shared.selection), wait);
+        let found = state.strong_by_rdma(&self.query(read), wait);
         found.map_or(Route::Wait, |found| self.finish(found))
     }
 
@@ -73,7 +75,7 @@ impl Session {
     ) -> Option<R::Output> {
         let state = self.shared.state.load_full()?;
         let upstream = state.current().clone().filter(|upstream| check_current(&state, upstream).is_ok())?;
-        let (query, deadline) = (Selected(read, &self.shared.selection), began + self.wait_max(&upstream));
+        let (query, deadline) = (self.query(read), began + self.wait_max(&upstream));
         let serve = async {
             let age = match consistency {
                 Consistency::Bounded(bound) if state.positions.applied.get() >= self.floor(consistency) => {
@@ -86,7 +88,9 @@ impl Session {
                     return state.answer(&query, Served::Waited);
                 }
             };
-            let arrival = state.nanos(began.checked_sub(age).unwrap_or(began));
+            // Not `began`: a clone may have advanced the session between then and `query`.
+            let now = Instant::now();
+            let arrival = state.nanos(now.checked_sub(age).unwrap_or(now));
             state.strong_on(&upstream, &query, arrival, deadline).await.ok()?
         };
         match self.finish(timeout_at(deadline.into(), serve).await.ok()?) {
@@ -106,6 +110,11 @@ impl Session {
         // If the process was paused meanwhile, the nodes still get their half.
         let waited = began.elapsed().min(self.shared.deadline / 2);
         read.remote(&self.client.with_deadline(self.shared.deadline - waited), consistency).await
+    }
+
+    #[inline]
+    fn query<R>(&self, read: R) -> Selected<'_, R> {
+        Selected { read, selection: &self.shared.selection, observed: self.client.position() }
     }
 
     /// How long a read may wait for the replica.

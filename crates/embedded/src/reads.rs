@@ -56,19 +56,30 @@ impl View<'_> {
 }
 
 /// A read of a state that has only this selection.
-pub(crate) struct Selected<'a, R>(pub(crate) R, pub(crate) &'a Selection);
+pub(crate) struct Selected<'a, R> {
+    pub(crate) read: R,
+    pub(crate) selection: &'a Selection,
+    /// The session's position, loaded before the read's arrival (R1). Every write up to it was stamped by then (W3), so a
+    /// strong result holds at this LSN, even if the replica is current only for the shard or page.
+    pub(crate) observed: Lsn,
+}
 
 impl<R: Read> Query for Selected<'_, R> {
     type Output = Found<R::Output>;
 
     #[inline]
     fn scope(&self) -> Scope<'_> {
-        self.0.scope()
+        self.read.scope()
     }
 
     #[inline]
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>) {
-        self.0.local(View { log, selection: self.1, position, served })
+        self.read.local(View {
+            log,
+            selection: self.selection,
+            position: position.max(self.observed),
+            served,
+        })
     }
 }
 

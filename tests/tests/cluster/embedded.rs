@@ -6,6 +6,7 @@ mod isolation;
 mod limits;
 mod reads;
 mod recovery;
+mod sessions;
 
 use std::time::Duration;
 

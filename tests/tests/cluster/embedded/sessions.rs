@@ -1,0 +1,59 @@
+//! A session's reads never reflect a lower LSN, even on a replica that is current only for the shard or the page.
+
+use headwater_protocol::Served;
+use headwater_protocol::response::Reflects;
+use headwater_tests::proxy::{Mode, Proxy};
+
+use super::*;
+
+/// An RW behind a proxy, whose shards `idle` and `busy` have two pages each.
+async fn start_with_shards() -> (Cluster, Proxy, Client) {
+    let (cluster, proxy) = Cluster::start_behind_proxy(&[("lease", "30s"), ("page-entries", "4")]).await;
+    let writer = connect(options(&cluster.rw)).await;
+    for name in ["idle", "busy"].repeat(6) {
+        writer.append(&shard(name), "old".into()).await.unwrap();
+    }
+    (cluster, proxy, writer)
+}
+
+/// Holds back the proxy's connection `$log`, and reads after a write that the replica lacks.
+macro_rules! assert_monotonic {
+    ($proxy:expr, $log:expr, $writer:expr, $reader:expr, $client:expr) => {
+        let (idle, busy) = (shard("idle"), shard("busy"));
+        let applied = $reader.head(&busy, Strong).await.unwrap().reflects.lsn;
+        $proxy.set(Mode::HeldFromUpstream($log));
+        let (_, lsn) = $writer.append(&busy, "new".into()).await.unwrap();
+        let unaware = $reader.head(&idle, Strong).await.unwrap();
+        assert_eq!(unaware.reflects, Reflects { lsn: applied, served: Served::Shard });
+        $client.observe(lsn);
+        for level in [Strong, Bounded(PATIENCE)] {
+            let reflected = [
+                $reader.head(&idle, level).await.unwrap().reflects,
+                $reader.scan(&idle, Seqno::ZERO, 10, level).await.unwrap().reflects,
+                $reader.scan(&busy, Seqno::ZERO, 3, level).await.unwrap().reflects,
+            ];
+            let expected =
+                [Served::Shard, Served::Shard, Served::Page].map(|served| Reflects { lsn, served });
+            assert_eq!(reflected, expected, "{level:?}");
+        }
+    };
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_embedded_replica_reflects_the_sessions_position() {
+    let (cluster, proxy, writer) = start_with_shards().await;
+    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
+    // A link's first connection carries the log, and its second the timestamps.
+    let log = proxy.accepted() - 2;
+    assert_monotonic!(proxy, log, writer, replica, replica.client().unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_ro_reflects_the_sessions_position() {
+    let (mut cluster, proxy, writer) = start_with_shards().await;
+    cluster.add_ro_of(proxy.address(), "tcp").await;
+    let log = proxy.accepted() - 2;
+    let client = connect(options(&cluster.ros[0])).await;
+    assert_monotonic!(proxy, log, writer, client, client);
+}
