@@ -148,6 +148,11 @@ async fn when_the_link_goes_down_tcp_takes_over_until_it_is_up_again() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn when_the_device_is_removed_tcp_takes_over() {
+    let mut files = std::fs::read_dir("/proc/self/fd").unwrap().flat_map(|fd| fd?.path().read_link());
+    assert!(
+        !files.any(|file| file.to_string_lossy().contains("/uverbs")),
+        "this process has an RDMA device open, which would block the removal: pass --skip rdma::embedded::"
+    );
     let (cluster, load) = cluster_at_work().await;
     let mut removal = command(&["rdma", "link", "delete", "rxe1"]);
     assert_tcp_takes_over(&cluster.ros[0], &load).await;
