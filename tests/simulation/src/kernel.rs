@@ -6,6 +6,7 @@
 mod calls;
 mod clock;
 mod disk;
+mod fairness;
 mod links;
 mod network;
 mod raw;

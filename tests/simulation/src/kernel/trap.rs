@@ -20,7 +20,7 @@ use libc::{
 };
 
 use super::raw::{self, Args};
-use super::{calls, clock, scheduler};
+use super::{calls, clock, fairness, scheduler};
 
 /// Calls that always come here.
 const TRAPPED: &[c_long] = &[
@@ -308,6 +308,7 @@ extern "C" fn begin(beginning: *mut c_void) -> *mut c_void {
     unsafe { libc::pthread_setspecific(key, std::ptr::dangling::<u8>().cast()) };
     scheduler::arrive(thread);
     enter_world();
+    fairness::disable_timers();
     routine(argument)
 }
 
