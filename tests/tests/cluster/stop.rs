@@ -1,5 +1,6 @@
 //! An orderly stop: nothing is lost, nobody is left without an answer, and everyone is told.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -40,7 +41,7 @@ async fn write_until_refused(rw: Connection, shard: ShardName) -> Vec<Seqno> {
 /// The signal comes at another moment of the load each time.
 #[tokio::test(flavor = "multi_thread")]
 async fn stopped_under_load_the_rw_answers_what_it_took_and_its_ros_end_equal() {
-    for entries in [50, 200, 500, 900] {
+    for entries in [0, 50, 200, 500, 900] {
         let stops = async || stop_under_load(entries).await.then_some(());
         eventually("both ROs keep up with the RW until its end", stops).await;
     }
@@ -63,10 +64,9 @@ async fn stop_under_load(entries: u64) -> bool {
     cluster.rw.terminate();
     let status = cluster.rw.exited().await;
     assert!(status.success(), "{status}");
-    let mut acknowledged = Vec::new();
-    while let Some(written) = writers.join_next().await {
-        acknowledged.push(written.unwrap());
-    }
+    let mut acknowledged = BTreeMap::from_iter(writers.join_all().await);
+    // A writer that was stopped before its first write must not have created its shard.
+    acknowledged.retain(|_, seqnos| !seqnos.is_empty());
     let log = cluster.rw.log();
     if log.contains("RO disconnected") || log.contains("RO did not catch up") {
         return false;
@@ -84,10 +84,11 @@ async fn stop_under_load(entries: u64) -> bool {
     cluster.rw.start().await;
     let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
     assert!(ours == states[0], "what the ROs had at the end is what the log holds");
-    for (shard, seqnos) in &acknowledged {
-        let held: Vec<Seqno> = ours[shard].iter().map(|entry| entry.seqno).collect();
-        assert_eq!(&held, seqnos, "{shard}: what is held and what was acknowledged");
-    }
+    let stored: BTreeMap<ShardName, Vec<Seqno>> = ours
+        .into_iter()
+        .map(|(shard, entries)| (shard, entries.iter().map(|entry| entry.seqno).collect()))
+        .collect();
+    assert_eq!(stored, acknowledged);
     cluster.all_attached().await;
     true
 }
