@@ -1,5 +1,8 @@
 //! A session's reads never reflect a lower LSN, even on a replica that is current only for the shard or the page.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
+
 use headwater_protocol::Served;
 use headwater_protocol::response::Reflects;
 use headwater_tests::proxy::{Mode, Proxy};
@@ -14,6 +17,14 @@ async fn start_with_shards() -> (Cluster, Proxy, Client) {
         writer.append(&shard(name), "old".into()).await.unwrap();
     }
     (cluster, proxy, writer)
+}
+
+/// A replica behind the proxy, and the index of the connection that carries its log.
+async fn open_behind(cluster: &Cluster, proxy: &Proxy) -> (Replica, usize) {
+    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
+    // A link's first connection carries the log, and its second the timestamps.
+    (replica, proxy.accepted() - 2)
 }
 
 /// Holds back the proxy's connection `$log`, and reads after a write that the replica lacks.
@@ -42,10 +53,7 @@ macro_rules! assert_monotonic {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_embedded_replica_reflects_the_sessions_position() {
     let (cluster, proxy, writer) = start_with_shards().await;
-    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
-    let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
-    // A link's first connection carries the log, and its second the timestamps.
-    let log = proxy.accepted() - 2;
+    let (replica, log) = open_behind(&cluster, &proxy).await;
     assert_monotonic!(proxy, log, writer, replica, replica.client().unwrap());
 }
 
@@ -56,4 +64,23 @@ async fn a_lagging_ro_reflects_the_sessions_position() {
     let log = proxy.accepted() - 2;
     let client = connect(options(&cluster.ros[0])).await;
     assert_monotonic!(proxy, log, writer, client, client);
+}
+
+/// R1: a fetch says nothing about writes after it, even if a clone has observed them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_read_does_not_report_the_lsn_of_a_write_that_it_lacks() {
+    let (cluster, proxy, writer) = start_with_shards().await;
+    let (replica, log) = open_behind(&cluster, &proxy).await;
+    let busy = shard("busy");
+    replica.head(&busy, Strong).await.unwrap();
+    proxy.set(Mode::Held);
+    let mut read = pin!(replica.head(&busy, Strong));
+    assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    proxy.set(Mode::HeldFromUpstream(log));
+    // This read's fetch also serves the waiting one.
+    replica.head(&busy, Strong).await.unwrap();
+    let (seqno, lsn) = writer.append(&busy, "new".into()).await.unwrap();
+    replica.client().unwrap().observe(lsn);
+    let head = read.await.unwrap();
+    assert_eq!(head.reflects.lsn >= lsn, head.entry.unwrap().seqno == seqno);
 }
