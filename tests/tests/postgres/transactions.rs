@@ -92,10 +92,13 @@ async fn repeatable_read_sees_one_snapshot_or_fails() {
     let cluster = unrecorded(1).await;
     let [writer] = sessions(&cluster).await;
     let reader = Raw::connect(&door(&cluster.ros[0]).await).await.unwrap();
+    // An RO that has not applied a write yet can still serve the snapshot. This session's strong reads wait for it.
+    let barrier = Raw::connect(&door(&cluster.ros[0]).await).await.unwrap();
     let script = "
         0: INSERT INTO consensus VALUES ('a', 0, 'x'), ('b', 0, 'x')
         1: BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM consensus WHERE shard = 'a' => 1
         0: INSERT INTO consensus VALUES ('a', 1, 'x'), ('b', 1, 'x')
+        2: SELECT count(*) FROM consensus => 4
         1: SELECT count(*) FROM consensus WHERE shard = 'a' => 1
         1: SELECT count(*) FROM consensus WHERE shard = 'b' => 40001
         1: SELECT 1 => 25P02
@@ -103,15 +106,17 @@ async fn repeatable_read_sees_one_snapshot_or_fails() {
 
         1: BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM consensus => 4
         0: INSERT INTO consensus VALUES ('a', 2, 'x'), ('phantom', 0, 'x')
+        2: SELECT count(*) FROM consensus => 6
         1: SELECT count(*) FROM consensus => 4
         1: COMMIT => COMMIT
 
         1: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM consensus => 6
         0: DELETE FROM consensus WHERE shard = 'a' AND sequence_number < 1
+        2: SELECT count(*) FROM consensus => 5
         1: SELECT data FROM consensus WHERE shard = 'a' => 40001
         1: ROLLBACK
         1: BEGIN; INSERT INTO consensus VALUES ('c', 0, '') => 25006";
-    play(&mut [writer, reader], script).await;
+    play(&mut [writer, reader, barrier], script).await;
 }
 
 #[tokio::test]
