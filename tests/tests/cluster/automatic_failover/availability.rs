@@ -184,6 +184,14 @@ async fn replace_full_rw(also: Also, why: &str) {
     rw.set("data-dir", disk.path().join("rw").display());
     let host = FaultyHost::of(&mut rw, dir.path());
     let (cluster, proxies) = around(rw, dir, &etcd, etcd_proxy.address()).await;
+    // The network fails first: the handover's timer already runs while the writes below use up the last segments.
+    match also {
+        Also::Nothing | Also::DiskHangs => {}
+        Also::CutFromEtcd => etcd_proxy.set(Mode::Cut),
+        Also::CannotConnectToRos => {
+            proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), Block::Cut))
+        }
+    }
     let ballast = disk.path().join("ballast");
     io::copy(&mut io::repeat(0), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
     // A client would follow the handover, and keep writing.
@@ -193,14 +201,7 @@ async fn replace_full_rw(also: Also, why: &str) {
     {
         head = Some(seqno);
     }
-    match also {
-        Also::Nothing => {}
-        Also::CutFromEtcd => etcd_proxy.set(Mode::Cut),
-        Also::CannotConnectToRos => {
-            proxies.iter().for_each(|proxy| proxy.block(cluster.rw.pid(), Block::Cut))
-        }
-        Also::DiskHangs => host.set_disk_hangs(true),
-    }
+    host.set_disk_hangs(matches!(also, Also::DiskHangs));
     cluster.rw.logged(why).await;
     an_ro_takes_over(&cluster).await;
     fs::remove_file(ballast).unwrap();
