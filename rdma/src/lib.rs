@@ -12,7 +12,8 @@
 //!   [`Link::write`] become visible in any order.
 //! - The writes of one link become visible in the order posted. An owner that loads a word with
 //!   [`Acquire`](std::sync::atomic::Ordering::Acquire) and sees one write also sees all earlier writes. So
-//!   write the data first, and then, in a separate write, the word that announces it.
+//!   write the data first, and then, in a separate write, the word that announces it. Some NICs [break this order](verbs),
+//!   so only speed may depend on it.
 //! - A [`Link::ring`] follows all earlier writes: the owner that it wakes sees them.
 //! - A [`Link::read`] returns the word's value at some instant between the call and the result.
 //! - There is no order between links, or between threads that post on one link without synchronizing.

@@ -11,12 +11,9 @@
 //!
 //! # Order
 //!
-//! - RC delivers a queue pair's requests exactly once and in the order posted, and the responder executes
-//!   them in that order. The bytes of one WRITE are placed before those of the next, because no region
-//!   enables relaxed ordering. Strictly, the InfiniBand specification guarantees this only after a
-//!   completion. NICs in use nevertheless never expose an 8-byte WRITE before the data of the preceding
-//!   WRITE, and RDMA software commonly relies on that. Should it not hold, the records fail verification (S2)
-//!   and the reader waits for them.
+//! - RC delivers a queue pair's requests exactly once. No region enables relaxed ordering, so most NICs place the
+//!   bytes of one WRITE before those of the next. With adaptive routing, ConnectX-5 and later place packets as they
+//!   arrive, and their firmware can force relaxed PCIe ordering. Replication allows for both (S1).
 //! - There is no order within one WRITE, and only aligned 8-byte words are atomic.
 //! - A doorbell is a WRITE WITH IMMEDIATE. Its receive completion is the one that the specification requires,
 //!   so an owner that it wakes is guaranteed to see all earlier writes.

@@ -5,6 +5,7 @@
 //! - [`browser`] renders the status page.
 //! - [`batch`] sends encoded requests to either endpoint, at any pace.
 //! - [`application`] serves reads from an embedded replica.
+//! - [`reordering`] places a link's writes out of order.
 
 pub mod etcd;
 pub mod postgresql;
@@ -13,5 +14,6 @@ pub mod faulty_host;
 pub mod browser;
 pub mod batch;
 pub mod application;
+pub mod reordering;
 
 pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::formats::Formats;
@@ -248,6 +249,7 @@ fn own_region(peer: &Peer, welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export
     let words = log::RING + (welcome.ring_bytes / 8) as usize;
     let log_region = Region::create_with("headwater-ring", words, !peer.hello.is_embedded())?;
     log_region.set_bulk_area(log::RING);
+    log_region.words()[log::AWAITED].store(log::UNORDERED | log::READ_LEASES, Ordering::Release);
     let export = Export { id: region::LOG, region: log_region.clone(), access: Access::Write };
     Ok((log_region, vec![export]))
 }

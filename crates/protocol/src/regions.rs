@@ -4,8 +4,9 @@
 //! written by at most one side. The first [`BELL_WORDS`] words are the transport's doorbell, which wakes the
 //! region's owner. Clock values are µs of the node's own `CLOCK_BOOTTIME`.
 //!
-//! A link's writes become visible in order, but the words within one write do not. `headwater_rdma` specifies
-//! the links, and `headwater_timestamp::Layout` the timestamp table.
+//! Words may be placed in any order, even an older value over a newer one (S1). Each value is therefore true by
+//! itself, or belongs to a checksummed group. Heartbeats repeat the current values. `headwater_rdma` specifies the
+//! links, and `headwater_timestamp::Layout` the timestamp table.
 
 /// The number of words reserved for the transport at the start of every region.
 pub const BELL_WORDS: usize = 8;
@@ -27,18 +28,21 @@ pub mod region {
 
 /// The log region: control words in the first page, then the ring buffer.
 ///
-/// The RW writes each shipment in this order:
+/// The RW posts each shipment in this order. Only a link with a node that predates [`log::UNORDERED`] depends on it.
 ///
-/// 1. The log bytes, so an RO that sees a tail also sees the bytes before it.
-/// 2. The words from `EPOCH` to `AWAITED`, in one write. At shutdown, `STATE` and `AWAITED` follow in a
-///    second write, so an RO that sees `STOPPING` also sees the final tail.
-/// 3. `CLOCK_ECHO` and `CLOCK`, in one write, if they are due.
-/// 4. The doorbell.
+/// 1. The log bytes.
+/// 2. The words from `FRESH_LSN` to `FINAL_TAIL`, if a heartbeat is due.
+/// 3. The words from `EPOCH` to `AWAITED`, in one write. At shutdown, `STATE` and `AWAITED` follow in a
+///    second write.
+/// 4. `CLOCK_ECHO` and `CLOCK`, if a heartbeat is due.
+/// 5. The doorbell.
 ///
 /// Over shm and verbs, the RW also writes `FLUSHED` alone as soon as it advances, if that cannot block. Two
 /// threads then write the word, so it can briefly decrease. `GRANT` and `SUSPENDED_UNTIL` have their own
 /// write and doorbell.
 pub mod log {
+    use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
     use super::BELL_WORDS;
 
     /// The writer's epoch. The RO checks that it is the epoch of the handshake (S3).
@@ -52,29 +56,45 @@ pub mod log {
     pub const STATE: usize = EPOCH + 3;
     /// The RO positions that the RW is waiting for: bit 0 received, bit 1 applied, bit 2 persisted. The RW
     /// sets a bit no later than the awaited record's tail, and clears it with a later tail.
+    ///
+    /// The high bits are [`UNORDERED`] and [`READ_LEASES`]. The RO sets both before it opens the link, so a clear
+    /// bit is always the RW's statement, and never a write that is still under way.
     pub const AWAITED: usize = EPOCH + 4;
     /// The number of control words in one write, starting at [`EPOCH`].
     pub const CONTROL_WORDS: usize = 5;
     /// The RO's last reported clock reading, echoed: the epoch lease runs from it (E3, R6). It is reduced by
     /// the elapsed part of the RW's quorum lease, and is 0 while the RW has none.
-    ///
-    /// It is written separately, after the control words. An RO that sees a reading here therefore also sees
-    /// a commit LSN that was published after it reported that reading. Otherwise `bounded` reads would
-    /// overestimate their freshness.
     pub const CLOCK_ECHO: usize = EPOCH + CONTROL_WORDS;
     /// The RW's clock in µs when it wrote the clocks, which it does at least every quarter of a lease. The RO
     /// echoes it at once, uninterpreted, to confirm that it follows this RW (E3).
     pub const CLOCK: usize = CLOCK_ECHO + 1;
-    /// The duration of read leases, µs. Written once, before [`EPOCH`]. An RW without read leases leaves it 0 (L13).
+    /// The duration of read leases, µs. Written once. An RW without read leases leaves it 0 (L13).
     pub const READ_LEASE_US: usize = CLOCK + 1;
     /// The last [`REQUEST`](super::progress::REQUEST) that the RW granted (L4); 0 while the RO holds no lease.
     pub const GRANT: usize = READ_LEASE_US + 1;
     /// When this changes, the RO releases its read lease. It requests none until its clock reaches this value, µs (L5).
     pub const SUSPENDED_UNTIL: usize = GRANT + 1;
+    /// A commit LSN that was published after the RO reported [`CLOCK_ECHO`]. A state that has reached it is fresh as
+    /// of that clock reading.
+    pub const FRESH_LSN: usize = SUSPENDED_UNTIL + 1;
+    /// The [`fresh_checksum`]. It shows whether [`CLOCK_ECHO`] and [`FRESH_LSN`] are from the same heartbeat.
+    pub const FRESH_CHECKSUM: usize = FRESH_LSN + 1;
+    /// The end of the log once the RW is shutting down gracefully; 0 until then.
+    pub const FINAL_TAIL: usize = FRESH_LSN + 2;
     /// The first word of the ring buffer. LSN *x* is at word `RING + (x mod ring_bytes) / 8`.
     pub const RING: usize = 512;
 
-    const _: () = assert!(SUSPENDED_UNTIL < RING);
+    const _: () = assert!(FINAL_TAIL < RING);
+
+    /// A bit of [`AWAITED`]: the RW writes the words from [`FRESH_LSN`] to [`FINAL_TAIL`].
+    pub const UNORDERED: u64 = 1 << 63;
+    /// A bit of [`AWAITED`]: the RW writes [`READ_LEASE_US`]. One without [`UNORDERED`] does so before [`EPOCH`], if at all.
+    pub const READ_LEASES: u64 = 1 << 62;
+
+    /// XXH3-64 of [`FRESH_LSN`], seeded with the XXH3-64 of [`CLOCK_ECHO`].
+    pub fn fresh_checksum(echo_us: u64, lsn: u64) -> u64 {
+        xxh3_64_with_seed(&lsn.to_le_bytes(), xxh3_64(&echo_us.to_le_bytes()))
+    }
 }
 
 /// The values of [`log::STATE`].

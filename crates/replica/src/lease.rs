@@ -58,8 +58,7 @@ impl ReadLease {
 
     /// Why the RO holds no lease, given that it holds none.
     pub(crate) fn why_not_held(&self, now_us: u64) -> ReadLeaseState {
-        // The RW writes the duration before the epoch.
-        if self.word(log::EPOCH) != 0 && self.word(log::READ_LEASE_US) == 0 {
+        if crate::control::lacks_read_leases(|at| self.word(at)) {
             ReadLeaseState::Unsupported
         } else if now_us < self.word(log::SUSPENDED_UNTIL) {
             ReadLeaseState::Suspended

@@ -21,6 +21,7 @@ mod quota;
 mod lease;
 mod partial;
 mod apply;
+mod control;
 mod pipeline;
 mod upstream;
 mod state;

@@ -13,6 +13,7 @@ use headwater_wal::LogCopy;
 use parking_lot::Mutex;
 
 use crate::apply::{Applier, ApplyError, Held};
+use crate::control;
 use crate::positions::Positions;
 
 /// The awaited positions for which records go to disk at once. `RECEIVED` is one, or a killed RO would lose
@@ -122,14 +123,16 @@ impl ApplyPipeline {
     ) -> Result<Stepped, ApplyError> {
         let (mut moved, mut echo_us) = (false, 0);
         if self.word(log::EPOCH) == self.epoch.get() {
-            // The clock first: what is read after it was published after it.
             echo_us = self.word(log::CLOCK_ECHO);
+            if inner.freshness.is_none() && echo_us > positions.fresh_as_of_us.load(Ordering::Relaxed) {
+                inner.freshness = control::fresh_lsn(|at| self.word(at), echo_us).map(|lsn| (lsn, echo_us));
+            }
             let flushed = Lsn::new(self.word(log::FLUSHED));
             let tail = Lsn::new(self.word(log::TAIL));
             // After the tail: what a record's writer waits for is noted before the record is there.
             let awaited = self.word(log::AWAITED) & ON_DISK != 0;
             moved = inner.applier.step(tail, flushed, awaited, shards)?;
-            inner.show(positions, flushed, echo_us);
+            inner.show(positions, flushed);
         }
         let (received, applied) = (inner.applier.received(), inner.applier.applied().lsn);
         let persisted = inner.applier.persisted();
@@ -144,15 +147,12 @@ impl ApplyPipeline {
 
 impl Inner {
     /// Lets readers see how far the state has come.
-    fn show(&mut self, positions: &Positions, flushed: Lsn, echo_us: u64) {
+    fn show(&mut self, positions: &Positions, flushed: Lsn) {
         let applied = self.applier.applied().lsn;
         positions.received.store(self.applier.received().get(), Ordering::Relaxed);
         positions.flushed.store(flushed.get(), Ordering::Relaxed);
         if applied > positions.applied.get() && positions.is_whole(applied) {
             positions.applied.advance(applied);
-        }
-        if echo_us > 0 {
-            self.freshness.get_or_insert((flushed, echo_us));
         }
         if let Some((lsn, as_of_us)) = self.freshness
             && applied >= lsn

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use headwater_attach::{Better, Peer};
 use headwater_protocol::Lsn;
-use headwater_protocol::regions::{log, progress, region, state};
+use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::replication::{SILENT_LEASES, Stand};
 use headwater_rdma::{LinkError, Post, Region, Transport};
 use headwater_timestamp::lease_clock_us;
 use thiserror::Error;
 
 use crate::apply::ApplyError;
+use crate::control;
 use crate::lease::ReadLease;
 use crate::lease::requester::Requester;
 use crate::state::ReplicaState;
@@ -197,7 +198,7 @@ impl<'a> LogStream<'a> {
 
     /// Whether the RW has announced its shutdown, and all of its log is applied.
     fn is_complete(&self) -> bool {
-        self.word(log::STATE) == state::STOPPING && self.applied.get() >= self.word(log::TAIL)
+        control::final_tail(|at| self.word(at)).is_some_and(|tail| self.applied >= tail)
     }
 
     /// The time until a heartbeat or a read lease request is due.

@@ -97,7 +97,7 @@ pub enum Unavailable {
     /// The device has no address that rdma_cm can use: assign one to its network interface.
     #[error(
         "the RDMA device {0} has no usable IP address: assign one to its network interface (on InfiniBand, \
-         to its IPoIB interface)"
+         to its IPoIB interface); an EFA or usNIC device cannot be used"
     )]
     NoAddress(String),
     /// A device could not be listed, opened or queried.

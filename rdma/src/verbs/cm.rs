@@ -21,6 +21,7 @@ pub(super) const PRIVATE_BYTES: usize = 56;
 /// Options of rdma_cma.h, which the bindings leave out.
 const OPTION_ID: i32 = 0;
 const OPTION_ID_TOS: i32 = 0;
+const OPTION_ID_AFONLY: i32 = 2;
 const OPTION_ID_ACK_TIMEOUT: i32 = 3;
 
 /// Where events come.
@@ -197,10 +198,21 @@ impl Id {
         self.set_option(OPTION_ID_TOS, tos)
     }
 
-    fn set_option(&self, option: i32, mut value: u8) -> io::Result<()> {
+    /// Lets `::` accept IPv4 too, whatever `net.ipv6.bindv6only` says. Call it before binding.
+    pub(super) fn set_dual_stack(&self) -> io::Result<()> {
+        self.set_option(OPTION_ID_AFONLY, 0_i32)
+    }
+
+    fn set_option<T: Into<i32>>(&self, option: i32, mut value: T) -> io::Result<()> {
         // SAFETY: the id is alive, and the value has the given length.
         check(unsafe {
-            rdma_set_option(self.as_ptr(), OPTION_ID, option, ptr::from_mut(&mut value).cast(), 1)
+            rdma_set_option(
+                self.as_ptr(),
+                OPTION_ID,
+                option,
+                ptr::from_mut(&mut value).cast(),
+                size_of::<T>(),
+            )
         })
     }
 

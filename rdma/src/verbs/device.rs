@@ -7,6 +7,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::ptr::NonNull;
 
+use parking_lot::Mutex;
 use rdma_sys::*;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -14,7 +15,7 @@ use rustix::io::Errno;
 use super::about::{Device, Gid, GidKind, Port, Unavailable};
 use super::cm::{Id, check, owned};
 
-/// This host's devices, at least one of which has an active port.
+/// This host's devices, at least one of which has an active port. One that cannot be opened is skipped.
 ///
 /// Errors: [`Unavailable`], for the first missing prerequisite.
 pub fn devices() -> Result<Vec<Device>, Unavailable> {
@@ -28,12 +29,29 @@ pub fn devices() -> Result<Vec<Device>, Unavailable> {
     if list.count == 0 {
         return Err(Unavailable::NoDevice);
     }
-    let devices = (0..list.count).map(|i| list.device(i)).collect::<Result<Vec<Device>, _>>()?;
+    let (mut devices, mut skipped) = (Vec::new(), Vec::new());
+    for i in 0..list.count {
+        match list.device(i) {
+            Ok(device) => devices.push(device),
+            Err(error) => skipped.push(error),
+        }
+    }
     if devices.iter().flat_map(|device| &device.ports).any(|port| port.active) {
+        warn_once(&skipped);
         Ok(devices)
     } else {
-        Err(Unavailable::NoActivePort(devices))
+        Err(skipped.into_iter().next().unwrap_or(Unavailable::NoActivePort(devices)))
     }
+}
+
+/// Logs the failures that the previous listing did not have. Nodes list the devices periodically.
+fn warn_once(skipped: &[Unavailable]) {
+    static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let (mut logged, errors) = (LOGGED.lock(), Vec::from_iter(skipped.iter().map(ToString::to_string)));
+    for error in errors.iter().filter(|error| !logged.contains(error)) {
+        tracing::warn!(error, "skipping an RDMA device");
+    }
+    *logged = errors;
 }
 
 /// The name of the device to which `id` is bound.

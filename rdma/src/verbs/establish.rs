@@ -55,6 +55,9 @@ impl Listener {
     /// precise cause.
     pub fn bind(address: SocketAddr) -> Result<Listener, LinkError> {
         let id = Id::new().map_err(LinkError::io("open the RDMA connection manager"))?;
+        if address.is_ipv6() {
+            id.set_dual_stack().map_err(LinkError::io("accept both IP versions"))?;
+        }
         id.bind(address).map_err(LinkError::io("bind the RDMA address"))?;
         id.listen(REQUESTS_MAX).map_err(LinkError::io("listen for RDMA connections"))?;
         let stopped = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)

@@ -64,6 +64,7 @@ mod programs;
 mod promotion;
 mod rdma;
 mod read_leases;
+mod reordering;
 mod security;
 mod settings;
 mod shipping;

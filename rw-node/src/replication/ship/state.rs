@@ -95,28 +95,33 @@ impl ShipState {
 
         let closing = shipper.closing.is_stopped();
         let mut due = self.beat.is_none_or(|beat| beat.elapsed() >= *heartbeat);
-        let now = (due || self.echoed == 0).then(lease_clock_us);
+        let now = (due || closing || self.echoed == 0).then(lease_clock_us);
         // A commit LSN that goes with a clock covers everything that a client has seen before.
         let flushed = if now.is_some() { commit.published_as_shown() } else { commit.published() };
         let stopping = closing && tail == flushed;
         let state = if stopping { state::STOPPING } else { state::RUNNING };
         // Read after the log, because a record's condition is noted before it is appended.
         let awaited = if shipper.is_embedded { 0 } else { commit.awaited() };
-        let control = [wal.epoch().get(), tail.get(), flushed.get(), state, awaited];
+        let flags = log::UNORDERED | if shipper.grants_read_leases() { log::READ_LEASES } else { 0 };
+        let control = [wal.epoch().get(), tail.get(), flushed.get(), state, awaited | flags];
         let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, flushed), now]);
         // The first echo is sent at once, because the RO serves no strong read without it.
         due |= clocks[0] != 0 && self.echoed == 0;
+        // So is the final tail.
+        due |= stopping && self.written[STATE] != state;
 
         // A newly awaited position goes with its record's tail. One that is no longer awaited can wait.
         if has_chunk || due || control[..AWAITED] != self.written[..AWAITED] {
             let write = |at_word, words| Post::Write { region: region::LOG, at_word, words };
-            // An RO that sees STOPPING must also see the final tail, so that is a later write.
+            let final_tail = if stopping { tail.get() } else { 0 };
+            let unordered =
+                due.then(|| [flushed.get(), log::fresh_checksum(clocks[0], flushed.get()), final_tail]);
+            // An older RO ignores those words. It needs STOPPING after the final tail, and the clocks after the commit LSN.
             let (positions, state) = control.split_at(if stopping { STATE } else { control.len() });
             let posts = [
+                write(log::FRESH_LSN, unordered.as_ref().map_or(&[][..], |words| words)),
                 write(log::EPOCH, positions),
                 write(log::STATE, state),
-                // Likewise, an RO that sees its clock must also see a commit LSN from after it, or bounded
-                // reads would overestimate freshness. Words within one write are unordered.
                 write(log::CLOCK_ECHO, if due { &clocks[..] } else { &[] }),
                 Post::Ring { region: region::LOG },
             ];

@@ -1,5 +1,6 @@
 //! The RDMA settings and device events, through the programs.
 
+use std::fs;
 use std::process::Command;
 
 use headwater_tests::cluster::{Cluster, program};
@@ -27,4 +28,29 @@ async fn an_ro_connects_by_device_name_with_its_type_of_service_and_logs_device_
         assert!(command(&["ip", "address", change, "10.9.1.2/32", "dev", "port1"]).wait().unwrap().success());
     }
     ro.logged("RDMA port reconfigured device=rxe1 port=1 what=GID table").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn neither_a_broken_device_nor_bindv6only_turns_rdma_off() {
+    const V6_ONLY: &str = "/proc/sys/net/ipv6/bindv6only";
+    struct Restore(String, Vec<u8>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            let _ = command(&["umount", &self.0]).wait();
+            let _ = fs::write(V6_ONLY, &self.1);
+        }
+    }
+    let mut files = fs::read_dir("/sys/class/infiniband_verbs").unwrap().map(Result::unwrap);
+    let file = files.find(|file| fs::read(file.path().join("ibdev")).is_ok_and(|name| name == b"rxe1\n"));
+    let device = format!("/dev/infiniband/{}", file.unwrap().file_name().display());
+    let _restore = Restore(device.clone(), fs::read(V6_ONLY).unwrap());
+    assert!(command(&["mount", "--bind", "/dev/null", &device]).wait().unwrap().success());
+    fs::write(V6_ONLY, "1").unwrap();
+
+    let cluster = Cluster::start(&[("lease", "2s"), ("rdma", "auto")], &[]).await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "verbs");
+    ro.set("rdma", "rxe0").start().await;
+    ro.until("it is on verbs", is_by("verbs")).await;
+    assert_eq!(cluster.rw.log().matches("cannot open the RDMA device rxe1").count(), 1);
 }
