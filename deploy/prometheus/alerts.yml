@@ -118,7 +118,7 @@ groups:
         annotations:
           problem: archive-failing
           summary: '{{ $labels.instance }}: Archiving fails'
-          description: Check the archive's mount, credentials and free space.
+          description: Check the archive's mount, credentials, free space and storage class.
           runbook: docs/runbooks.md#repair-the-archive
 
       - alert: HeadwaterArchiveLate
@@ -312,6 +312,16 @@ groups:
           summary: '{{ $labels.instance }}: A TLS certificate needs renewal'
           description: Replace the named file; with an expired certificate, new connections and failovers fail.
           runbook: docs/runbooks.md#repair-etcd-or-security-files
+
+      - alert: HeadwaterClockJumped
+        expr: headwater_problem{problem="clock-jumped"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: clock-jumped
+          summary: '{{ $labels.instance }}: The wall clock jumped'
+          description: Check the host's time synchronization. To restore to a point around the jump, use `--lsn`.
+          runbook: docs/backup.md#clock-jumps
 
       - alert: HeadwaterReadLeaseUnstable
         expr: increase(headwater_read_lease_suspensions_total[15m]) > 5 or increase(headwater_read_lease_expirations_total[15m]) > 5

@@ -219,6 +219,7 @@ impl Rw {
         report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();
+        health.clock_jump = self.wal.clock_jump();
         self.wal.dir().health().report(health);
         match serde_json::to_vec(&report) {
             Ok(json) => Reply::Status(json.into()),

@@ -62,7 +62,7 @@ impl Appender {
         if end.since(flushed) > wal.ring.bytes() {
             return Err(AppendError::Overloaded);
         }
-        let header = record.header(start, wal.epoch(), wal.published(), wal.next_time_ms(), self.chain);
+        let header = record.header(start, wal.epoch(), wal.published(), wal.clock.next_ms(), self.chain);
         wal.ring.append(&header.encode(), record.body());
         self.chain = header.chain;
         debug_assert_eq!(wal.appended(), end);

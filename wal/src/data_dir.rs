@@ -64,6 +64,8 @@ pub struct DataDir {
     writing: Mutex<()>,
     reserve: Reserve,
     health: DiskHealth,
+    /// A checkpoint that starts at or after this LSN is due.
+    pub(crate) checkpoint_request: Mutex<Lsn>,
     _lock: File,
 }
 
@@ -103,6 +105,7 @@ impl DataDir {
             writing: Mutex::new(()),
             reserve: Reserve::default(),
             health: DiskHealth::default(),
+            checkpoint_request: Mutex::default(),
             _lock: lock,
         };
         dir.complete_adoption()?;
@@ -112,6 +115,12 @@ impl DataDir {
     /// The state of its disk.
     pub fn health(&self) -> &DiskHealth {
         &self.health
+    }
+
+    /// Makes a checkpoint due once the state has reached `lsn`, unless one starts there or later.
+    pub fn request_checkpoint(&self, lsn: Lsn) {
+        let mut request = self.checkpoint_request.lock();
+        *request = lsn.max(*request);
     }
 
     /// Its path.

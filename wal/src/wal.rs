@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use crossbeam::utils::CachePadded;
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
+use headwater_protocol::status::ClockJump;
 use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
 use headwater_sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use headwater_sync::{Condvar, Mutex, Parker, Unparker};
 use uuid::Uuid;
 
 use crate::append::Appender;
+use crate::clock::RecordClock;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError, ReadError};
 use crate::flush::Turn;
 use crate::marker;
-use crate::record::{
-    AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words, now_ms,
-};
+use crate::record::{AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words};
 use crate::recovered::LogIdentity;
 use crate::ring::{Ring, Words};
 use crate::segment::{Layout, SegmentHeader, valid_segment_bytes};
@@ -60,8 +60,7 @@ pub struct Wal {
     start: EpochStart,
     /// Its epoch's start.
     first: LastRecord,
-    /// When the newest record was appended, ms since 1970: time never falls in the log, whatever clocks do.
-    time_ms: AtomicU64,
+    pub(crate) clock: RecordClock,
     pub(crate) ring: Ring,
     flushed: CachePadded<AtomicU64>,
     published: CachePadded<AtomicU64>,
@@ -209,7 +208,8 @@ impl Wal {
         let ring = Ring::new(ring_words, first_word, ring_bytes, start.start);
         let record = Prepared::epoch_start(&start, cluster_id, ring_bytes);
         let visible = options.published.unwrap_or(start.previous_end);
-        let time_ms = end.time_ms.max(now_ms());
+        let clock = RecordClock::after(end.time_ms);
+        let time_ms = clock.next_ms();
         let head = record.header(start.start, start.epoch, visible, time_ms, start.previous_chain);
         let segment = SegmentHeader {
             cluster: cluster.clone(),
@@ -242,7 +242,7 @@ impl Wal {
                 epoch: start.epoch,
                 time_ms,
             },
-            time_ms: AtomicU64::new(time_ms),
+            clock,
             oldest: AtomicU64::new(oldest.get()),
             ring,
             flushed: CachePadded::new(AtomicU64::new(head.lsn.get())),
@@ -345,16 +345,14 @@ impl Wal {
         self.first
     }
 
-    /// When the newest record was appended, in Unix milliseconds by the RW's clock; never less than an
-    /// earlier record's time.
+    /// When the newest record was appended, in Unix milliseconds by the RW's clock. It falls only if that clock jumps back.
     pub fn time_ms(&self) -> u64 {
-        self.time_ms.load(Ordering::Relaxed)
+        self.clock.last_ms()
     }
 
-    /// The time for the next record. Only the appender calls it.
-    pub(crate) fn next_time_ms(&self) -> u64 {
-        self.time_ms.fetch_max(now_ms(), Ordering::Relaxed);
-        self.time_ms()
+    /// The latest jump of the wall clock in this epoch.
+    pub fn clock_jump(&self) -> Option<ClockJump> {
+        self.clock.last_jump()
     }
 
     /// The data directory.

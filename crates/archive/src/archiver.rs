@@ -1,5 +1,6 @@
 //! The RW's archiver: uploads committed log and checkpoints, and replaces what disappears from the archive.
 
+mod audit;
 mod health;
 mod repair;
 mod upload;
@@ -10,25 +11,26 @@ use std::time::Duration;
 
 use headwater_protocol::status::ArchiveStatus;
 use headwater_protocol::{EpochStart, Lsn};
-use headwater_wal::{Wal, checkpoint};
+use headwater_wal::{RangeVerifier, Wal, checkpoint};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use self::health::{Health, Task};
+use crate::names::OBJECT_BYTES;
 use crate::{Archive, ArchiveError};
 
-/// The maximum size of a log object.
-const OBJECT_BYTES: u64 = 8 << 20;
 /// Bounds of the interval at which the archiver checks for new log and checkpoints.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// The archiver checks that the archive is reachable once per upload interval, but at least this often. Each
 /// such probe is one small request.
 const PROBE_MAX: Duration = Duration::from_secs(60);
-/// After this many probes, the whole archive is listed again.
+/// After this many probes, the archive is listed again.
 const PROBES_PER_AUDIT: u32 = 60;
+/// The same while an object is unreadable, so that the problem ends soon after its cause.
+const PROBES_PER_FAILED_AUDIT: u32 = 6;
 /// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -41,6 +43,7 @@ pub struct Archiver {
     /// Set to upload without waiting for the interval.
     hurry: watch::Sender<bool>,
     health: Mutex<Health>,
+    verifier: Mutex<RangeVerifier>,
     /// Held during a repair, so that the two tasks do not upload the same objects.
     repairing: tokio::sync::Mutex<()>,
 }
@@ -55,6 +58,7 @@ impl Archiver {
             archived: watch::Sender::new(Lsn::ZERO),
             hurry: watch::Sender::new(false),
             health: Mutex::default(),
+            verifier: Mutex::default(),
             repairing: tokio::sync::Mutex::default(),
         }
     }
@@ -95,8 +99,10 @@ impl Archiver {
     }
 
     async fn archive_log(&self) -> Result<Infallible, ArchiveError> {
-        let mut at = self.repair(None).await?;
-        info!(from = %at, "archiving the log");
+        let (mut at, _) = self.repair(None).await?;
+        if !self.health.lock().is_failing(Task::Log) {
+            info!(from = %at, "archiving the log");
+        }
         self.archived.send_replace(at);
         let mut hurry = self.hurry.subscribe();
         let mut uploaded = Instant::now();
@@ -116,19 +122,25 @@ impl Archiver {
             } else {
                 let _ = timeout(self.every.clamp(POLL_MIN, POLL_MAX), hurry.changed()).await;
             }
-            self.health.lock().set_error(Task::Log, None);
+            self.report(Task::Log, None);
         }
     }
 
     /// Uploads new checkpoints, and audits the archive so that an idle cluster also notices a loss.
     async fn archive_checkpoints(&self) -> Result<Infallible, ArchiveError> {
+        let mut sampled_to = Lsn::ZERO;
         loop {
-            self.repair(Some(self.archived())).await?;
-            for _ in 0..PROBES_PER_AUDIT {
+            let (_, summary) = self.repair(Some(self.archived())).await?;
+            // Retries come too often for an audit each.
+            if !self.health.lock().is_failing(Task::Checkpoints) {
+                self.report(Task::Audit, self.audit(&summary, &mut sampled_to).await.err().as_ref());
+            }
+            let is_failing = self.health.lock().is_failing(Task::Audit);
+            for _ in 0..if is_failing { PROBES_PER_FAILED_AUDIT } else { PROBES_PER_AUDIT } {
                 let probe_at = Instant::now() + self.every.clamp(POLL_MIN, PROBE_MAX);
                 loop {
                     self.archive_new_checkpoint().await?;
-                    self.health.lock().set_error(Task::Checkpoints, None);
+                    self.report(Task::Checkpoints, None);
                     sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
                     if Instant::now() >= probe_at {
                         break;
@@ -147,7 +159,7 @@ impl Archiver {
         };
         let (base, _) = self.place(from);
         if base > self.health.lock().base {
-            self.upload_checkpoint(&file).await?;
+            self.upload_checkpoint(from, &file).await?;
             self.health.lock().base = base;
         }
         Ok(())
@@ -167,7 +179,7 @@ impl Archiver {
         }
     }
 
-    /// Restarts a task whenever it fails, and logs each new cause once.
+    /// Restarts a task whenever it fails.
     async fn retrying<F: Future<Output = Result<Infallible, ArchiveError>>>(
         &self,
         task: Task,
@@ -175,13 +187,22 @@ impl Archiver {
     ) -> Infallible {
         loop {
             let Err(error) = run().await;
-            if self.health.lock().set_error(task, Some(error.to_string())) {
-                match task {
-                    Task::Log => warn!(%error, "cannot archive the log; retrying"),
-                    Task::Checkpoints => warn!(%error, "cannot archive or check the checkpoints; retrying"),
-                }
-            }
+            self.report(task, Some(&error));
             sleep(RETRY).await;
+        }
+    }
+
+    /// Sets a task's current failure, and logs each new cause once.
+    fn report(&self, task: Task, error: Option<&ArchiveError>) {
+        let has_changed = self.health.lock().set_error(task, error);
+        match (task, error) {
+            _ if !has_changed => {}
+            (_, None) => info!(?task, "the archive has recovered"),
+            (Task::Log, Some(error)) => warn!(%error, "cannot archive the log; retrying"),
+            (Task::Checkpoints, Some(error)) => {
+                warn!(%error, "cannot archive or check the checkpoints; retrying")
+            }
+            (Task::Audit, Some(error)) => warn!(%error, "cannot read an object that a restore needs"),
         }
     }
 

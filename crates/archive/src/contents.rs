@@ -10,6 +10,8 @@ use object_store::path::Path;
 
 use crate::names::{EpochDir, ObjectName};
 
+const RECENT_CHECKPOINTS: usize = 256;
+
 /// An object with a range of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct LogObject {
@@ -19,7 +21,7 @@ pub(crate) struct LogObject {
     /// Where it ended when it was written: past `to` if it was truncated since.
     pub(crate) written_to: Lsn,
     /// Unix ms, on the store's clock.
-    uploaded_ms: u64,
+    pub(crate) uploaded_ms: u64,
 }
 
 /// A range of the log within one object.
@@ -38,12 +40,37 @@ pub struct Checkpoint {
     pub from: Lsn,
     /// The consistency point: the state is consistent once replay reaches it.
     pub whole: Lsn,
-    /// It has no record later than this, in Unix ms.
+    /// The time of its last record or a later one, in Unix ms.
     pub time_ms: u64,
     /// Its size.
     pub bytes: u64,
     /// Unix ms, on the store's clock.
     pub(crate) uploaded_ms: u64,
+}
+
+/// A listed object that Headwater named.
+pub(crate) enum Object {
+    History(ObjectMeta),
+    Log(LogObject),
+    Checkpoint(Checkpoint),
+}
+
+impl Object {
+    pub(crate) fn of(object: ObjectMeta) -> Option<Object> {
+        let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
+        Some(match ObjectName::parse(object.location.filename()?)? {
+            ObjectName::History => Object::History(object),
+            ObjectName::Log { from, bytes } => {
+                let to = from.advance(object.size - object.size % 8);
+                let written_to = to.max(from.advance(bytes));
+                Object::Log(LogObject { path: object.location, from, to, written_to, uploaded_ms })
+            }
+            ObjectName::Checkpoint { from, whole, time_ms } => {
+                let ObjectMeta { location: path, size: bytes, .. } = object;
+                Object::Checkpoint(Checkpoint { path, from, whole, time_ms, bytes, uploaded_ms })
+            }
+        })
+    }
 }
 
 /// The objects in one epoch's directory.
@@ -62,28 +89,31 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Adds a directory's listing, without the objects that Headwater did not name.
-    pub(crate) fn add(&mut self, dir: EpochDir, listing: Vec<ObjectMeta>) {
-        for object in listing {
-            let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
-            let objects = self.dirs.entry(dir).or_default();
-            let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
-            match name {
-                ObjectName::History => objects.history = Some(object),
-                ObjectName::Log { from, bytes } => {
-                    let to = from.advance(object.size - object.size % 8);
-                    let written_to = to.max(from.advance(bytes));
-                    objects.log.push(LogObject { path: object.location, from, to, written_to, uploaded_ms });
-                }
-                ObjectName::Checkpoint { from, whole, time_ms } => {
-                    let ObjectMeta { location: path, size: bytes, .. } = object;
-                    objects.checkpoints.push(Checkpoint { path, from, whole, time_ms, bytes, uploaded_ms });
-                }
-            }
+    /// Log that is added out of order needs [`Contents::sorted`].
+    pub(crate) fn add(&mut self, dir: EpochDir, object: Object) {
+        let objects = self.dirs.entry(dir).or_default();
+        match object {
+            Object::History(history) => objects.history = Some(history),
+            Object::Log(log) => objects.log.push(log),
+            Object::Checkpoint(checkpoint) => objects.checkpoints.push(checkpoint),
         }
-        if let Some(objects) = self.dirs.get_mut(&dir) {
-            objects.log.sort_by_key(|object| (object.from, Reverse(object.to)));
+    }
+
+    /// Like [`Contents::add`], but keeps only the directory's newest checkpoints.
+    pub(crate) fn add_recent(&mut self, dir: EpochDir, object: Object) {
+        self.add(dir, object);
+        let checkpoints = &mut self.dirs.entry(dir).or_default().checkpoints;
+        if checkpoints.len() > 2 * RECENT_CHECKPOINTS {
+            checkpoints.sort_by_key(|checkpoint| Reverse(checkpoint.from));
+            checkpoints.truncate(RECENT_CHECKPOINTS);
         }
+    }
+
+    pub(crate) fn sorted(mut self) -> Contents {
+        for objects in self.dirs.values_mut() {
+            objects.log.sort_unstable_by_key(|object| (object.from, Reverse(object.to)));
+        }
+        self
     }
 
     pub(crate) fn of(&self, epoch: &EpochStart) -> Option<&EpochObjects> {
@@ -133,7 +163,7 @@ impl Contents {
     }
 
     /// All archived log from `at` on, in order and without overlap.
-    fn extents(&self, history: &History, mut at: Lsn) -> impl Iterator<Item = Extent<'_>> {
+    pub(crate) fn extents(&self, history: &History, mut at: Lsn) -> impl Iterator<Item = Extent<'_>> {
         self.objects(history).filter_map(move |(object, end)| {
             let (from, to) = (object.from.max(at), object.to.min(end));
             at = at.max(to);

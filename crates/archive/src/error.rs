@@ -121,6 +121,25 @@ impl ArchiveError {
         )
     }
 
+    /// The status with which the store responded. Its error types are private, so this reads their text.
+    pub(crate) fn http_status(&self) -> Option<u16> {
+        let Self::Store { source, .. } = self else { return None };
+        source.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()
+    }
+
+    /// What stays the same while a failure lasts: no object name, duration or request id.
+    pub(crate) fn cause(&self) -> String {
+        let Self::Store { doing, source, .. } = self else { return self.to_string() };
+        let mut root: &dyn std::error::Error = source;
+        while let Some(source) = root.source() {
+            root = source;
+        }
+        format!(
+            "{doing}: {}",
+            self.http_status().map_or_else(|| root.to_string(), |status| status.to_string())
+        )
+    }
+
     /// For `map_err`: this was tried on that object.
     pub(crate) fn store(doing: &'static str, object: &Path) -> impl Fn(object_store::Error) -> ArchiveError {
         let object = object.to_string();

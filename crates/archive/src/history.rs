@@ -3,6 +3,8 @@
 //! `history.json` is only a shortcut. A checkpoint has the history up to its epoch, and each later epoch's first
 //! record says what it continues.
 
+use std::cmp::Reverse;
+
 use headwater_protocol::limits::{CLUSTER_NAME_BYTES_MAX, FRAME_BYTES_MAX, SEGMENT_BYTES};
 use headwater_protocol::{EpochStart, History, Lsn};
 use headwater_wal::checkpoint::{self, About};
@@ -12,13 +14,15 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::contents::{Checkpoint, Contents, EpochObjects};
+use crate::contents::{Checkpoint, Contents, EpochObjects, LogObject};
 use crate::names::EpochDir;
 use crate::{Archive, ArchiveError};
 
 /// Records hold neither the cluster name nor the segment size. If only records are left, the nodes' defaults apply.
 const DEFAULT_CLUSTER: &str = "headwater";
 const DEFAULT_SEGMENT_BYTES: u64 = 16 << 20;
+/// The largest record spans 11 objects. The rest allows for overlapping uploads.
+const RECORD_OBJECTS_MAX: usize = 256;
 
 /// The identity of an archived log: the contents of `history.json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -64,6 +68,7 @@ impl Log {
 
 impl Archive {
     /// The log of the newest epoch that can be identified. `None` if there is nothing to start a restore from.
+    /// `contents` may be a [summary](Archive::summary).
     pub(crate) async fn newest_log(&self, contents: &Contents) -> Result<Option<Log>, ArchiveError> {
         let Some(&EpochDir { epoch, .. }) = contents.dirs.keys().next_back() else { return Ok(None) };
         let newest =
@@ -80,7 +85,7 @@ impl Archive {
                 if log.is_valid() {
                     return Ok(Some(log));
                 }
-            } else if let Some((start, cluster_id)) = self.first_record(*dir, objects).await?
+            } else if let Some((start, cluster_id)) = self.first_record(*dir).await?
                 && later.first().is_none_or(|next| start.start < next.previous_end)
             {
                 later.insert(0, start);
@@ -90,7 +95,7 @@ impl Archive {
                 // Abandoned epochs can cover the same LSNs, so the checksum chain decides if the log is there.
                 candidates.retain(|(dir, _)| dir.epoch < start.epoch);
                 for i in (0..candidates.len()).rev() {
-                    if self.precedes(candidates[i].1, &start).await? {
+                    if self.precedes(*candidates[i].0, candidates[i].1, &start).await? {
                         candidates.truncate(i + 1);
                         break;
                     }
@@ -155,7 +160,7 @@ impl Archive {
     }
 
     /// A checkpoint's header, unless it is corrupt.
-    async fn header(&self, checkpoint: &Checkpoint) -> Result<Option<About>, ArchiveError> {
+    pub(crate) async fn header(&self, checkpoint: &Checkpoint) -> Result<Option<About>, ArchiveError> {
         let mut bytes: u64 = 64 << 10;
         loop {
             let prefix = self.get_range(&checkpoint.path, 0..bytes.min(checkpoint.bytes)).await?;
@@ -167,25 +172,31 @@ impl Archive {
         }
     }
 
-    async fn first_record(
-        &self,
-        dir: EpochDir,
-        objects: &EpochObjects,
-    ) -> Result<Option<(EpochStart, Uuid)>, ArchiveError> {
-        let Some(first) = objects.log.first() else { return Ok(None) };
+    async fn first_record(&self, dir: EpochDir) -> Result<Option<(EpochStart, Uuid)>, ArchiveError> {
+        let Some(first) =
+            self.select_log(dir, 1, |object| Some((object.from, Reverse(object.to)))).await?.pop()
+        else {
+            return Ok(None);
+        };
         let bytes = first.to.since(first.from).min(LogReader::EPOCH_START_BYTES as u64);
         Ok(LogReader::epoch_start(&self.get_range(&first.path, 0..bytes).await?, first.from, dir.epoch))
     }
 
     /// Whether `objects` hold the record that `next` continues. Its header has the chained checksum as one word.
-    async fn precedes(&self, objects: &EpochObjects, next: &EpochStart) -> Result<bool, ArchiveError> {
+    async fn precedes(
+        &self,
+        dir: EpochDir,
+        objects: &EpochObjects,
+        next: &EpochStart,
+    ) -> Result<bool, ArchiveError> {
         let end = next.previous_end;
         if objects.log.iter().all(|object| object.to < end) {
             return Ok(false);
         }
-        for object in objects.log.iter().rev() {
+        let latest = |object: &LogObject| (object.from < end).then_some(Reverse(object.from));
+        for object in self.select_log(dir, RECORD_OBJECTS_MAX, latest).await? {
             // A record is smaller than the frame that carried it.
-            if object.from < end && end.since(object.to) < FRAME_BYTES_MAX as u64 {
+            if end.since(object.to) < FRAME_BYTES_MAX as u64 {
                 let bytes = self.get_range(&object.path, 0..object.to.min(end).since(object.from)).await?;
                 if bytes.as_chunks().0.contains(&next.previous_chain.to_le_bytes()) {
                     return Ok(true);

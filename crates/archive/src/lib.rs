@@ -1,7 +1,7 @@
 //! Continuous backup of checkpoints and log to a directory or an S3 bucket.
 //!
 //! The RW writes the archive ([`Archiver`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
-//! Operators [restore](Archive::restore), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
+//! Operators [restore](Archive::restore_into), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
 //!
 //! Any checkpoint with the log after it is enough to restore, and only verified data from the log's history
 //! is restored. If an object that the latest state needs disappears, the RW uploads it again.
@@ -20,12 +20,16 @@ mod compat;
 mod contents;
 mod error;
 mod history;
+mod listing;
 mod location;
 mod names;
 mod prune;
 mod read;
 mod restore;
+mod time_search;
+mod timeouts;
 mod verify;
+mod write;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,6 +42,7 @@ pub use crate::archiver::Archiver;
 #[allow(deprecated)]
 pub use crate::compat::Keeper;
 pub use crate::contents::Checkpoint;
+use crate::contents::{Contents, Object};
 pub use crate::error::ArchiveError;
 pub use crate::history::Log;
 pub use crate::prune::PrunePlan;
@@ -48,6 +53,7 @@ pub use crate::verify::{RestorableRange, Verification};
 #[derive(Clone, Debug)]
 pub struct Archive {
     store: Arc<dyn ObjectStore>,
+    checksummed: Option<Arc<write::Checksummed>>,
     root: Path,
     /// The root, if it is in the file system.
     directory: Option<PathBuf>,
@@ -56,7 +62,18 @@ pub struct Archive {
 impl Archive {
     /// The newest checkpoint of the log with that history, if any.
     pub async fn newest_checkpoint(&self, history: &History) -> Result<Option<Checkpoint>, ArchiveError> {
-        Ok(self.contents().await?.checkpoints_of(history).next().cloned())
+        for dir in self.epoch_dirs().await?.into_iter().rev() {
+            let mut contents = Contents::default();
+            self.each_object(dir, Lsn::ZERO, |object| match object {
+                Object::Log(_) => {}
+                other => contents.add_recent(dir, other),
+            })
+            .await?;
+            if let Some(newest) = contents.checkpoints_of(history).next() {
+                return Ok(Some(newest.clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// The archived log, how far it extends without a gap after the newest checkpoint, and its checkpoints, newest first.

@@ -8,12 +8,15 @@ use std::io;
 use std::path::{Component, PathBuf};
 use std::sync::Arc;
 
+use object_store::ObjectStoreScheme;
+use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStoreScheme, parse_url_opts};
 use tracing::warn;
 use url::Url;
 
+use crate::timeouts::ProgressTimeouts;
+use crate::write::Checksummed;
 use crate::{Archive, ArchiveError, blocking};
 
 impl Archive {
@@ -62,9 +65,9 @@ fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
     if url.scheme() == "file" {
         return open_directory(url.to_file_path().map_err(|()| "expected file:///ABSOLUTE/PATH")?);
     }
-    if !matches!(ObjectStoreScheme::parse(&url), Ok((ObjectStoreScheme::AmazonS3, _))) {
+    let Ok((ObjectStoreScheme::AmazonS3, root)) = ObjectStoreScheme::parse(&url) else {
         return Err("expected durable storage: a directory or s3://BUCKET/PREFIX".into());
-    }
+    };
     // The store also accepts unprefixed names such as `TOKEN`, which may be meant for another program.
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
@@ -73,9 +76,12 @@ fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
     });
     let variables = Vec::from_iter(variables);
     variables.iter().try_for_each(|(name, value)| check_variable(name, value))?;
-    let options = variables.into_iter().map(|(name, value)| (name.to_lowercase(), value));
-    let (store, root) = parse_url_opts(&url, options)?;
-    Ok(Archive { store: store.into(), root, directory: None })
+    let options =
+        variables.into_iter().filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)));
+    let builder = AmazonS3Builder::new().with_url(url).with_http_connector(ProgressTimeouts);
+    let builder = options.fold(builder, |builder, (key, value)| builder.with_config(key, value));
+    let store = Arc::new(builder.clone().build()?);
+    Ok(Archive { store, checksummed: Some(Arc::new(Checksummed::new(builder))), root, directory: None })
 }
 
 /// The store panics when it signs a request with such a value, which on an RO happens only after a promotion.
@@ -115,7 +121,7 @@ fn open_directory(path: PathBuf) -> Result<Archive, Box<dyn Error>> {
     let root = Path::from_absolute_path(&directory)?;
     // The cleanup removes emptied epoch directories. It stops at the root, where pruning always leaves a checkpoint.
     let store = Arc::new(LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true));
-    Ok(Archive { store, root, directory: Some(directory) })
+    Ok(Archive { store, checksummed: None, root, directory: Some(directory) })
 }
 
 #[cfg(test)]

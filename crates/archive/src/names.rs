@@ -8,6 +8,8 @@ use uuid::Uuid;
 
 use crate::Archive;
 
+/// The maximum size of a log object.
+pub(crate) const OBJECT_BYTES: u64 = 8 << 20;
 const HISTORY: &str = "history.json";
 /// Digits of the length in a log object's name. Version 0.1.0 wrote a 20-digit epoch there, and ignores the field.
 const LENGTH_DIGITS: usize = 8;

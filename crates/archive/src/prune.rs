@@ -5,13 +5,14 @@ use std::path::{Path as FilePath, PathBuf};
 use std::{fs, io};
 
 use futures_util::{StreamExt, stream};
-use headwater_protocol::LastRecord;
-use headwater_wal::FileError;
+use headwater_protocol::{History, LastRecord, Lsn};
+use headwater_wal::{FileError, LogReader};
 use object_store::ObjectStore;
 use object_store::path::Path;
 
 use crate::contents::{Checkpoint, Contents};
 use crate::names::{EpochDir, ObjectName};
+use crate::time_search::{SKEW_MS_MAX, now_ms};
 use crate::{Archive, ArchiveError};
 
 /// What [`Archive::prune`] deletes.
@@ -22,8 +23,9 @@ pub struct PrunePlan {
     pub base: Option<Checkpoint>,
     /// The total size of the objects.
     pub bytes: u64,
-    /// Checkpoints first and then the log from its start, so an interrupted run leaves no checkpoint without its log.
+    /// The checkpoints, and then the log from its start.
     paths: Vec<Path>,
+    checkpoints: usize,
     /// The remains of interrupted uploads to a directory, which the store neither lists nor deletes.
     partial: Vec<PathBuf>,
 }
@@ -51,7 +53,12 @@ impl PrunePlan {
         }
         let all = checkpoints.iter().chain(&rest);
         let bytes = all.clone().map(|(_, bytes)| bytes).sum();
-        PrunePlan { bytes, paths: all.map(|(path, _)| (*path).clone()).collect(), ..PrunePlan::default() }
+        PrunePlan {
+            bytes,
+            checkpoints: checkpoints.len(),
+            paths: all.map(|(path, _)| (*path).clone()).collect(),
+            ..PrunePlan::default()
+        }
     }
 
     /// Adds the files `OBJECT#N` below `root` that precede `base`.
@@ -83,6 +90,28 @@ impl PrunePlan {
     }
 }
 
+/// The checkpoints up to `keep_from_ms`, newest first. One from the future is dated by its upload. One that is dated
+/// before its predecessor is left out, because either time may be wrong.
+fn expired<'a>(
+    oldest_first: impl Iterator<Item = &'a Checkpoint>,
+    keep_from_ms: u64,
+    now_ms: u64,
+) -> Vec<&'a Checkpoint> {
+    let (mut expired, mut highest_ms) = (Vec::new(), 0);
+    for checkpoint in oldest_first {
+        let is_past = |time_ms: &u64| *time_ms <= now_ms + SKEW_MS_MAX;
+        let Some(time_ms) = [checkpoint.time_ms, checkpoint.uploaded_ms].into_iter().find(is_past) else {
+            continue;
+        };
+        if (highest_ms..=keep_from_ms).contains(&time_ms) {
+            expired.push(checkpoint);
+        }
+        highest_ms = highest_ms.max(time_ms);
+    }
+    expired.reverse();
+    expired
+}
+
 impl Archive {
     /// Finds the objects that no restore to `keep_from_ms` (Unix ms) or later needs. The RW may be running.
     ///
@@ -95,15 +124,20 @@ impl Archive {
         if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {
             return Err(self.diverged(*dir, &log.history));
         }
-        for checkpoint in contents.checkpoints_of(&log.history) {
-            if checkpoint.time_ms > keep_from_ms {
-                continue;
-            }
+        for checkpoint in expired(contents.checkpoints_of(&log.history).rev(), keep_from_ms, now_ms()) {
             let (mut extents, end) = contents.log_from(&log.history, checkpoint.from);
             if end < checkpoint.whole {
                 continue;
             }
             let base = self.verify_checkpoint(&log, checkpoint).await?;
+            // The first checkpoints have no earlier one to show that their clock was behind.
+            if self
+                .start_time(&contents, &log.history)
+                .await
+                .is_some_and(|start_ms| start_ms > base.time_ms && start_ms <= now_ms() + SKEW_MS_MAX)
+            {
+                continue;
+            }
             extents.retain(|extent| extent.from < checkpoint.whole);
             let mut last = base;
             let _ = self
@@ -119,6 +153,14 @@ impl Archive {
         Ok(PrunePlan::default())
     }
 
+    /// The time of the log's first record, if it can still be read.
+    async fn start_time(&self, contents: &Contents, history: &History) -> Option<u64> {
+        let first = contents.extents(history, Lsn::ZERO).next().filter(|first| first.from == Lsn::ZERO)?;
+        let mut reader = LogReader::new(history.clone(), LastRecord::default());
+        reader.push(&self.get_range(&first.object.path, 0..LogReader::EPOCH_START_BYTES as u64).await.ok()?);
+        Some(reader.next_record().ok()??.0.time_ms)
+    }
+
     /// Deletes the objects in `plan`. An interrupted run can be repeated.
     pub async fn prune(&self, plan: &PrunePlan) -> Result<(), ArchiveError> {
         // These go first, so that the store finds their directories empty and removes them.
@@ -128,7 +170,14 @@ impl Archive {
                 removed => removed.map_err(FileError::of("delete", file))?,
             }
         }
-        let mut deleted = self.store.delete_stream(stream::iter(plan.paths.clone()).map(Ok).boxed());
+        // The store deletes concurrently. With two calls, a failure leaves no checkpoint without its log.
+        let (checkpoints, rest) = plan.paths.split_at(plan.checkpoints);
+        self.delete(checkpoints.to_vec()).await?;
+        self.delete(rest.to_vec()).await
+    }
+
+    async fn delete(&self, paths: Vec<Path>) -> Result<(), ArchiveError> {
+        let mut deleted = self.store.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(result) = deleted.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
@@ -141,8 +190,6 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use headwater_protocol::Lsn;
-
     use super::*;
     use crate::contents::tests::{IN_A, IN_B, contents};
 
@@ -170,5 +217,28 @@ mod tests {
         assert_eq!(deleted(IN_A.epoch, 480), ("80-80-5.checkpoint 0-1.log".into(), 402));
         let expected = "80-80-5.checkpoint 480-480-6.checkpoint 0-1.log 400-1.log history.json 4000-2.log";
         assert_eq!(deleted(IN_B.epoch, 4160), (expected.into(), 9485));
+    }
+
+    #[test]
+    fn a_wrong_time_neither_stops_pruning_nor_hastens_it() {
+        const FUTURE: u64 = 1 << 40;
+        // Each checkpoint's time and upload time, and the index of the base for the time 50.
+        for (times, expected) in [
+            (&[(10, 99), (50, 99), (60, 99)][..], Some(1)),
+            (&[(FUTURE, 10), (FUTURE, 40), (FUTURE, 60)], Some(1)),
+            (&[(FUTURE, FUTURE), (40, 40)], Some(1)),
+            (&[(40, 40), (1, 1), (2, 2), (70, 70)], Some(0)),
+            (&[(60, 60), (1, 70)], None),
+        ] {
+            let checkpoints =
+                Vec::from_iter((0..).map(Lsn::new).zip(times).map(|(from, &(time_ms, uploaded_ms))| {
+                    Checkpoint { path: Path::default(), from, whole: from, time_ms, bytes: 0, uploaded_ms }
+                }));
+            assert_eq!(
+                expired(checkpoints.iter(), 50, 100).first().map(|base| base.from.get()),
+                expected,
+                "{times:?}"
+            );
+        }
     }
 }

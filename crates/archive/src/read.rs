@@ -1,4 +1,4 @@
-//! Listing and downloading an archive's objects.
+//! Downloading an archive's objects.
 
 use std::io::Write;
 use std::ops::{ControlFlow, Range};
@@ -9,11 +9,10 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_protocol::{History, LastRecord};
 use headwater_wal::checkpoint::{About, Info};
 use headwater_wal::{AnyRecord, AnyRecordInfo, FileError, LogReader, OpenError, RecordInfo};
+use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use object_store::{ListResult, ObjectStore, ObjectStoreExt};
 
-use crate::contents::{Checkpoint, Contents, Extent};
-use crate::names::EpochDir;
+use crate::contents::{Checkpoint, Extent};
 use crate::{Archive, ArchiveError, Log};
 
 /// Bytes of a checkpoint per request.
@@ -22,35 +21,6 @@ const PIECE_BYTES: u64 = 32 << 20;
 const READ_AHEAD: usize = 16;
 
 impl Archive {
-    /// Lists the epoch directories directly under the root. Anything deeper may be another cluster's archive.
-    pub(crate) async fn contents(&self) -> Result<Contents, ArchiveError> {
-        let mut contents = Contents::default();
-        for path in self.children(&self.root).await?.common_prefixes {
-            if let Some(dir) = path.filename().and_then(EpochDir::parse) {
-                contents.add(dir, self.children(&path).await?.objects);
-            }
-        }
-        Ok(contents)
-    }
-
-    /// Like [`Archive::contents`], but without false gaps while the RW is writing.
-    ///
-    /// A listing can show a new object and miss the one before it. A second listing has every object up to the
-    /// newest one in the first.
-    pub(crate) async fn stable_contents(&self) -> Result<Contents, ArchiveError> {
-        let mut first = self.contents().await?.dirs.into_iter().rev();
-        let newest = first.find_map(|(dir, objects)| Some((dir, objects.log.last()?.from)));
-        let mut second = self.contents().await?;
-        for (dir, objects) in &mut second.dirs {
-            objects.log.retain(|object| Some((*dir, object.from)) <= newest);
-        }
-        Ok(second)
-    }
-
-    async fn children(&self, path: &Path) -> Result<ListResult, ArchiveError> {
-        self.store.list_with_delimiter(Some(path)).await.map_err(ArchiveError::store("list", path))
-    }
-
     pub(crate) async fn get(&self, path: &Path) -> Result<Bytes, ArchiveError> {
         let failed = ArchiveError::store("read", path);
         self.store.get(path).await.map_err(&failed)?.bytes().await.map_err(&failed)

@@ -25,13 +25,17 @@ pub enum Until {
     Time(u64),
 }
 
-impl Until {
+/// Where replay stops.
+#[derive(Clone, Copy)]
+struct Target {
+    until: Until,
+    /// The log up to here is restored, whatever its times.
+    lsn: Lsn,
+}
+
+impl Target {
     fn includes(self, end: Lsn, time_ms: u64) -> bool {
-        match self {
-            Until::End => true,
-            Until::Lsn(lsn) => end <= lsn,
-            Until::Time(until_ms) => time_ms <= until_ms,
-        }
+        end <= self.lsn || matches!(self.until, Until::Time(until_ms) if time_ms <= until_ms)
     }
 }
 
@@ -69,27 +73,32 @@ impl Archive {
     /// Restores the state as of `until` into `dir`, which must hold no log, for the RW of a new cluster.
     ///
     /// Every byte is verified, and the whole state is held in memory. `progress` receives the bytes fetched
-    /// and their total.
+    /// and their total. If a time is ambiguous, the likeliest point is restored, and the reasons are returned too.
     ///
     /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
     /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
     /// original's ROs would quarantine their newer state.
-    pub async fn restore(
+    pub async fn restore_into(
         &self,
         dir: &Path,
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Restored, ArchiveError> {
+    ) -> Result<(Restored, Vec<String>), ArchiveError> {
         let mut contents = self.stable_contents().await?;
         let log = self.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
         let dir = DataDir::open(dir)?;
         if dir.has_log()? {
             return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
         }
+        let (lsn, doubts) = match until {
+            Until::End => (Lsn::new(u64::MAX), Vec::new()),
+            Until::Lsn(lsn) => (lsn, Vec::new()),
+            Until::Time(time_ms) => self.find_time(&contents, &log.history, time_ms).await?,
+        };
+        let target = Target { until, lsn };
         // Try the checkpoints from newest to oldest, then the start of the log.
-        let candidates = contents
-            .checkpoints_of(&log.history)
-            .filter(|checkpoint| until.includes(checkpoint.whole, checkpoint.time_ms));
+        let candidates =
+            contents.checkpoints_of(&log.history).filter(|checkpoint| checkpoint.whole <= target.lsn);
         let candidates = Vec::from_iter(candidates.map(Some).chain([None]));
         let mut why = ArchiveError::Nothing;
         for begin in candidates {
@@ -103,7 +112,7 @@ impl Archive {
                 }
                 continue;
             }
-            let replay = match self.replay(&dir, &log, begin, &extents, until, &progress).await {
+            let replay = match self.replay(&dir, &log, begin, &extents, target, &progress).await {
                 Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })) => {
                     warn!(%error, "skipping an unreadable checkpoint in the archive");
                     why = error;
@@ -123,7 +132,7 @@ impl Archive {
             if replay.last.lsn == Lsn::ZERO {
                 return Err(ArchiveError::Nothing);
             }
-            return bootstrap_cluster(&dir, log.clone(), &replay, is_cut_short);
+            return Ok((bootstrap_cluster(&dir, log.clone(), &replay, is_cut_short)?, doubts));
         }
         Err(why)
     }
@@ -134,7 +143,7 @@ impl Archive {
         log: &Log,
         begin: Option<&Checkpoint>,
         extents: &[Extent<'_>],
-        until: Until,
+        target: Target,
         progress: &(impl Fn(u64, u64) + Send + Sync),
     ) -> Result<Replay, ArchiveError> {
         let log_bytes: u64 = extents.iter().map(|extent| extent.to.since(extent.from)).sum();
@@ -152,7 +161,7 @@ impl Archive {
             progress(fetched, total);
         };
         let apply = |info: &AnyRecordInfo, record: AnyRecord| {
-            if !until.includes(info.end, info.time_ms) {
+            if !target.includes(info.end, info.time_ms) {
                 return Ok(ControlFlow::Break(()));
             }
             let replayed = record.replay(&state, info.end);
@@ -161,7 +170,7 @@ impl Archive {
         };
         let is_over = match self.read_log(&log.history, extents, &mut last, advance, apply).await {
             // The corrupt record comes after the requested point.
-            Err(ArchiveError::Damaged { lsn, .. }) if until == Until::Lsn(lsn) => true,
+            Err(ArchiveError::Damaged { lsn, .. }) if target.until == Until::Lsn(lsn) => true,
             read => read?.is_break(),
         };
         Ok(Replay { state, last, is_over })

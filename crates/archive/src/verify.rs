@@ -1,17 +1,19 @@
 //! Verifying an archive, and finding the points that can be restored.
 
 use std::ops::ControlFlow;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::checkpoint;
 use serde::Serialize;
 
 use crate::contents::{Checkpoint, Contents};
+use crate::time_search::{SKEW_MS_MAX, describe_fall, format_time, now_ms};
 use crate::{Archive, ArchiveError, Log};
 
 /// The RW uploads the log right after a checkpoint. Log that is still missing after this long is a gap.
 const LOG_DELAY_MAX: Duration = Duration::from_secs(10 * 60);
+const JUMPS_MAX: usize = 100;
 
 /// The result of [`Archive::verify`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -25,6 +27,8 @@ pub struct Verification {
     pub bytes: u64,
     /// Corrupt objects and gaps. A recent checkpoint that is ahead of the log is not one: the log may be on its way.
     pub problems: Vec<String>,
+    /// Signs of a wrong clock, which make some times ambiguous. Only the first 100 jumps are listed.
+    pub warnings: Vec<String>,
 }
 
 /// An interval in which every point can be restored. Both ends are included, and times are Unix ms.
@@ -72,8 +76,8 @@ impl Archive {
         if let Some(log) = log {
             self.find_ranges(&contents, &log, &mut found, progress).await?;
             // Retention leaves unusable objects before the oldest range. Those are not a problem.
-            let due_ms = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(LOG_DELAY_MAX).as_millis();
-            let is_due = |checkpoint: &&Checkpoint| u128::from(checkpoint.uploaded_ms) < due_ms;
+            let due_ms = now_ms().saturating_sub(LOG_DELAY_MAX.as_millis() as u64);
+            let is_due = |checkpoint: &&Checkpoint| checkpoint.uploaded_ms < due_ms;
             let due = contents.checkpoints_of(&log.history).filter(is_due).map(|checkpoint| checkpoint.whole);
             let end = due.fold(contents.log_end(&log.history), Lsn::max);
             for gap in
@@ -84,6 +88,11 @@ impl Archive {
             for dir in contents.orphans(&log.history) {
                 found.problems.push(format!("{dir} has neither a valid checkpoint nor the start of its log"));
             }
+        }
+        if let Some(last) = found.ranges.last().filter(|last| last.to_time_ms > now_ms() + SKEW_MS_MAX) {
+            found
+                .warnings
+                .push(format!("the last record is dated {}, in the future", format_time(last.to_time_ms)));
         }
         if found.ranges.is_empty() {
             let problem = "nothing can be restored: that needs the start of the log, or a checkpoint and the log after it";
@@ -124,8 +133,13 @@ impl Archive {
                 found.bytes += bytes;
                 progress(found.bytes, total);
             };
+            let mut previous = (last.lsn, last.time_ms);
             let read = self.read_log(history, &extents, &mut last, advance, |info, _| {
                 first.get_or_insert((info.end, info.time_ms));
+                let (lsn, time_ms) = std::mem::replace(&mut previous, (info.end, info.time_ms));
+                if info.time_ms < time_ms && found.warnings.len() < JUMPS_MAX {
+                    found.warnings.push(describe_fall(lsn, time_ms, info.time_ms));
+                }
                 Ok(ControlFlow::Continue(()))
             });
             let read = read.await;

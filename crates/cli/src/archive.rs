@@ -59,9 +59,10 @@ async fn verify(out: Output, archive: &Archive) -> Result<Exit, Failure> {
             format!("restorable: {from} to {to} (LSN {} to {})\n", range.from_lsn, range.to_lsn)
         });
         let problems = found.problems.iter().map(|problem| format!("problem: {}\n", Message(problem)));
+        let warnings = found.warnings.iter().map(|warning| format!("warning: {warning}\n"));
         let checkpoints = units::of(found.checkpoints, "valid checkpoint", "valid checkpoints");
         let summary = format!("read {}: {checkpoints}, {verdict}", units::bytes(found.bytes));
-        ranges.chain(problems).chain([summary]).collect()
+        ranges.chain(warnings).chain(problems).chain([summary]).collect()
     }))
 }
 

@@ -48,7 +48,8 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         (None, None) => Until::End,
     };
     let progress = out.progress("restore", 0);
-    let restored = archive.restore(&to, until, |done, total| progress.set_of(done, total)).await?;
+    let (restored, doubts) =
+        archive.restore_into(&to, until, |done, total| progress.set_of(done, total)).await?;
     drop(progress);
     let Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes } =
         restored;
@@ -56,8 +57,14 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         "dir": to.display().to_string(), "cluster": cluster, "cluster_id": cluster_id,
         "lsn": lsn, "time_ms": time_ms, "is_cut_short": is_cut_short, "is_last": is_last,
         "shards": shards, "entries": entries, "data_bytes": data_bytes,
-        "requested_time_ms": args.time.map(|time| time.unix_ms),
+        "requested_time_ms": args.time.map(|time| time.unix_ms), "ambiguities": doubts,
     });
+    if !doubts.is_empty() {
+        out.note(format_args!(
+            "warning: the requested time is ambiguous: {}. Check the result; --lsn selects another point",
+            doubts.join("; ")
+        ));
+    }
     if is_cut_short {
         out.note(format_args!("the archive has a gap: the changes after LSN {lsn} were not restored"));
     }

@@ -20,7 +20,7 @@ pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
 pub use failover::{FailoverStatus, LogPosition};
-pub use health::HealthStatus;
+pub use health::{ClockJump, HealthStatus};
 pub use memory::MemoryStatus;
 pub use problem::{Problem, ProblemKind, Severity};
 pub use report::{

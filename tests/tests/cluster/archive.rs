@@ -1,9 +1,14 @@
 //! Checkpoints and log in an archive: what was restored is what there was, and ROs begin from there.
 
+mod clock;
 mod locations;
+mod numerous;
 mod outages;
 mod retention;
 mod s3;
+mod s3_faults;
+mod s3_proxy;
+mod source;
 mod support;
 mod verify;
 

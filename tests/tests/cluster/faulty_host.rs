@@ -148,8 +148,7 @@ fn times(node: &Node) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// Records and log lines carry the time of day; nothing else goes by it. And a record's time never falls within an epoch, so that a time can be
-/// found in the log.
+/// Only records and log lines carry the time of day. Record times follow its jumps, and otherwise never fall.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_time_of_day_may_jump() {
     // So long that only a clock that jumped could end a link.
@@ -181,9 +180,9 @@ async fn the_time_of_day_may_jump() {
     assert_equal(&cluster).await;
 
     let times = times(&cluster.rw);
-    for pair in times.windows(2) {
-        assert!(pair[0].0 < pair[1].0 || pair[0].1 <= pair[1].1, "{pair:?}");
-    }
+    let falls = times.windows(2).filter(|pair| pair[0].1 > pair[1].1).map(|pair| pair[0].1 - pair[1].1);
+    assert!(falls.min().unwrap() > 1000 * DAY as u64 / 2);
+    assert!(times.last().unwrap().1.abs_diff(times[0].1) < 1000 * DAY as u64 / 2, "the times have recovered");
     let of_epoch = |epoch: u64| times.iter().filter(move |(of, _)| *of == epoch).map(|(_, time)| *time);
     let jumped = of_epoch(epoch.get()).max().unwrap() - of_epoch(epoch.get()).min().unwrap();
     assert!(jumped > 300 * 1000 * DAY as u64, "the log has seen the jumps: {jumped} ms");

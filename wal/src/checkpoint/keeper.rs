@@ -49,6 +49,7 @@ struct Shared {
 impl Checkpointer {
     /// Starts the thread. A checkpoint is due when the log has grown by `log_bytes` or by the last
     /// checkpoint's size, whichever is larger. This keeps the checkpoint traffic within that of the log.
+    /// One can also be [requested](DataDir::request_checkpoint).
     pub fn spawn(
         dir: Arc<DataDir>,
         log: Arc<ShardLog>,
@@ -112,10 +113,12 @@ impl Keeper {
             pause = LOOK;
             self.dir.replenish_reserve();
             let newest = Lsn::new(shared.newest.load(Ordering::Relaxed));
+            let request = *self.dir.checkpoint_request.lock();
             match (self.sources.about)() {
                 Some(about)
                     if about.history.bytes_between(newest, about.from.lsn)
-                        >= self.log_bytes.max(last_bytes) =>
+                        >= self.log_bytes.max(last_bytes)
+                        || (newest < request && request <= about.from.lsn) =>
                 {
                     match self.checkpoint(&about, &shared.stop) {
                         Ok(Some(info)) => {

@@ -6,12 +6,15 @@ use headwater_protocol::Lsn;
 use headwater_protocol::status::ArchiveStatus;
 use tokio::time::Instant;
 
+use crate::ArchiveError;
+
 const SAMPLES_MAX: usize = 4096;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Task {
     Log,
     Checkpoints,
+    Audit,
 }
 
 #[derive(Default)]
@@ -24,16 +27,21 @@ pub(super) struct Health {
     pub(super) gap_end: Lsn,
     /// Set while a restore would ignore this RW's uploads.
     pub(super) divergence: Option<String>,
-    errors: [Option<String>; 2],
+    /// The start of the last local checkpoint that was verified.
+    pub(super) verified: Option<Lsn>,
+    /// Each task's error and its [cause](ArchiveError::cause).
+    errors: [Option<String>; 3],
+    causes: [Option<String>; 3],
     /// Commit LSNs that were not archived yet, in ascending order, with the time each was first seen.
     pending: VecDeque<(Lsn, Instant)>,
 }
 
 impl Health {
-    /// Returns whether the error changed.
-    pub(super) fn set_error(&mut self, task: Task, error: Option<String>) -> bool {
-        let previous = std::mem::replace(&mut self.errors[task as usize], error);
-        previous != self.errors[task as usize]
+    /// Returns whether the cause changed.
+    pub(super) fn set_error(&mut self, task: Task, error: Option<&ArchiveError>) -> bool {
+        self.errors[task as usize] = error.map(ToString::to_string);
+        let previous = std::mem::replace(&mut self.causes[task as usize], error.map(ArchiveError::cause));
+        previous != self.causes[task as usize]
     }
 
     pub(super) fn is_failing(&self, task: Task) -> bool {

@@ -15,11 +15,12 @@ use crate::names::{EpochDir, ObjectName};
 use crate::{ArchiveError, Log};
 
 impl Archiver {
-    /// Fills the gaps before `end`, which defaults to the end of the archived log, and returns that end.
-    pub(super) async fn repair(&self, end: Option<Lsn>) -> Result<Lsn, ArchiveError> {
+    /// Fills the gaps before `end`, which defaults to the end of the archived log, and returns that end and
+    /// the summary from before.
+    pub(super) async fn repair(&self, end: Option<Lsn>) -> Result<(Lsn, Contents), ArchiveError> {
         let _exclusive = self.repairing.lock().await;
         self.archive.check_directory().await?;
-        let (contents, history) = (self.archive.contents().await?, self.wal.history());
+        let (contents, history) = (self.summary().await?, self.wal.history());
         let (log, is_corrupt) = match self.archive.newest_log(&contents).await {
             Err(ArchiveError::History { .. }) => (None, true),
             log => (log?, false),
@@ -47,7 +48,16 @@ impl Archiver {
                 gap.start = self.upload_log(gap.clone()).await?;
             }
         }
-        Ok(end)
+        Ok((end, contents))
+    }
+
+    /// Omits what precedes this node's own log, if the latest state needs none of that.
+    async fn summary(&self) -> Result<Contents, ArchiveError> {
+        let (oldest, history) = (self.wal.oldest(), self.wal.history());
+        let recent = self.archive.summary(oldest).await?;
+        let is_enough = recent.newest_base(history) >= oldest
+            && recent.log_start(history).is_some_and(|start| start <= oldest);
+        if is_enough || oldest == Lsn::ZERO { Ok(recent) } else { self.archive.summary(Lsn::ZERO).await }
     }
 
     /// Whether this epoch's `history.json` exists. It is the epoch's oldest object, so expiry by age deletes it first.
@@ -101,7 +111,7 @@ impl Archiver {
         let path = self.history_path();
         let json = serde_json::to_vec_pretty(&Log { cluster, cluster_id, segment_bytes, history })
             .map_err(|source| ArchiveError::History { object: path.to_string(), source })?;
-        self.put(&path, json).await
+        self.put(&path, json.into()).await
     }
 
     fn history_path(&self) -> Path {

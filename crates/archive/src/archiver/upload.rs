@@ -1,20 +1,22 @@
 //! Copying one log object or checkpoint from this node to the archive.
 
 use std::fs::File;
-use std::io::Read;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path as FilePath;
+use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use headwater_protocol::Lsn;
 use headwater_wal::{FileError, ReadError, checkpoint};
 use object_store::path::Path;
-use object_store::{ObjectStoreExt, WriteMultipart};
-use tracing::{info, warn};
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
+use tracing::{error, info, warn};
 
+use super::Archiver;
 use super::health::Task;
-use super::{Archiver, OBJECT_BYTES};
-use crate::names::{EpochDir, ObjectName};
+use crate::names::{EpochDir, OBJECT_BYTES, ObjectName};
 use crate::{ArchiveError, blocking};
 
 /// S3 accepts up to 10,000 parts per object.
@@ -22,7 +24,7 @@ const PARTS_MAX: u64 = 9000;
 const CONCURRENT_PARTS: usize = 2;
 
 impl Archiver {
-    /// Uploads one object from the start of `range`, or skips log that this node has deleted. Returns where to continue.
+    /// Uploads one object from the start of `range`, or skips log that is deleted or corrupt. Returns where to continue.
     pub(super) async fn upload_log(&self, range: Range<Lsn>) -> Result<Lsn, ArchiveError> {
         let (from, epoch) = self.place(range.start);
         if from < self.wal.oldest() {
@@ -30,17 +32,30 @@ impl Archiver {
         }
         let end = self.wal.history().end_of_epoch_at(from).map_or(range.end, |end| end.min(range.end));
         let (bytes, wal) = (end.since(from).min(OBJECT_BYTES), self.wal.clone());
+        let (mut verifier, oldest) = (*self.verifier.lock(), self.wal.oldest());
         let read = blocking(move || {
             let mut words = vec![0; bytes as usize / size_of::<u64>()];
-            wal.read(from, &mut words).map(|()| bytemuck::cast_slice(&words).to_vec())
+            wal.read(from, &mut words)?;
+            let corrupt = verifier.verify(&wal, from, &words)?;
+            Ok((Bytes::copy_from_slice(bytemuck::cast_slice(&words)), corrupt, verifier))
         });
-        let payload = match read.await {
-            Ok(payload) => payload,
-            // The segment was deleted during the read.
-            Err(_) if from < self.wal.oldest() => return Ok(range.start),
+        let (mut payload, corrupt, verifier) = match read.await {
+            Ok(read) => read,
+            // A segment was deleted during the read.
+            Err(_) if from.min(oldest) < self.wal.oldest() => return Ok(range.start),
             Err(ReadError::Io(error)) => return Err(error.into()),
             Err(error) => return Err(ArchiveError::Log { lsn: from, what: error.to_string() }),
         };
+        *self.verifier.lock() = verifier;
+        if let Some(error) = corrupt {
+            payload.truncate(error.at.since(from) as usize);
+            if payload.is_empty() {
+                error!(%error, "the log on this node's disk is corrupt; the archive resumes with a new checkpoint");
+                self.wal.dir().request_checkpoint(from.advance(bytes));
+                return Ok(self.skip(from, from.advance(bytes)));
+            }
+        }
+        let bytes = payload.len() as u64;
         self.put(&self.archive.path(EpochDir::of(epoch), ObjectName::Log { from, bytes }), payload).await?;
         Ok(from.advance(bytes))
     }
@@ -56,61 +71,71 @@ impl Archiver {
         to
     }
 
-    pub(super) async fn put(&self, path: &Path, payload: Vec<u8>) -> Result<(), ArchiveError> {
-        self.archive.check_directory().await?;
-        self.archive
-            .store
-            .put(path, payload.into())
-            .await
-            .map(drop)
-            .map_err(ArchiveError::store("write", path))
+    pub(super) async fn put(&self, path: &Path, payload: Bytes) -> Result<(), ArchiveError> {
+        let payload = &PutPayload::from(payload);
+        let put = |store: Arc<dyn ObjectStore>| async move {
+            store.put(path, payload.clone()).await.map(drop).map_err(ArchiveError::store("write", path))
+        };
+        self.archive.write(put).await
     }
 
-    pub(super) async fn upload_checkpoint(&self, file: &FilePath) -> Result<(), ArchiveError> {
+    /// Verifies a local checkpoint once, and has a corrupt one replaced after the next write.
+    async fn verify_checkpoint(&self, from: Lsn, file: &FilePath) -> Result<(), ArchiveError> {
+        if self.health.lock().verified != Some(from) {
+            let file = file.to_owned();
+            let verified = blocking(move || checkpoint::verify(&file)).await;
+            verified.inspect_err(|_| self.wal.dir().request_checkpoint(from.advance(8)))?;
+            self.health.lock().verified = Some(from);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn upload_checkpoint(&self, from: Lsn, file: &FilePath) -> Result<(), ArchiveError> {
         let began = Instant::now();
-        let (about, info) = checkpoint::inspect(file)?;
         // The open file stays readable if the node deletes it.
-        let opened = File::open(file).map_err(FileError::of("open", file))?;
+        let opened = Arc::new(File::open(file).map_err(FileError::of("open", file))?);
+        let inspected = checkpoint::inspect(file);
+        self.verify_checkpoint(from, file).await?;
+        let (about, info) = inspected?;
         // The checkpoint is complete, so none of its records is later than the log's newest.
         let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
         let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms };
         let Some(epoch) = about.history.current() else { return Ok(()) };
         let path = self.archive.path(EpochDir::of(epoch), name);
-        let failed = ArchiveError::store("write", &path);
-        self.archive.check_directory().await?;
-        let upload = self.archive.store.put_multipart(&path).await.map_err(&failed)?;
-        let part_bytes = (info.bytes / PARTS_MAX).max(OBJECT_BYTES);
-        let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes as usize);
-        if let Err(error) = put_parts(&mut upload, opened, info.bytes, file, &failed).await {
-            // A bucket keeps and bills the parts of an unfinished upload.
-            let _ = upload.abort().await;
-            return Err(error);
-        }
-        upload.finish().await.map_err(&failed)?;
+        self.archive.write(|store| put_file(store, &path, &opened, &info)).await?;
         self.health.lock().consistent_at = info.whole;
         info!(from = %info.from.lsn, bytes = info.bytes, took = ?began.elapsed(), "checkpoint archived");
         Ok(())
     }
 }
 
-async fn put_parts(
-    upload: &mut WriteMultipart,
-    mut opened: File,
-    mut left: u64,
-    file: &FilePath,
-    failed: impl Fn(object_store::Error) -> ArchiveError,
+async fn put_file(
+    store: Arc<dyn ObjectStore>,
+    path: &Path,
+    opened: &Arc<File>,
+    info: &checkpoint::Info,
 ) -> Result<(), ArchiveError> {
-    while left > 0 {
-        let part = left.min(OBJECT_BYTES) as usize;
-        let read = blocking(move || {
-            let mut bytes = vec![0; part];
-            opened.read_exact(&mut bytes).map(|()| (opened, bytes))
-        });
-        let bytes;
-        (opened, bytes) = read.await.map_err(FileError::of("read", file))?;
-        upload.wait_for_capacity(CONCURRENT_PARTS).await.map_err(&failed)?;
-        upload.put(bytes.into());
-        left -= part as u64;
+    let failed = ArchiveError::store("write", path);
+    let upload = store.put_multipart(path).await.map_err(&failed)?;
+    let part_bytes = (info.bytes / PARTS_MAX).max(OBJECT_BYTES);
+    let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes as usize);
+    let parts = async {
+        for at in (0..info.bytes).step_by(OBJECT_BYTES as usize) {
+            let (opened, length) = (opened.clone(), (info.bytes - at).min(OBJECT_BYTES));
+            let read = blocking(move || {
+                let mut bytes = vec![0; length as usize];
+                opened.read_exact_at(&mut bytes, at).map(|()| bytes)
+            });
+            let bytes = read.await.map_err(FileError::of("read", &info.path))?;
+            upload.wait_for_capacity(CONCURRENT_PARTS).await.map_err(&failed)?;
+            upload.put(bytes.into());
+        }
+        Ok(())
+    };
+    if let Err(error) = parts.await {
+        // A bucket keeps and bills the parts of an unfinished upload.
+        let _ = upload.abort().await;
+        return Err(error);
     }
-    Ok(())
+    upload.finish().await.map(drop).map_err(&failed)
 }

@@ -26,10 +26,12 @@ pub(crate) fn contents(objects: &[(EpochDir, &str, u64)]) -> Contents {
     let mut contents = Contents::default();
     for (dir, name, size) in objects {
         let (location, last_modified) = (Path::from(format!("some/where/{dir}/{name}")), Default::default());
-        contents
-            .add(*dir, vec![ObjectMeta { location, last_modified, size: *size, e_tag: None, version: None }]);
+        let listed = ObjectMeta { location, last_modified, size: *size, e_tag: None, version: None };
+        if let Some(object) = Object::of(listed) {
+            contents.add(*dir, object);
+        }
     }
-    contents
+    contents.sorted()
 }
 
 fn ranges(contents: &Contents, from: u64) -> (Vec<(u64, u64)>, u64) {

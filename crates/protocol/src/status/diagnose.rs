@@ -18,6 +18,8 @@ const MEMORY_LOW_PERCENT: u128 = 90;
 const UPLOAD_MAX_MS: u64 = 30_000;
 /// How long a single event, such as a rejected connection, remains a problem.
 const RECENT_MS: u64 = 60_000;
+/// The same for a clock jump, which has no counter for its alert.
+const RECENT_JUMP_MS: u64 = 15 * 60_000;
 
 /// The problems of a cluster, the most urgent first, given each node's address and its report or error.
 pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -> Vec<Problem> {
@@ -220,6 +222,11 @@ impl Findings<'_> {
             if let Some(ms) = ms_ago.filter(|ms| *ms < RECENT_MS) {
                 self.add(kind, format!("most recently {} ago", seconds(ms)));
             }
+        }
+        if let Some(jump) = health.clock_jump.filter(|jump| jump.ms_ago < RECENT_JUMP_MS) {
+            let direction = if jump.by_ms < 0 { "back" } else { "forward" };
+            let size = seconds(jump.by_ms.unsigned_abs().saturating_sub(500));
+            self.add(ClockJumped, format!("{direction} by {size}, noticed {} ago", seconds(jump.ms_ago)));
         }
     }
 }

@@ -39,4 +39,16 @@ pub struct HealthStatus {
     pub connection_rejected_ms_ago: Option<u64>,
     /// Time since a log line was last dropped.
     pub log_dropped_ms_ago: Option<u64>,
+    /// On the RW: the latest jump of its wall clock.
+    pub clock_jump: Option<ClockJump>,
+}
+
+/// A step of a wall clock by more than 2 s.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClockJump {
+    /// Its size; negative for a jump back.
+    pub by_ms: i64,
+    /// Time since it was noticed.
+    pub ms_ago: u64,
 }

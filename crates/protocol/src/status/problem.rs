@@ -65,7 +65,7 @@ problem_kinds! {
     MemoryLow, "memory-low", Warning, "The memory quota is nearly exhausted",
         "Truncate or delete shards, or give the nodes more memory.";
     ArchiveFailing, "archive-failing", Warning, "Archiving fails",
-        "Check the archive's mount, credentials and free space.";
+        "Check the archive's mount, credentials, free space and storage class.";
     ArchiveLate, "archive-late", Warning, "The archive is late",
         "Check the archive's latency and bandwidth.";
     ArchiveUnset, "archive-unset", Warning, "A node lacks the cluster's archive",
@@ -102,6 +102,8 @@ problem_kinds! {
         "Check the device and its other load; commits and failovers that need this node wait for it.";
     CertificateExpiring, "certificate-expiring", Warning, "A TLS certificate needs renewal",
         "Replace the named file; with an expired certificate, new connections and failovers fail.";
+    ClockJumped, "clock-jumped", Warning, "The wall clock jumped",
+        "Check the host's time synchronization. To restore to a point around the jump, use `--lsn`.";
 }
 
 impl ProblemKind {

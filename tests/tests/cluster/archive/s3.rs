@@ -1,78 +1,25 @@
 //! An archive on an S3 server, reached through a proxy that records the uploads.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::sync::{Arc, Mutex};
 
 use headwater_tests::s3::S3;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
+use super::s3_proxy::S3Proxy;
 use super::support::headwater;
 use super::*;
 
-const ARCHIVE: &str = "s3://bucket/backups/main";
+pub(super) const ARCHIVE: &str = "s3://bucket/backups/main";
 
-#[derive(Clone)]
-struct Put {
-    path: String,
-    body_bytes: usize,
-    request: Vec<u8>,
-}
-
-type Puts = Arc<Mutex<Vec<Put>>>;
-
-async fn recording_proxy(server: &S3) -> (String, Puts) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, puts) = (listener.local_addr().unwrap().to_string(), Puts::default());
-    let (server, recorded) = (server.address().to_owned(), puts.clone());
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(forward(client, server.clone(), recorded.clone()));
-        }
-    });
-    (address, puts)
-}
-
-async fn forward(client: TcpStream, server: String, puts: Puts) -> io::Result<()> {
-    let (mut responses, mut to_server) = TcpStream::connect(server).await?.into_split();
-    let (requests, mut to_client) = client.into_split();
-    tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
-    let mut requests = BufReader::new(requests);
-    loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if requests.read_line(&mut head).await? == 0 {
-                return Ok(());
-            }
-        }
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-        requests.read_exact(&mut body).await?;
-        let request = [head.as_bytes(), &body].concat();
-        if let Some((path, _)) = head.strip_prefix("PUT ").and_then(|rest| rest.split_once(' ')) {
-            puts.lock().unwrap().push(Put {
-                path: path.into(),
-                body_bytes: body.len(),
-                request: request.clone(),
-            });
-        }
-        to_server.write_all(&request).await?;
-    }
-}
-
-fn uploads(puts: &Puts, suffix: &str) -> Vec<Put> {
-    puts.lock().unwrap().iter().filter(|put| put.path.ends_with(suffix)).cloned().collect()
-}
-
-fn use_archive(node: &mut Node, archive: &str, endpoint: &str) {
+pub(super) fn use_archive(node: &mut Node, archive: &str, endpoint: &str) {
     node.set("archive", archive).set("archive-every", "50ms");
     for (name, value) in S3::variables(endpoint) {
         node.set_variable(name, value);
     }
 }
 
-async fn append_and_archive(rw: &Node, sizes: &[usize]) -> Lsn {
+pub(super) async fn append_and_archive(rw: &Node, sizes: &[usize]) -> Lsn {
     let (client, shard, mut end) = (rw.client(PATIENCE).await, ShardName::new("s").unwrap(), Lsn::ZERO);
     for size in sizes {
         end = client.append(&shard, vec![7; *size].into()).await.unwrap().1;
@@ -81,7 +28,7 @@ async fn append_and_archive(rw: &Node, sizes: &[usize]) -> Lsn {
     end
 }
 
-async fn state(node: &Node) -> Snapshot {
+pub(super) async fn state(node: &Node) -> Snapshot {
     snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap()
 }
 
@@ -91,7 +38,7 @@ async fn succeed(server: &S3, args: &[&str]) -> Value {
     output
 }
 
-async fn restored_state(server: &S3, dir: &Path) -> Snapshot {
+pub(super) async fn restored_state(server: &S3, dir: &Path) -> Snapshot {
     let mut node = Node::rw(dir, "restored").as_shipped();
     succeed(server, &["restore", ARCHIVE, "--to", node.data_dir().to_str().unwrap()]).await;
     node.start().await;
@@ -101,16 +48,16 @@ async fn restored_state(server: &S3, dir: &Path) -> Snapshot {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_is_uploaded_once_and_a_late_put_changes_nothing() {
     let (dir, server) = (tempfile::tempdir().unwrap(), S3::start().await);
-    let (proxy, puts) = recording_proxy(&server).await;
+    let proxy = S3Proxy::start(&server).await;
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    use_archive(&mut rw, ARCHIVE, &proxy);
+    use_archive(&mut rw, ARCHIVE, &proxy.address);
     rw.start().await;
     let end = append_and_archive(&rw, &[4_000_000, 1, 1, 1, 1, 1]).await;
     let expected = state(&rw).await;
     rw.kill();
 
     // Each request arrives once more, in reverse order, as if its first attempt had timed out on the way.
-    let log = uploads(&puts, ".log");
+    let log = proxy.uploads(".log");
     for put in log.iter().rev() {
         let (mut late, mut status) = (TcpStream::connect(server.address()).await.unwrap(), [0; 12]);
         late.write_all(&put.request).await.unwrap();
@@ -125,7 +72,7 @@ async fn log_is_uploaded_once_and_a_late_put_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     let (dir, server) = (tempfile::tempdir().unwrap(), S3::start().await);
-    let (proxy, puts) = recording_proxy(&server).await;
+    let proxy = S3Proxy::start(&server).await;
     let nested_archive = format!("{ARCHIVE}/nested");
     let mut nested = Node::rw(dir.path(), "nested");
     use_archive(&mut nested, &nested_archive, server.address());
@@ -134,7 +81,7 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     nested.kill();
 
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    use_archive(&mut rw, ARCHIVE, &proxy);
+    use_archive(&mut rw, ARCHIVE, &proxy.address);
     rw.set("checkpoint-bytes", "1MiB").start().await;
     // The record spans two log objects, and the checkpoint has two parts.
     append_and_archive(&rw, &[1, 9 << 20]).await;
@@ -144,7 +91,7 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
         succeed(&server, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await["bytes"].as_u64()
             > Some(8 << 20)
     );
-    assert!(!server.request("GET", &uploads(&puts, ".log")[0].path));
+    assert!(!server.request("GET", &proxy.uploads(".log")[0].path));
 
     let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
     use_archive(&mut ro, ARCHIVE, server.address());
@@ -154,7 +101,7 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     assert!(state(&ro).await == expected && ro.log().contains("fetching a checkpoint from the archive"));
     rw.kill();
 
-    assert!(server.request("DELETE", &uploads(&puts, "history.json")[0].path));
+    assert!(server.request("DELETE", &proxy.uploads("history.json")[0].path));
     assert_eq!(succeed(&server, &["archive", "verify", ARCHIVE]).await["ranges"][0]["to_lsn"], end.get());
     succeed(&server, &["archive", "verify", &nested_archive]).await;
     assert!(restored_state(&server, dir.path()).await == expected);

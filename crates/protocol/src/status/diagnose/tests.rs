@@ -73,6 +73,8 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("rw", json!({ "/health/overloaded_ms_ago": 60_000 }), &[]),
         ("ro", json!({ "/health/connection_rejected_ms_ago": 9 }), &[ConnectionsRejected]),
         ("ro", json!({ "/health/log_dropped_ms_ago": 9 }), &[LogLinesDropped]),
+        ("rw", json!({ "/health/clock_jump": { "by_ms": -9000, "ms_ago": 899_999 } }), &[ClockJumped]),
+        ("rw", json!({ "/health/clock_jump": { "by_ms": -9000, "ms_ago": 900_000 } }), &[]),
         ("ro", json!({ "/upstream/connected": false, "/read_lease/state": "waiting" }), &[Detached]),
         ("ro", json!({ "/upstream/connected": false, "/failover/candidate": true }), &[]),
         ("ro", json!({ "/failover/rollback_detected": true }), &[RollbackDetected]),
