@@ -27,7 +27,7 @@ pub struct RangeVerifier {
 impl RangeVerifier {
     /// Returns the first corrupt record among those that overlap `words`, a result of [`Wal::read`] at `from`.
     ///
-    /// The rest of a record whose header was deleted, or is corrupt and starts before `from`, is not checked.
+    /// The rest of a record whose header was deleted, or is corrupt and precedes `from`, is not checked.
     pub fn verify(&mut self, wal: &Wal, from: Lsn, words: &[u64]) -> Result<Option<Unverified>, ReadError> {
         let to = from.advance(size_of_val(words) as u64);
         let epoch = wal.history().epoch_at(from).ok_or(ReadError::OutOfRange { from, to })?;
@@ -51,7 +51,9 @@ impl RangeVerifier {
                     (header.lsn, Some(header.chain))
                 }
                 Ok(_) => return Ok(Some(Unverified { at, what: Flaw::Body })),
-                Err(what) if at >= from && chain.is_some() => return Ok(Some(Unverified { at, what })),
+                Err(what) if from.since(at) < HEADER_BYTES as u64 && chain.is_some() => {
+                    return Ok(Some(Unverified { at, what }));
+                }
                 // A header states its own position, so the next one can be found.
                 Err(_) => (at.advance(WORD_BYTES as u64), None),
             };

@@ -13,6 +13,7 @@ mod compat;
 mod damage;
 mod in_place;
 mod inline_flush;
+mod ranges;
 mod read_ahead;
 mod receive;
 mod reopen;

@@ -18,6 +18,15 @@ async fn prepare() -> (TempDir, S3, S3Proxy, Node) {
     (dir, server, proxy, rw)
 }
 
+async fn write_two_checkpoints(rw: &Node) {
+    for count in [1, 2] {
+        append_and_archive(rw, &[1, count << 20]).await;
+        let is_archived =
+            || async { (rw.log().matches("checkpoint archived").count() == count).then_some(()) };
+        eventually("a checkpoint is archived", is_archived).await;
+    }
+}
+
 fn error(report: &NodeReport) -> &str {
     report.archive.as_ref().unwrap().error.as_deref().unwrap_or_default()
 }
@@ -87,12 +96,7 @@ async fn unreadable_objects_are_reported_and_logged_once() {
 async fn a_checkpoint_that_cannot_be_deleted_keeps_its_log() {
     let (_dir, _server, proxy, mut rw) = prepare().await;
     rw.start().await;
-    for count in [1, 2] {
-        append_and_archive(&rw, &[1, count << 20]).await;
-        let is_archived =
-            || async { (rw.log().matches("checkpoint archived").count() == count).then_some(()) };
-        eventually("a checkpoint is archived", is_archived).await;
-    }
+    write_two_checkpoints(&rw).await;
     let (deletions, seen) = std::sync::mpsc::channel();
     proxy.inject(move |request| {
         request
@@ -104,4 +108,30 @@ async fn a_checkpoint_that_cannot_be_deleted_keeps_its_log() {
     assert_eq!(headwater(&variables, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await.0, 1);
     let requests = String::from_iter(seen.try_iter());
     assert!(requests.contains(".checkpoint<") && !requests.contains(".log<"), "{requests}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_audit_lists_only_recent_objects_and_still_repairs_them() {
+    let (_dir, server, proxy, mut rw) = prepare().await;
+    rw.set("segment-bytes", "4MiB").set("archive-every", "10ms").start().await;
+    // The new epoch starts a ring buffer later, and two checkpoints let the RW delete the first.
+    append_and_archive(&rw, &[1]).await;
+    rw.kill();
+    rw.start().await;
+    write_two_checkpoints(&rw).await;
+    let (listings, seen) = tokio::sync::watch::channel(0);
+    proxy.inject(move |request| {
+        if request.contains("list-type") && !request.contains("delimiter") {
+            listings.send_modify(|in_a_row| {
+                *in_a_row = if request.contains("start-after") { *in_a_row + 1 } else { 0 }
+            });
+        }
+        None
+    });
+    eventually("two audits skip the old objects", || async { (*seen.borrow() >= 6).then_some(()) }).await;
+    append_and_archive(&rw, &[1]).await;
+    let last = proxy.uploads(".log").pop().unwrap().path;
+    assert!(server.request("DELETE", &last));
+    eventually("it is uploaded again", || async { server.request("GET", &last).then_some(()) }).await;
+    assert!(!rw.log().contains("has a gap"), "{}", rw.log());
 }
