@@ -11,7 +11,7 @@
 //! | 8 | 8 | LSN: the position of the record's end |
 //! | 16 | 8 | epoch |
 //! | 24 | 8 | commit LSN when the record was appended: all before it was flushed and visible |
-//! | 32 | 8 | when it was appended: Unix ms by the RW's clock, never less than in the record before |
+//! | 32 | 8 | when it was appended: Unix ms by the RW's clock |
 //! | 40 | 8 | XXH3-64 of the body, padding not counted |
 //! | 48 | 8 | chain: XXH3-64 of bytes 0 to 47, seeded with the chain of the record before (0 before the first) |
 //! | 56 | … | body, then zeros up to a multiple of 8 |
@@ -29,7 +29,7 @@
 //! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
 //! recovery how far the log was visible.
 //!
-//! The time makes a point-in-time restore unambiguous, because it never decreases, even across RWs.
+//! The time serves point-in-time restore. It falls only if the clock jumps back, also across RWs.
 //! Consistency does not depend on it. Periodic time marks would be coarse, and times kept in memory would be
 //! lost with the RW.
 
@@ -451,8 +451,7 @@ pub struct RecordInfo<K = Kind> {
     pub epoch: Epoch,
     /// The commit LSN when it was appended: everything before that was flushed and visible.
     pub flushed: Lsn,
-    /// When it was appended, in Unix milliseconds by the RW's clock; never less than the previous record's
-    /// time.
+    /// When it was appended, in Unix milliseconds by the RW's clock. It falls only if that clock jumps back.
     pub time_ms: u64,
     /// The chained checksum after it.
     pub chain: u64,

@@ -158,8 +158,8 @@ impl Archiver {
             return Ok(());
         };
         let (base, _) = self.place(from);
-        if base > self.health.lock().base {
-            self.upload_checkpoint(from, &file).await?;
+        if base > self.health.lock().base && self.is_intact(from, &file).await? {
+            self.upload_checkpoint(&file).await?;
             self.health.lock().base = base;
         }
         Ok(())
@@ -202,6 +202,7 @@ impl Archiver {
             (Task::Checkpoints, Some(error)) => {
                 warn!(%error, "cannot archive or check the checkpoints; retrying")
             }
+            (Task::Verification, Some(error)) => warn!(%error, "not archiving a corrupt checkpoint"),
             (Task::Audit, Some(error)) => warn!(%error, "cannot read an object that a restore needs"),
         }
     }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use headwater_protocol::limits::{CLUSTER_NAME_BYTES_MAX, FRAME_BYTES_MAX, SEGMENT_BYTES};
-use headwater_protocol::{EpochStart, History, Lsn};
+use headwater_protocol::{EpochStart, History, LastRecord, Lsn};
 use headwater_wal::checkpoint::{self, About};
 use headwater_wal::{LogReader, OpenError};
 use serde::de::Error;
@@ -159,8 +159,18 @@ impl Archive {
         Ok(None)
     }
 
+    /// The record after which the last of these checkpoints with an intact header starts; without one, the log's start.
+    pub(crate) async fn last_start(&self, checkpoints: &[&Checkpoint]) -> Result<LastRecord, ArchiveError> {
+        for checkpoint in checkpoints.iter().rev() {
+            if let Some(about) = self.header(checkpoint).await? {
+                return Ok(about.from);
+            }
+        }
+        Ok(LastRecord::default())
+    }
+
     /// A checkpoint's header, unless it is corrupt.
-    pub(crate) async fn header(&self, checkpoint: &Checkpoint) -> Result<Option<About>, ArchiveError> {
+    async fn header(&self, checkpoint: &Checkpoint) -> Result<Option<About>, ArchiveError> {
         let mut bytes: u64 = 64 << 10;
         loop {
             let prefix = self.get_range(&checkpoint.path, 0..bytes.min(checkpoint.bytes)).await?;

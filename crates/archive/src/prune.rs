@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use futures_util::{StreamExt, stream};
 use headwater_protocol::{History, LastRecord, Lsn};
-use headwater_wal::{FileError, LogReader};
+use headwater_wal::FileError;
 use object_store::ObjectStore;
 use object_store::path::Path;
 
@@ -124,18 +124,15 @@ impl Archive {
         if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {
             return Err(self.diverged(*dir, &log.history));
         }
+        let mut retained = Lsn::new(u64::MAX);
         for checkpoint in expired(contents.checkpoints_of(&log.history).rev(), keep_from_ms, now_ms()) {
             let (mut extents, end) = contents.log_from(&log.history, checkpoint.from);
-            if end < checkpoint.whole {
+            if end < checkpoint.whole || retained <= checkpoint.whole {
                 continue;
             }
             let base = self.verify_checkpoint(&log, checkpoint).await?;
-            // The first checkpoints have no earlier one to show that their clock was behind.
-            if self
-                .start_time(&contents, &log.history)
-                .await
-                .is_some_and(|start_ms| start_ms > base.time_ms && start_ms <= now_ms() + SKEW_MS_MAX)
-            {
+            if let Some(lsn) = self.find_retained(&contents, &log.history, &base, keep_from_ms).await? {
+                retained = lsn;
                 continue;
             }
             extents.retain(|extent| extent.from < checkpoint.whole);
@@ -153,12 +150,39 @@ impl Archive {
         Ok(PrunePlan::default())
     }
 
-    /// The time of the log's first record, if it can still be read.
-    async fn start_time(&self, contents: &Contents, history: &History) -> Option<u64> {
-        let first = contents.extents(history, Lsn::ZERO).next().filter(|first| first.from == Lsn::ZERO)?;
-        let mut reader = LogReader::new(history.clone(), LastRecord::default());
-        reader.push(&self.get_range(&first.object.path, 0..LogReader::EPOCH_START_BYTES as u64).await.ok()?);
-        Some(reader.next_record().ok()??.0.time_ms)
+    /// The first record before `base` that is within the retention period, because the clock went back in between.
+    /// Reads only the intervals between checkpoints that have log uploaded in that period: usually none.
+    async fn find_retained(
+        &self,
+        contents: &Contents,
+        history: &History,
+        base: &LastRecord,
+        keep_from_ms: u64,
+    ) -> Result<Option<Lsn>, ArchiveError> {
+        let checkpoints = Vec::from_iter(contents.checkpoints_of(history).rev());
+        let times = keep_from_ms.max(base.time_ms).saturating_add(1)..=now_ms() + SKEW_MS_MAX;
+        let (mut read_to, mut found) = (Lsn::ZERO, None);
+        for recent in
+            contents.extents(history, Lsn::ZERO).filter(|extent| extent.object.uploaded_ms > keep_from_ms)
+        {
+            while found.is_none() && read_to.max(recent.from) < recent.to.min(base.lsn) {
+                let index =
+                    checkpoints.partition_point(|checkpoint| checkpoint.from <= read_to.max(recent.from));
+                read_to = checkpoints.get(index).map_or(base.lsn, |next| next.from);
+                let mut last = self.last_start(&checkpoints[..index]).await?;
+                let (mut extents, _) = contents.log_from(history, last.lsn);
+                extents.retain(|extent| extent.from < read_to);
+                let read = self.read_log(history, &extents, &mut last, drop, |info, _| {
+                    found = (info.end <= base.lsn && times.contains(&info.time_ms)).then_some(info.end);
+                    Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                });
+                // What follows corrupt log cannot be restored anyway.
+                if let Some(error) = read.await.err().filter(|error| !error.is_corruption()) {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Deletes the objects in `plan`. An interrupted run can be repeated.

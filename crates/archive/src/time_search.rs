@@ -9,14 +9,16 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::{Duration, UNIX_EPOCH};
 
-use headwater_protocol::{History, LastRecord, Lsn};
+use headwater_protocol::{History, Lsn};
 
-use self::crossing::Search;
+use self::crossing::{Crossing, Search};
 use crate::contents::{Checkpoint, Contents};
 use crate::{Archive, ArchiveError};
 
 /// How far the RW's clock may be ahead of the store's or this host's.
 pub(crate) const SKEW_MS_MAX: u64 = 60_000;
+/// Stores round upload times down to seconds.
+const ROUNDING_MS: u64 = 2000;
 
 impl Archive {
     /// The end of the last record up to `time_ms`, and the reasons to doubt it.
@@ -35,13 +37,18 @@ impl Archive {
         let by_upload = uploads.flat_map(|(_, next)| [next.from, next.to]);
         let by_upload =
             BTreeSet::from_iter(by_upload.map(|lsn| checkpoints.partition_point(|base| base.from <= lsn)));
+        let mut had_time = false;
         for index in 0..=checkpoints.len() {
             let (earlier, next) = (&checkpoints[..index], checkpoints.get(index).copied());
             let (from_ms, to_ms) =
                 (earlier.last().map_or(0, |base| base.time_ms), next.map(|next| next.time_ms));
             let has_time = from_ms <= time_ms && to_ms.is_none_or(|to_ms| time_ms < to_ms);
-            // No checkpoint shows whether the time falls in the last interval.
-            if has_time || by_upload.contains(&index) || to_ms.is_none_or(|to_ms| to_ms < from_ms) {
+            // The previous checkpoint may have been ahead, and none shows whether the times fall in the last interval.
+            if std::mem::replace(&mut had_time, has_time)
+                || has_time
+                || by_upload.contains(&index)
+                || to_ms.is_none_or(|to_ms| to_ms < from_ms)
+            {
                 match self.search_interval(contents, history, earlier, next, &mut search).await {
                     Ok(()) => {}
                     // The restore reports corruption if it needs that log.
@@ -54,17 +61,7 @@ impl Archive {
             }
         }
         let crossing = search.finish(&mut doubts);
-        let later = || contents.extents(history, crossing.lsn);
-        if let Some(next_ms) = crossing.next_ms
-            && later().any(|extent| extent.object.uploaded_ms + SKEW_MS_MAX < next_ms)
-        {
-            let uploaded = later().filter(|extent| extent.object.uploaded_ms <= time_ms).last();
-            doubts.push(format!(
-                "the next record is dated {}, after its upload; by the store's clock, the log had reached at least LSN {}",
-                format_time(next_ms),
-                uploaded.map_or(crossing.lsn, |extent| extent.to),
-            ));
-        }
+        doubts.extend(check_uploads(contents, history, &crossing, time_ms));
         Ok((crossing.lsn, doubts))
     }
 
@@ -77,13 +74,7 @@ impl Archive {
         next: Option<&Checkpoint>,
         search: &mut Search,
     ) -> Result<(), ArchiveError> {
-        let mut last = LastRecord::default();
-        for base in earlier.iter().rev() {
-            if let Some(about) = self.header(base).await? {
-                last = about.from;
-                break;
-            }
-        }
+        let mut last = self.last_start(earlier).await?;
         search.observe(last.lsn, last.time_ms, last.lsn);
         let (extents, _) = contents.log_from(history, last.lsn);
         let mut index = 0;
@@ -100,6 +91,39 @@ impl Archive {
     }
 }
 
+/// Checks a crossing against the store's clock and this host's. In the records alone, a jump forward looks like idle time.
+fn check_uploads(
+    contents: &Contents,
+    history: &History,
+    crossing: &Crossing,
+    time_ms: u64,
+) -> Option<String> {
+    let next_ms = crossing.next_ms?;
+    let uploads = |from| contents.extents(history, from).map(|extent| extent.object.uploaded_ms);
+    let next_upload = uploads(crossing.lsn).min().unwrap_or(u64::MAX);
+    let last_upload = uploads(Lsn::new(crossing.lsn.get().saturating_sub(8))).min().unwrap_or(0);
+    let what = if next_ms > now_ms() + SKEW_MS_MAX {
+        format!("the next record is dated {}, in the future", format_time(next_ms))
+    } else if next_upload < time_ms.saturating_sub(ROUNDING_MS).max(next_ms.saturating_sub(SKEW_MS_MAX)) {
+        format!("the next record is dated {}, after its upload", format_time(next_ms))
+    } else if last_upload > time_ms.max(crossing.last_ms + 2 * SKEW_MS_MAX)
+        && next_upload < next_ms + SKEW_MS_MAX
+    {
+        // In a copied archive, the next upload is late too.
+        format!("the last restored record is dated {}, long before its upload", format_time(crossing.last_ms))
+    } else {
+        return None;
+    };
+    let uploaded =
+        contents.extents(history, Lsn::ZERO).filter(|extent| extent.object.uploaded_ms <= time_ms).last();
+    Some(match uploaded {
+        Some(extent) => {
+            format!("{what}; by the store's clock, the log had reached at least LSN {}", extent.to)
+        }
+        None => what,
+    })
+}
+
 pub(crate) fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
@@ -112,4 +136,38 @@ pub(crate) fn format_time(unix_ms: u64) -> impl std::fmt::Display {
 /// Describes a record whose time is less than that of the record that ends at `lsn`.
 pub(crate) fn describe_fall(lsn: Lsn, from_ms: u64, to_ms: u64) -> String {
     format!("the clock went back from {} to {} after LSN {lsn}", format_time(from_ms), format_time(to_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contents::tests::{IN_A, contents, history};
+
+    #[test]
+    fn upload_times_expose_a_jump_forward_but_not_idle_time_or_a_copy() {
+        const FUTURE: u64 = 1 << 36;
+        // In seconds: the times of the records on either side of 5,000, and those of their uploads.
+        for (times, uploads, expected) in [
+            ([1000, 9000], [1010, 9010], ""),
+            ([4999, 5001], [5009, 5009], ""),
+            ([1000, 9000], [99_000, 99_000], ""),
+            ([4980, 5030], [4981, 4986], "after its upload"),
+            ([4999, 9000], [5009, 5009], "after its upload"),
+            ([4999, FUTURE], [4999, FUTURE], "in the future"),
+            ([1500, 5200], [5100, 5210], "long before its upload"),
+        ] {
+            let mut contents = contents(&[(IN_A, "0-1.log", 80), (IN_A, "80-1.log", 80)]);
+            let mut search = Search::new(5_000_000);
+            for (i, object) in contents.dirs.get_mut(&IN_A).unwrap().log.iter_mut().enumerate() {
+                object.uploaded_ms = uploads[i] * 1000;
+                search.observe(object.to, times[i] * 1000, object.from);
+            }
+            let doubt = check_uploads(&contents, &history(), &search.finish(&mut Vec::new()), 5_000_000)
+                .unwrap_or_default();
+            assert!(
+                doubt.contains(expected) && doubt.is_empty() == expected.is_empty(),
+                "{times:?}: {doubt}"
+            );
+        }
+    }
 }

@@ -13,6 +13,7 @@ use tracing::info;
 use crate::{Archive, ArchiveError};
 
 const BAD_REQUEST: u16 = 400;
+const NOT_IMPLEMENTED: u16 = 501;
 
 /// A bucket's second client, which sends checksums.
 pub(crate) struct Checksummed {
@@ -50,7 +51,10 @@ impl Archive {
             Err(rejected) if rejected.http_status() == Some(BAD_REQUEST) => {
                 let store: Arc<dyn ObjectStore> =
                     Arc::new(builder.clone().build().map_err(ArchiveError::store("open", &self.root))?);
-                upload(store.clone()).await.map_err(|_| rejected)?;
+                upload(store.clone()).await.map_err(|error| match error.http_status() {
+                    Some(BAD_REQUEST | NOT_IMPLEMENTED) => rejected,
+                    _ => error,
+                })?;
                 if required.set(store).is_ok() {
                     info!("the bucket requires checksums; sending SHA-256");
                 }

@@ -202,7 +202,7 @@ pub struct LastRecord {
     pub chain: u64,
     /// The epoch that wrote it.
     pub epoch: Epoch,
-    /// When it was appended, in Unix milliseconds; never less than an earlier record's time.
+    /// When it was appended, in Unix milliseconds by the RW's clock.
     #[serde(default)]
     pub time_ms: u64,
 }

@@ -5,8 +5,8 @@
 //! region's owner. Clock values are µs of the node's own `CLOCK_BOOTTIME`.
 //!
 //! Words may be placed in any order, even an older value over a newer one (S1). Each value is therefore true by
-//! itself, or belongs to a checksummed group. Heartbeats repeat the current values. `headwater_rdma` specifies the
-//! links, and `headwater_timestamp::Layout` the timestamp table.
+//! itself, or belongs to a checksummed group. Heartbeats repeat the positions, and each renewal the read lease words.
+//! `headwater_rdma` specifies the links, and `headwater_timestamp::Layout` the timestamp table.
 
 /// The number of words reserved for the transport at the start of every region.
 pub const BELL_WORDS: usize = 8;

@@ -15,6 +15,7 @@ pub(super) enum Task {
     Log,
     Checkpoints,
     Audit,
+    Verification,
 }
 
 #[derive(Default)]
@@ -27,11 +28,13 @@ pub(super) struct Health {
     pub(super) gap_end: Lsn,
     /// Set while a restore would ignore this RW's uploads.
     pub(super) divergence: Option<String>,
-    /// The start of the last local checkpoint that was verified.
-    pub(super) verified: Option<Lsn>,
+    /// The end of the last range that is corrupt on this node.
+    pub(super) corrupt_end: Lsn,
+    /// The start of the checkpoint that awaits its upload, and whether it is intact.
+    pub(super) verified: Option<(Lsn, bool)>,
     /// Each task's error and its [cause](ArchiveError::cause).
-    errors: [Option<String>; 3],
-    causes: [Option<String>; 3],
+    errors: [Option<String>; 4],
+    causes: [Option<String>; 4],
     /// Commit LSNs that were not archived yet, in ascending order, with the time each was first seen.
     pending: VecDeque<(Lsn, Instant)>,
 }

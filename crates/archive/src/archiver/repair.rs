@@ -40,7 +40,8 @@ impl Archiver {
         // Log before both the oldest object and the newest checkpoint was pruned, and stays deleted.
         let start = contents.log_start(history).map_or(base, |start| start.min(base));
         let end = end.unwrap_or_else(|| contents.log_end(history));
-        for mut gap in contents.gaps(history, start..end) {
+        let corrupt_end = self.health.lock().corrupt_end;
+        for mut gap in contents.gaps(history, start.max(corrupt_end)..end) {
             if gap.end > self.wal.oldest() {
                 warn!(from = %gap.start, to = %gap.end, "log is missing from the archive; uploading it again");
             }

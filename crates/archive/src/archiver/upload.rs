@@ -52,6 +52,7 @@ impl Archiver {
             if payload.is_empty() {
                 error!(%error, "the log on this node's disk is corrupt; the archive resumes with a new checkpoint");
                 self.wal.dir().request_checkpoint(from.advance(bytes));
+                self.health.lock().corrupt_end = self.place(from.advance(bytes)).0;
                 return Ok(self.skip(from, from.advance(bytes)));
             }
         }
@@ -79,31 +80,37 @@ impl Archiver {
         self.archive.write(put).await
     }
 
-    /// Verifies a local checkpoint once, and has a corrupt one replaced after the next write.
-    async fn verify_checkpoint(&self, from: Lsn, file: &FilePath) -> Result<(), ArchiveError> {
-        if self.health.lock().verified != Some(from) {
-            let file = file.to_owned();
-            let verified = blocking(move || checkpoint::verify(&file)).await;
-            verified.inspect_err(|_| self.wal.dir().request_checkpoint(from.advance(8)))?;
-            self.health.lock().verified = Some(from);
+    /// Whether a local checkpoint is intact. A corrupt one is reported, and replaced after the next write.
+    pub(super) async fn is_intact(&self, from: Lsn, file: &FilePath) -> Result<bool, ArchiveError> {
+        if let Some((_, is_intact)) = self.health.lock().verified.filter(|(lsn, _)| *lsn == from) {
+            return Ok(is_intact);
         }
-        Ok(())
+        let file = file.to_owned();
+        let corruption = match blocking(move || checkpoint::verify(&file)).await.map_err(ArchiveError::from) {
+            Err(error) if !error.is_corruption() => return Err(error),
+            verified => verified.err(),
+        };
+        if corruption.is_some() {
+            self.wal.dir().request_checkpoint(from.advance(8));
+        }
+        self.report(Task::Verification, corruption.as_ref());
+        self.health.lock().verified = Some((from, corruption.is_none()));
+        Ok(corruption.is_none())
     }
 
-    pub(super) async fn upload_checkpoint(&self, from: Lsn, file: &FilePath) -> Result<(), ArchiveError> {
+    pub(super) async fn upload_checkpoint(&self, file: &FilePath) -> Result<(), ArchiveError> {
         let began = Instant::now();
+        let (about, info) = checkpoint::inspect(file)?;
         // The open file stays readable if the node deletes it.
         let opened = Arc::new(File::open(file).map_err(FileError::of("open", file))?);
-        let inspected = checkpoint::inspect(file);
-        self.verify_checkpoint(from, file).await?;
-        let (about, info) = inspected?;
         // The checkpoint is complete, so none of its records is later than the log's newest.
         let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
         let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms };
         let Some(epoch) = about.history.current() else { return Ok(()) };
         let path = self.archive.path(EpochDir::of(epoch), name);
         self.archive.write(|store| put_file(store, &path, &opened, &info)).await?;
-        self.health.lock().consistent_at = info.whole;
+        let mut health = self.health.lock();
+        (health.consistent_at, health.verified) = (info.whole, None);
         info!(from = %info.from.lsn, bytes = info.bytes, took = ?began.elapsed(), "checkpoint archived");
         Ok(())
     }

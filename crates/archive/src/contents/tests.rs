@@ -18,7 +18,7 @@ fn epoch(epoch: u64, node: Uuid, start: u64, previous_end: u64) -> EpochStart {
 }
 
 /// A reigned first and was passed over at 800; B begins at 4,000.
-fn history() -> History {
+pub(crate) fn history() -> History {
     History(vec![epoch(1, A, 0, 0), epoch(2, B, 4000, 800)])
 }
 

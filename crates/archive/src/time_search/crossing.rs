@@ -16,6 +16,7 @@ const LISTED_MAX: usize = 8;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Crossing {
     pub(super) lsn: Lsn,
+    pub(super) last_ms: u64,
     pub(super) next_ms: Option<u64>,
     step_ms: u64,
     /// A jump back that puts a record on the wrong side of these two.
@@ -83,7 +84,7 @@ impl Search {
         if self.best.is_none_or(|best| step_ms < best.step_ms) {
             let fall = self.fall.filter(|_| last_ms < self.highest_ms);
             let stuck_ms = (self.repeats >= STUCK_OBJECTS).then_some(last_ms);
-            self.best = Some(Crossing { lsn, next_ms, step_ms, fall, stuck_ms });
+            self.best = Some(Crossing { lsn, last_ms, next_ms, step_ms, fall, stuck_ms });
         }
     }
 

@@ -75,7 +75,7 @@ async fn a_checkpoint_with_a_wrong_time_misleads_neither_restore_nor_prune() {
         assert_ne!(restore_to(&archive, &during.0).await.1, "[]", "{offset}");
         assert_eq!(prune(&archive, &["--keep", "1d"]).await.1["objects"], 0);
         let (_, plan) = prune(&archive, &["--keep", "0s", "--dry-run"]).await;
-        assert_eq!(plan["objects"] != 0, offset > 0);
+        assert!(plan["objects"].as_u64() > Some(0));
 
         cluster.rw.kill();
         host.set_clock_off_by(0);
@@ -90,4 +90,34 @@ async fn a_checkpoint_with_a_wrong_time_misleads_neither_restore_nor_prune() {
         }
         assert!(restore_to(&archive, &during.0).await.1.contains("the clock went back"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jump_that_the_checkpoints_do_not_show_is_found_in_the_log() {
+    const HOUR: i64 = 3600;
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    let mut rw = Node::rw(dir.path(), "rw").as_shipped();
+    let host = FaultyHost::of(&mut rw, dir.path());
+    host.set_clock_off_by(-9 * HOUR);
+    rw.set("archive", archive.display())
+        .set("archive-every", "50ms")
+        .set("checkpoint-bytes", "200KiB")
+        .start()
+        .await;
+    let (mut ends, mut checkpoints) = (Vec::new(), 0);
+    // The checkpoints' times rise, but the records' times fall before the second and the third.
+    for (hours, has_checkpoint) in [(-5, true), (-8, false), (-6, false), (-4, true), (0, false), (-3, true)]
+    {
+        host.set_clock_off_by(hours * HOUR);
+        let size = if has_checkpoint { 256 << (10 + checkpoints) } else { 1 };
+        ends.push(super::s3::append_and_archive(&rw, &[size]).await.get());
+        checkpoints += usize::from(has_checkpoint);
+        has_checkpoints(&archive, checkpoints).await;
+    }
+    let (lsn, doubts) = restore_to(&archive, &rfc3339(now_ms() - 7000 * HOUR as u64)).await;
+    assert!(lsn == ends[1] && doubts.contains("also passed"), "{lsn}: {doubts}");
+    prune(&archive, &["--keep", "1h"]).await;
+    assert_eq!(start_of(&objects(&archive, ".checkpoint")[0]), ends[3]);
 }

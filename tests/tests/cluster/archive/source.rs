@@ -59,6 +59,6 @@ async fn a_new_checkpoint_replaces_corrupt_log_or_a_corrupt_checkpoint() {
         // The time in a record's header; then data in the second of the record's two objects.
         is_kept_out("wal", 9000, -33, LOG),
         is_kept_out("wal", 9 << 20, (8 << 20) + 9000, LOG),
-        is_kept_out("checkpoint", 1 << 20, 0, ".checkpoint"),
+        is_kept_out("checkpoint", 1 << 20, 0, "not archiving a corrupt checkpoint"),
     );
 }
