@@ -113,11 +113,11 @@ impl Catalog {
 
     /// Finds a table, and the schema that has it.
     pub(crate) fn find<'a>(
-        &'a self,
+        &self,
         database: &str,
         name: &'a TableName,
         path: &'a [String],
-    ) -> Option<(&'a String, &'a Arc<Table>)> {
+    ) -> Option<(&'a String, &Arc<Table>)> {
         let database = self.databases.get(database)?;
         name.schemas(path).iter().find_map(|schema| Some((schema, database.get(schema)?.get(&name.name)?)))
     }

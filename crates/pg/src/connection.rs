@@ -158,6 +158,11 @@ impl Connection {
                 return self.ready(committed.map_err(Failure::Sql)).await;
             }
             _ if self.skips => return Ok(()),
+            // The text ends at its first NUL. Running it without the rest could drop a `WHERE` clause.
+            PgWireFrontendMessage::Query(query) if size_of::<u32>() + query.query.len() + 1 < bytes => {
+                let why = SqlError::new(sqlstate::PROTOCOL_VIOLATION, "a query cannot contain NUL");
+                return Box::pin(self.refuse(b'Q', why)).await;
+            }
             PgWireFrontendMessage::Query(query) => {
                 let result = self.query(&query.query).await;
                 self.session.is_in_batch = false;
@@ -304,12 +309,16 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs a statement, and sends the data of `COPY TO`.
+    /// Runs a statement, sends the data of `COPY TO`, and closes the portals that the statement ends.
     async fn run(&mut self, run: Run<'_>) -> Result<Outcome, Failure> {
         let outcome = self.session.run(run).await?;
         match (outcome, &run.prepared.statement) {
             (Outcome::Rows(rows, _), Statement::Table(Access::CopyOut(select))) => {
                 Box::pin(self.copy_out(rows, select.outputs.columns.len())).await
+            }
+            (outcome, Statement::Control(control)) => {
+                Box::pin(self.close_portals(control)).await;
+                Ok(outcome)
             }
             (outcome, _) => Ok(outcome),
         }

@@ -82,6 +82,17 @@ pub(crate) enum Cause {
     Invalid,
     /// The commit is too large, or some member could not read it.
     Unwritable,
+    /// The table has changed, so the client must prepare the statement again.
+    StalePlan,
+}
+
+/// The objects that a constraint violation names.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct Violated {
+    schema: Option<String>,
+    table: Option<String>,
+    column: Option<String>,
+    constraint: Option<String>,
 }
 
 /// What a client is told instead of a result.
@@ -95,6 +106,7 @@ pub(crate) struct SqlError {
     /// The character of the statement that it is about, from 1.
     pub(crate) position: Option<u64>,
     pub(crate) cause: Cause,
+    violated: Option<Box<Violated>>,
 }
 
 impl SqlError {
@@ -106,6 +118,7 @@ impl SqlError {
             hint: None,
             position: None,
             cause: Cause::Other,
+            violated: None,
         }
     }
 
@@ -152,6 +165,25 @@ impl SqlError {
         self
     }
 
+    pub(crate) fn column(mut self, name: &str) -> SqlError {
+        self.violated.get_or_insert_default().column = Some(name.into());
+        self
+    }
+
+    pub(crate) fn constraint(mut self, name: String) -> SqlError {
+        self.violated.get_or_insert_default().constraint = Some(name);
+        self
+    }
+
+    /// Names the table, if this is a constraint violation.
+    pub(crate) fn in_table(mut self, schema: &str, table: &str) -> SqlError {
+        if [sqlstate::NOT_NULL, sqlstate::UNIQUE, sqlstate::CHECK].contains(&self.code) {
+            let violated = self.violated.get_or_insert_default();
+            (violated.schema, violated.table) = (Some(schema.into()), Some(table.into()));
+        }
+        self
+    }
+
     /// `fatal`: the connection ends with it.
     pub(crate) fn response(self, fatal: bool) -> ErrorResponse {
         ErrorResponse::new(self.fields(if fatal { "FATAL" } else { "ERROR" }))
@@ -163,10 +195,21 @@ impl SqlError {
     }
 
     fn fields(self, severity: &str) -> Vec<(u8, String)> {
-        let SqlError { code, message, detail, hint, position, cause: _ } = self;
+        let SqlError { code, message, detail, hint, position, cause, violated } = self;
+        let Violated { schema, table, column, constraint } = *violated.unwrap_or_default();
         let mut fields =
             vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', code.into()), (b'M', message)];
-        let more = [(b'D', detail), (b'H', hint), (b'P', position.map(|position| position.to_string()))];
+        let more = [
+            (b'D', detail),
+            (b'H', hint),
+            (b'P', position.map(|position| position.to_string())),
+            (b's', schema),
+            (b't', table),
+            (b'c', column),
+            (b'n', constraint),
+            // pgjdbc, asyncpg and postgres.js prepare a statement again if the error names this routine.
+            (b'R', (cause == Cause::StalePlan).then(|| "RevalidateCachedQuery".into())),
+        ];
         fields.extend(more.into_iter().filter_map(|(field, text)| Some((field, text?))));
         // Clients print these fields to terminals and logs. Escaping also removes NUL, which would end a field.
         for (_, text) in &mut fields {

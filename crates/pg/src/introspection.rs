@@ -1,4 +1,4 @@
-//! Answers the system catalog queries that psql and SQLAlchemy send.
+//! Answers the system catalog queries that psql, SQLAlchemy and postgres.js send.
 //!
 //! There are no system catalogs and no planner. A query is recognized only if every one of its tokens belongs to a
 //! known source, field, filter or sort key. Any other query on a system catalog fails with 0A000.
@@ -8,6 +8,7 @@ mod object;
 mod identifier;
 mod sources;
 mod empty;
+mod array_types;
 mod filter;
 mod listing;
 
@@ -35,8 +36,15 @@ pub(crate) struct Introspection {
     /// An estimate of its memory.
     pub(crate) bytes: usize,
     bindings: Bindings,
-    /// `None` if the query lists a kind of object that Headwater does not have.
-    listing: Option<Listing>,
+    answer: Answer,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Answer {
+    /// The query lists a kind of object that Headwater does not have.
+    Empty,
+    ArrayTypes,
+    Listing(Listing),
 }
 
 impl Introspection {
@@ -56,30 +64,33 @@ impl Introspection {
         }
         let is_qualified = tables.contains(&"pg_catalog");
         let query = lexeme::normalize(query);
-        let recognized = match empty::recognize(&query) {
-            Some((columns, bindings)) => Some((columns, bindings, None)),
-            None => Listing::recognize(&query)
-                .map(|(columns, bindings, listing)| (columns, bindings, Some(listing))),
-        };
-        let Some((columns, bindings, listing)) = recognized else {
+        let (columns, bindings, answer) = if let Some((columns, bindings)) = empty::recognize(&query) {
+            (columns, bindings, Answer::Empty)
+        } else if let Some((columns, bindings)) = array_types::recognize(&query) {
+            (columns, bindings, Answer::ArrayTypes)
+        } else if let Some((columns, bindings, listing)) = Listing::recognize(&query) {
+            (columns, bindings, Answer::Listing(listing))
+        } else {
             return if is_qualified { Err(unsupported()) } else { Ok(None) };
         };
         let bytes = sql.len() + query.len() * ALLOCATION_BYTES;
-        Ok(Some(Introspection { bytes, columns, parameters: lexeme::parameters(&query), bindings, listing }))
+        Ok(Some(Introspection { bytes, columns, parameters: lexeme::parameters(&query), bindings, answer }))
     }
 
+    /// Only a listing awaits `inventory`, so that a driver can connect to an RO that has lost its RW.
     pub(crate) async fn rows(
         &self,
-        inventory: &Inventory,
+        inventory: impl Future<Output = Result<Inventory, SqlError>>,
         parameters: &[Option<Value>],
         account: &Account,
     ) -> Result<Rows, SqlError> {
         if !self.bindings.hold(parameters) {
             return Err(unsupported());
         }
-        match &self.listing {
-            Some(listing) => listing.rows(inventory, parameters, account).await,
-            None => Ok(Rows::default()),
+        match &self.answer {
+            Answer::Empty => Ok(Rows::default()),
+            Answer::ArrayTypes => Rows::listed(array_types::rows(), account).await,
+            Answer::Listing(listing) => listing.rows(&inventory.await?, parameters, account).await,
         }
     }
 }

@@ -21,11 +21,13 @@
 //! - `AUTHORIZATION` only names a schema.
 //! - In the shared database, `current_database()` is the cluster's name.
 //! - A statement that is not UTF-8, or contains U+FFFD, fails with 22021.
+//! - `E'\0'` fails with 42601, not 22021.
 //! - `SHOW` returns a duration or a date style as it was set. Settings for dates, floats, XML, functions,
 //!   JIT, row security and locks are stored, but no supported statement uses them.
 //! - For up to a second after `DROP TABLE public.consensus`, a session on an RO can still read new native
 //!   shards there.
 //! - A first query that fails before it runs takes no snapshot; after `ROLLBACK TO`, the next one does.
+//! - Preparing a statement, or binding a write, does not take the transaction's snapshot.
 //! - Both of two concurrent `CREATE ... IF NOT EXISTS` can commit. The second skips, without a notice.
 //! - `COPY` reports a table in a missing schema as 42P01, not 3F000.
 //!
@@ -46,6 +48,7 @@
 //! - psql 15 and 18: `\d`, `\dt`, `\di` and `\dn`, also with `+` and name patterns, and `\l`.
 //! - SQLAlchemy 2.0 with psycopg2 or psycopg 3: connecting, `create_all`, `drop_all`, `has_table`,
 //!   `has_schema`, `get_table_names` and `get_schema_names`.
+//! - postgres.js 3: the array types that it reads when it connects.
 //!
 //! Other catalog queries fail with 0A000, including those of SQLAlchemy's column reflection and of `pg_dump`.
 //!
@@ -57,6 +60,7 @@ mod error;
 mod cost;
 mod decimal;
 mod value;
+mod array;
 mod scalar;
 mod filter;
 mod parse;

@@ -66,6 +66,8 @@ pub(crate) enum Parsed<'a> {
 pub(crate) struct Tree<'a> {
     pub(crate) statement: Box<Statement>,
     pub(crate) literals: Literals<'a>,
+    /// The transaction mode `[NOT] DEFERRABLE`, which `statement` cannot hold.
+    pub(crate) is_deferrable: Option<bool>,
     /// An estimate of the memory of its expressions and values, once they are matched.
     pub(crate) matched_bytes: usize,
     _charge: BufferCharge,
@@ -179,7 +181,12 @@ impl<'a> Script<'a> {
             SqlError::new(sqlstate::SYNTAX, format!("syntax error: {}", error.message))
                 .at(self.position(text, error.location))
         };
-        let Tokens { list, literals, end } = Tokens::of(text, self.location, extent.tokens, copy, invalid)?;
+        let Tokens { mut list, literals, end } =
+            Tokens::of(text, self.location, extent.tokens, copy, invalid)?;
+        if let Some(string) = list.iter().find(|token| tokens::has_nul(&token.token)) {
+            let message = "a string cannot contain NUL".into();
+            return Err(invalid(TokenizerError { message, location: string.span.start }));
+        }
         let length = list.len() - usize::from(list.last().is_some_and(|last| last.token == Token::SemiColon));
         if size::depth_bound(&list[..length]) > DEPTH_MAX {
             return Err(too_complex().hint(format!("Split or simplify it: the limit is {DEPTH_MAX} tokens.")));
@@ -189,12 +196,21 @@ impl<'a> Script<'a> {
             let list_bytes = list.capacity() * size_of::<TokenWithSpan>();
             let tree_bytes = size::tree_bytes(&list);
             reserve(list_bytes + tree_bytes + copied * STRING_COPIES)?;
+            let is_deferrable = tokens::take_deferrable(&mut list);
             let statement = Box::new(self.statement(text, list)?);
             // The tokens are gone. Matching copies the tree's strings once.
             charge.set(charge.bytes().min((tree_bytes + 2 * copied) as u64));
             let matched_bytes = length * size_of::<Scalar>() + copied + literals.bytes();
             let (is_large, permit) = (permit.is_some(), Mutex::new(permit));
-            tree = Some(Tree { statement, literals, matched_bytes, _charge: charge, is_large, permit });
+            tree = Some(Tree {
+                statement,
+                literals,
+                is_deferrable,
+                matched_bytes,
+                _charge: charge,
+                is_large,
+                permit,
+            });
         }
         *self = Script { rest, location: end, characters: self.characters + text.chars().count() as u64 };
         Ok(tree)

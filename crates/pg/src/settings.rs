@@ -15,13 +15,16 @@ use crate::value::ByteaOutput;
 /// Settings that a client may change, as PostgreSQL writes their names, with their defaults.
 ///
 /// Some concern only types and features that no supported statement has, such as dates, XML or locks.
-const CHANGEABLE: [(&str, &str); 22] = [
+const CHANGEABLE: [(&str, &str); 26] = [
     ("application_name", ""),
     ("bytea_output", "hex"),
     ("check_function_bodies", "on"),
     ("client_encoding", "UTF8"),
     ("client_min_messages", "notice"),
     ("DateStyle", "ISO, MDY"),
+    ("default_table_access_method", "heap"),
+    ("default_tablespace", ""),
+    ("default_transaction_deferrable", "off"),
     ("default_transaction_isolation", "read committed"),
     ("default_transaction_read_only", "off"),
     ("extra_float_digits", "1"),
@@ -37,6 +40,7 @@ const CHANGEABLE: [(&str, &str); 22] = [
     ("statement_timeout", "0"),
     ("synchronous_commit", "on"),
     ("TimeZone", "UTC"),
+    ("transaction_timeout", "0"),
     ("xmloption", "content"),
 ];
 
@@ -101,6 +105,8 @@ pub(crate) struct Settings {
     pub(crate) bytea_output: ByteaOutput,
     /// `default_transaction_read_only`
     pub(crate) reads_only: bool,
+    /// `default_transaction_deferrable`
+    pub(crate) is_deferrable: bool,
     /// `default_transaction_isolation`: one of [`ISOLATION_LEVELS`].
     pub(crate) isolation: &'static str,
     /// `synchronous_commit`
@@ -121,6 +127,7 @@ impl Default for Settings {
             timeout: None,
             bytea_output: ByteaOutput::default(),
             reads_only: false,
+            is_deferrable: false,
             isolation: "read committed",
             synchronous_commit: SynchronousCommit::On,
             idle_timeout: None,
@@ -145,7 +152,7 @@ impl Settings {
 
     /// Changes one, and gives its name.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<&'static str, SqlError> {
-        let Some((name, _)) = changeable(name) else {
+        let Some((name, default)) = changeable(name) else {
             return Err(unknown(name));
         };
         if value.len() > VALUE_BYTES_MAX {
@@ -166,12 +173,11 @@ impl Settings {
                 shown = one_of(&["hex", "escape"])?.into();
                 self.bytea_output = if shown == "hex" { ByteaOutput::Hex } else { ByteaOutput::Escape };
             }
-            // As PostgreSQL compares them: asyncpg has it in quotes. SQL_ASCII is no conversion.
-            "client_encoding" => match &*value.replace(|c: char| !c.is_alphanumeric(), "").to_uppercase() {
-                "UTF8" | "UNICODE" => shown = "UTF8".into(),
-                "SQLASCII" => shown = "SQL_ASCII".into(),
-                _ => return Err(invalid().hint("Only UTF8 and SQL_ASCII are supported.")),
-            },
+            "client_encoding" => {
+                shown = encoding(value)
+                    .ok_or_else(|| invalid().hint("Only UTF8 and SQL_ASCII are supported."))?
+                    .into();
+            }
             "standard_conforming_strings" if switch(value) != Some(true) => {
                 return Err(SqlError::unsupported(
                     "standard_conforming_strings must be on; use E'...' for backslash escapes",
@@ -180,6 +186,17 @@ impl Settings {
             "default_transaction_read_only" => {
                 self.reads_only = switch(value).ok_or_else(invalid)?;
                 shown = on_off(self.reads_only).into();
+            }
+            "default_transaction_deferrable" => {
+                self.is_deferrable = switch(value).ok_or_else(invalid)?;
+                shown = on_off(self.is_deferrable).into();
+            }
+            "default_table_access_method" | "default_tablespace" if value != default => {
+                return Err(invalid().hint(format!("Only the default, '{default}', is supported.")));
+            }
+            "transaction_timeout" if timeout()?.is_some() => {
+                return Err(SqlError::unsupported("transaction_timeout must be 0")
+                    .hint("Use statement_timeout and idle_in_transaction_session_timeout."));
             }
             "synchronous_commit" => {
                 let levels = ["on", "off", "local", "remote_write", "remote_apply"];
@@ -284,6 +301,15 @@ fn schemas(list: &str) -> Vec<String> {
         },
     };
     list.split(ends).filter_map(schema).collect()
+}
+
+/// The standard name of an encoding that needs no conversion. As in PostgreSQL, only letters and digits count.
+pub(crate) fn encoding(name: &str) -> Option<&'static str> {
+    match &*name.replace(|c: char| !c.is_alphanumeric(), "").to_uppercase() {
+        "UTF8" | "UNICODE" => Some("UTF8"),
+        "SQLASCII" => Some("SQL_ASCII"),
+        _ => None,
+    }
 }
 
 /// A switch, with PostgreSQL's abbreviations.

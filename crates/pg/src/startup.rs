@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use headwater_node::Refusal;
-use headwater_protocol::Consistency;
+use headwater_protocol::{Consistency, Error};
 use headwater_security::{Guard, Principal};
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{
@@ -59,6 +59,10 @@ pub(crate) async fn welcome(
         _ => return Ok(Ok(Arrival::Closed)),
     };
     wire.has_started();
+    // `pg_isready` takes any authentication message to mean that the node is ready.
+    if !context.shared.current.is_serving() {
+        return Ok(Err(Error::Stopping.into()));
+    }
     if let Some(refusal) = refusal {
         let why = SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         return Ok(Err(why.detail(refusal.report()).hint("Close idle connections, or retry later.")));
@@ -83,8 +87,6 @@ pub(crate) async fn welcome(
         Ok(None) => return Ok(Ok(Arrival::Closed)),
         Err(error) => return Ok(Err(error)),
     };
-    wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));
-    wire.message_bytes_max = context.message_bytes_max;
 
     let (id, secret, cancellable) = context.sessions.cancellable();
     let database =
@@ -101,6 +103,9 @@ pub(crate) async fn welcome(
         Ok(is_read_only) => is_read_only,
         Err(error) => return Ok(Err(error)),
     };
+    // The role may have ended during authentication. libpq tries its next host only after an error before this message.
+    wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));
+    wire.message_bytes_max = context.message_bytes_max;
     (session.began_writable, session.node.is_rw) = (!is_read_only, !is_read_only);
     if !is_read_only {
         // This selects the database. After a failure, and on an RO, the first statement on a table does.

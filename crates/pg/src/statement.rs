@@ -18,6 +18,8 @@ mod session;
 
 pub(crate) use types::*;
 
+use std::cell::Cell;
+
 use parameters::Parameters;
 use sqlparser::ast::{self, CopySource, SetExpr};
 
@@ -31,7 +33,11 @@ use crate::value::Kind;
 pub(crate) struct Target<'a> {
     pub(crate) name: &'a TableName,
     pub(crate) table: &'a Table,
+    pub(crate) named: &'a NamedColumns,
 }
+
+/// Records, while a statement is matched, the columns whose names it uses or returns.
+pub(crate) type NamedColumns = [Cell<bool>; 3];
 
 /// The table whose rows `tree` reads or writes, and whether it writes them.
 pub(crate) fn target(tree: &ast::Statement) -> Result<Option<(TableName, bool)>, SqlError> {

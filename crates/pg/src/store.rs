@@ -88,6 +88,17 @@ impl<T> Store<T> {
         }
     }
 
+    pub(crate) async fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
+        for (name, entry) in std::mem::take(&mut self.entries) {
+            if keeps(&entry.value) {
+                self.entries.insert(name, entry);
+            } else {
+                self.bytes -= entry.bytes + entry.rows_bytes;
+            }
+            pace().await;
+        }
+    }
+
     pub(crate) async fn clear(&mut self) {
         while self.entries.pop_last().is_some() && !self.entries.is_empty() {
             pace().await;

@@ -158,12 +158,19 @@ impl Table {
                 Some(_) => {}
                 None => {
                     let why = format!("null value in column \"{name}\" violates not-null constraint");
-                    return Err(SqlError::new(sqlstate::NOT_NULL, why));
+                    return Err(SqlError::new(sqlstate::NOT_NULL, why).column(name));
                 }
             }
         }
         Ok(())
     }
+}
+
+/// The name of a table's primary key and its index. As in PostgreSQL, a long table name is cut to fit.
+pub(crate) fn primary_key_name(table: &str) -> String {
+    const SUFFIX: &str = "_pkey";
+    let stem = (0..=NAME_BYTES_MAX - SUFFIX.len()).rev().find_map(|end| table.get(..end));
+    [stem.unwrap_or_default(), SUFFIX].concat()
 }
 
 /// The shard that stores the marker of `shard`; `None` if its name would be too long.

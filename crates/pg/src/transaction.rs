@@ -5,11 +5,14 @@
 
 mod commit;
 mod listing;
+mod lookup;
 mod memory;
 mod pending;
+mod pinned;
 mod reads;
 
 pub(crate) use listing::Listing;
+pub(crate) use lookup::Lookup;
 pub(crate) use pending::{Edit, View};
 pub(crate) use reads::Group;
 

@@ -3,8 +3,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::api::Type;
 
-use crate::decimal;
 use crate::error::{SqlError, sqlstate};
+use crate::{array, decimal};
 
 /// Before hexadecimal digits that are bytes.
 const HEX: &str = "\\x";
@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     Decimal,
     /// `bytea`.
     Data,
+    /// `text[]`. Its value is [packed](crate::array) in a [`Value::Data`], and is never part of a result.
+    TextArray,
 }
 
 /// A value of one of them, or of another type that a result can have. Only values of one type are compared.
@@ -59,6 +61,7 @@ impl Kind {
             Kind::Number => Type::INT8,
             Kind::Decimal => Type::NUMERIC,
             Kind::Data => Type::BYTEA,
+            Kind::TextArray => Type::TEXT_ARRAY,
         }
     }
 
@@ -77,6 +80,9 @@ impl Kind {
                 [Type::INT8, Type::INT4, Type::INT2, Type::UNKNOWN].contains(&declared)
             }
             Kind::Decimal => [Type::NUMERIC, Type::UNKNOWN].contains(&declared),
+            Kind::TextArray => {
+                [Type::TEXT_ARRAY, Type::VARCHAR_ARRAY, Type::NAME_ARRAY, Type::UNKNOWN].contains(&declared)
+            }
             Kind::Data => [Type::BYTEA, Type::UNKNOWN].contains(&declared),
         }
     }
@@ -147,19 +153,8 @@ impl Value {
                 _ => Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a number")),
             }
             .and_then(|number: i64| Value::of_number(kind, number.into())),
-            (Kind::Text, _) | (_, Format::Text) => {
-                let text = std::str::from_utf8(bytes).map_err(|error| {
-                    let message = format!(
-                        "invalid byte sequence for encoding \"UTF8\" at byte {}",
-                        error.valid_up_to()
-                    );
-                    SqlError::new(sqlstate::BAD_ENCODING, message)
-                })?;
-                match kind {
-                    Kind::Text => Ok(Value::Text(own(bytes))),
-                    _ => Value::parse(kind, text),
-                }
-            }
+            (Kind::TextArray, Format::Binary) => array::read(bytes).map(Value::Data),
+            (Kind::Text, _) | (_, Format::Text) => Value::parse(kind, checked_text(bytes)?),
         }
     }
 
@@ -168,6 +163,7 @@ impl Value {
         match kind {
             Kind::Text => Ok(Value::Text(Bytes::copy_from_slice(text.as_bytes()))),
             Kind::Integer | Kind::Number => Value::of_number(kind, number(text)?.into()),
+            Kind::TextArray => array::parse(text).map(Value::Data),
             Kind::Decimal => decimal::parse(text).map(Value::Decimal),
             Kind::Data => {
                 data(text).map(|data| Value::Data(data.into_boxed_slice().into())).ok_or_else(|| {
@@ -206,6 +202,17 @@ impl Value {
             },
         }
     }
+}
+
+/// A client's text. As in PostgreSQL, it must be UTF-8 without NUL.
+pub(crate) fn checked_text(bytes: &[u8]) -> Result<&str, SqlError> {
+    let place = match (std::str::from_utf8(bytes), memchr::memchr(0, bytes)) {
+        (Ok(text), None) => return Ok(text),
+        (Ok(_), Some(place)) => place,
+        (Err(error), _) => error.valid_up_to(),
+    };
+    let why = format!("invalid byte sequence for encoding \"UTF8\" at byte {place}: {:#04x}", bytes[place]);
+    Err(SqlError::new(sqlstate::BAD_ENCODING, why))
 }
 
 /// An allocation of its own: entries and portals live long and must not pin the connection's read buffer.

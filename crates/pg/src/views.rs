@@ -23,7 +23,7 @@ pub(crate) async fn tables(database: &Database, outputs: &[Scalar], rows: &mut R
         for (schema, tables) in database {
             for (name, table) in tables {
                 if table.prefix.is_empty() == is_native {
-                    rows.push(outputs, &[], &[text(schema), text(name)])?;
+                    rows.push(outputs, &[], &[text(schema), text(name), text(&table.prefix)])?;
                 }
                 pace().await;
             }

@@ -114,17 +114,42 @@ impl Wire {
                     may_wait &= *kind == b'C';
                     at += 1 + { length }.get_u32() as usize;
                 }
-                None if may_wait => {
-                    let stop = self.stop.clone();
-                    tokio::select! {
-                        more = self.read() => may_wait = more?,
-                        () = stop.stopped() => break,
-                    }
-                }
+                None if may_wait => may_wait = self.read_ahead().await?,
                 _ => break,
             }
         }
         Ok(false)
+    }
+
+    /// Whether the next message other than `Describe` executes `portal`. It waits for input, and consumes nothing.
+    pub(crate) async fn execute_follows(&mut self, portal: &str) -> io::Result<bool> {
+        let mut at = 0;
+        while at + portal.len() < BUFFER_BYTES {
+            match self.input.pending().get(at..).and_then(<[u8]>::split_first_chunk::<HEADER_BYTES>) {
+                Some(([b'D', length @ ..], _)) => at += 1 + length.as_slice().get_u32() as usize,
+                Some(([b'E', length @ ..], body))
+                    if HEADER_BYTES + body.len() > BUFFER_BYTES.min(length.as_slice().get_u32() as usize) =>
+                {
+                    return Ok(matches!(body.strip_prefix(portal.as_bytes()), Some([0, ..])));
+                }
+                Some(([b'E', ..], _)) | None => {
+                    if !Box::pin(self.read_ahead()).await? {
+                        break;
+                    }
+                }
+                Some(_) => break,
+            }
+        }
+        Ok(false)
+    }
+
+    /// Waits for more input. Returns false at its end, or if the node stops.
+    async fn read_ahead(&mut self) -> io::Result<bool> {
+        let stop = self.stop.clone();
+        tokio::select! {
+            more = self.read() => more,
+            () = stop.stopped() => Ok(false),
+        }
     }
 
     /// Waits for the next message; none at the end.

@@ -1,4 +1,4 @@
-//! Programs that nobody here wrote: psql, pgbench, psycopg 3 and node-postgres.
+//! Programs that nobody here wrote: psql, pgbench, psycopg 3, node-postgres and postgres.js.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Node, free_port};
 
+use crate::script::unrecorded;
 use crate::{cluster, door};
 
 /// Where their scripts are.
@@ -143,4 +144,31 @@ async fn node_postgres_takes_the_door_for_postgresql() {
     let mut node = Command::new("node");
     node.env("NODE_PATH", drivers().join("node_modules")).arg(script("node_postgres.cjs"));
     assert_eq!(run(node, &door(&cluster.rw).await).await, "as expected\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_js_works_with_its_defaults() {
+    let cluster = unrecorded(0).await;
+    let mut node = Command::new("node");
+    node.env("NODE_PATH", drivers().join("node_modules")).arg(script("postgres_js.cjs"));
+    assert_eq!(run(node, &door(&cluster.rw).await).await, "as expected\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn libpq_skips_a_node_that_has_no_role_yet() {
+    let (cluster, dir) = (cluster(0).await, tempfile::tempdir().unwrap());
+    let (address, rw) = (format!("127.0.0.1:{}", free_port()), door(&cluster.rw).await);
+    let (secret, users) = (dir.path().join("secret"), dir.path().join("users.toml"));
+    let user = BTreeMap::from([("postgres", User::new(Role::Writer, "", "sesame"))]);
+    fs::write(&secret, "0123456789abcdef").unwrap();
+    fs::write(&users, toml::to_string(&user).unwrap()).unwrap();
+    let mut starting = Node::rw(dir.path(), "starting");
+    starting.set("secret-file", secret.display()).set("users", users.display());
+    starting.set("pg-listen", &address).set("peers", format!("127.0.0.1:{}", free_port())).spawn();
+    starting.logged("waiting for a peer").await;
+    let mut shell = Command::new("sh");
+    shell
+        .arg("-c")
+        .arg(format!("pg_isready -qt 60; echo $?; psql -XAtwc \"SELECT 'rw'\" postgres://{address},{rw}"));
+    assert_eq!(run(shell, &address).await, "1\nrw\n");
 }

@@ -85,9 +85,13 @@ async fn a_copy_that_fails_writes_nothing() {
         }
         sink.finish().await
     };
-    for (last, code) in
-        [("7\ta\t\n", "23514"), ("5\ta\t\n", "23505"), ("6\ta\n", "22P04"), ("6\ta\t\\N\n", "23502")]
-    {
+    for (last, code) in [
+        ("7\ta\t\n", "23514"),
+        ("5\ta\t\n", "23505"),
+        ("6\ta\n", "22P04"),
+        ("0\tb\\0\t\n", "22021"),
+        ("6\ta\t\\N\n", "23502"),
+    ] {
         assert_eq!(copy(last).await.unwrap_err().code().unwrap().code(), code, "{last}");
     }
     assert!(client.query("SELECT * FROM consensus", &[]).await.unwrap().is_empty());

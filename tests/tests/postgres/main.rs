@@ -7,6 +7,8 @@ mod persist;
 mod compared;
 mod differential;
 mod introspection;
+mod portals;
+mod keys;
 mod races;
 mod reads;
 mod session;

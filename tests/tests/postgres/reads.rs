@@ -58,6 +58,7 @@ async fn pages_merge_in_key_order() {
          0: SELECT * FROM consensus LIMIT 3 => s0001, 2, x; s1000, -1, ; s1000, 0, a
          0: SELECT * FROM consensus ORDER BY 1 DESC, 2 DESC LIMIT 5 => t, 7, z; t, -1, ; s1999, 1999, c; s1998, 2, y; s1998, 1, b
          0: SELECT shard, count(*) FROM consensus WHERE shard LIKE '%50_' GROUP BY 1 LIMIT 3 => s1500, 1; s1501, 1; s1502, 3
+         0: SELECT count(*), min(shard), max(shard) FROM consensus WHERE shard > 's1000' AND shard <= 's1998' => 1995, s1001, s1998
          0: SELECT DISTINCT shard FROM consensus ORDER BY 1 DESC LIMIT 3 => t; s1999; s1998
          0: SELECT shard FROM consensus GROUP BY 1 ORDER BY count(*) DESC LIMIT 3 => s1998; s1000; s1002
          0: SELECT shard FROM consensus ORDER BY data DESC, sequence_number LIMIT 4 => t; s1998; s0001; s1001",
@@ -89,14 +90,18 @@ async fn a_listing_is_one_snapshot_while_its_shards_change() {
             assert_eq!(summary(&writer.query(&sql).await), "UPDATE 1");
         }
     };
+    let keys: Vec<_> = (0..1_000).map(|n| format!("'k{n:03}'")).collect();
+    let named = format!("SELECT a FROM o WHERE k IN ({})", keys.join(", "));
     let reads = async {
         for node in [&cluster.rw, &cluster.ros[0]] {
             let mut reader = Raw::connect(&door(node).await).await.unwrap();
             for _ in 0..3 {
                 assert_eq!(summary(&reader.query("SELECT count(*) FROM consensus").await), "12000");
-                let values = summary(&reader.query("SELECT a FROM o").await);
-                let values: Vec<i64> = values.split("; ").map(|value| value.parse().unwrap()).collect();
-                assert_eq!((values.len(), values.iter().sum::<i64>()), (1_000, 0));
+                for sql in ["SELECT a FROM o", &named] {
+                    let values = summary(&reader.query(sql).await);
+                    let values: Vec<i64> = values.split("; ").map(|value| value.parse().unwrap()).collect();
+                    assert_eq!((values.len(), values.iter().sum::<i64>()), (1_000, 0));
+                }
             }
         }
         is_done.store(true, Ordering::Relaxed);

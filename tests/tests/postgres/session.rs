@@ -141,6 +141,8 @@ async fn who_comes_in_is_who_he_says_and_gets_what_he_may() {
         (&reader, "INSERT INTO consensus VALUES ('his/a', 1, '')"),
         (&writer, "INSERT INTO consensus VALUES ('hers/a', 0, '')"),
         (&writer, "SELECT * FROM consensus WHERE shard = 'hers/a'"),
+        (&writer, "SELECT * FROM consensus WHERE shard IN ('his/a', 'hers/a')"),
+        (&reader, "DELETE FROM consensus WHERE shard = ANY('{his/a}')"),
         (
             &writer,
             "CREATE TABLE t (shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))",

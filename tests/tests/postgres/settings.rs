@@ -47,3 +47,13 @@ async fn idle_sessions_are_closed_after_their_timeout() {
     assert_eq!(open.farewell(Some(sql)).await[3..], ["ready Transaction", "error 25P03"]);
     play(&mut [other], "0: SELECT count(*) FROM consensus => 0").await;
 }
+
+/// pg_dump 17 and later start a dump with it.
+#[tokio::test]
+async fn transaction_timeout_can_only_be_disabled() {
+    let cluster = unrecorded(0).await;
+    let script = "0: SET transaction_timeout = 0 => SET
+                  0: SET transaction_timeout = '1s' => 0A000
+                  0: SHOW transaction_timeout => 0";
+    play(&mut sessions::<1>(&cluster).await, script).await;
+}

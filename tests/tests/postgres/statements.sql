@@ -173,6 +173,52 @@ SELECT * FROM t ORDER BY 1, 2;
 DROP TABLE t; CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b)); INSERT INTO t VALUES ('b', 0, '');
 SELECT * FROM t;
 
+-- Lists and ranges of shards.
+INSERT INTO t VALUES ('a', -1, ''), ('a', 0, ''), ('a b', 0, ''), ('NULL', 0, ''), ('{"x",\}', 0, ''), ('c', -1, ''), ('é', 0, '');
+SELECT a, b FROM t WHERE a IN ('c', 'a', NULL, 'none', '', 'a') ORDER BY 1, 2;
+SELECT a, b FROM t WHERE a IN ('c', 'a', 'b', 'a b') AND a > 'a' AND a LIKE '_' AND b >= 0;
+SELECT count(*) FROM t WHERE a = ANY(ARRAY[]::text[]);
+-- with: { a b , null, "{\"x\",\\}" ,\c,""}
+SELECT a FROM t WHERE a = ANY($1) ORDER BY 1 DESC;
+-- with: {"NULL",é}
+SELECT a FROM t WHERE a = ANY($1::text[]) ORDER BY 1;
+-- with: NULL
+SELECT a FROM t WHERE a = ANY($1);
+SELECT a FROM t WHERE a = ANY('{ }');
+SELECT a FROM t WHERE a = ANY('a');
+SELECT a FROM t WHERE a = ANY('{a,}');
+SELECT a FROM t WHERE a = ANY('{,a}');
+SELECT a FROM t WHERE a = ANY('{"a}');
+SELECT a FROM t WHERE a = ANY('{"a"b}');
+SELECT a FROM t WHERE a = ANY('{a\}');
+-- differs: an array has one dimension.
+SELECT a FROM t WHERE a = ANY('{{a},{b}}');
+-- with: a | 3
+SELECT DISTINCT a FROM t WHERE a > $1 ORDER BY a LIMIT $2;
+SELECT a, b FROM t WHERE a BETWEEN 'a' AND 'c' ORDER BY 1, 2;
+SELECT a FROM t WHERE 'c' > a AND a <= 'é' AND a > 'a' AND a >= '' ORDER BY 1 DESC;
+SELECT a FROM t WHERE a > 'a' AND a LIKE 'a%';
+SELECT a FROM t WHERE a >= 'é';
+SELECT a FROM t WHERE a > 'c' AND a < 'a';
+SELECT a FROM t WHERE a < NULL;
+DELETE FROM t WHERE a IN ('a', 'a', 'c'); DELETE FROM t WHERE a > 'b'; SELECT a FROM t ORDER BY 1;
+
+-- Options that spell out a default.
+SELECT a FROM t WHERE a LIKE 'a\ %' ESCAPE '\' LIMIT ALL OFFSET 0;
+COPY (SELECT * FROM t ORDER BY 1) TO STDOUT WITH DELIMITER AS E'\t' NULL AS '\N';
+COPY (SELECT * FROM t ORDER BY 1) TO STDOUT (FORMAT 'text', ENCODING 'utf-8', FREEZE false, HEADER false);
+CREATE TABLE spelled (a text, b bigint, c bytea, PRIMARY KEY (a, b) NOT DEFERRABLE INITIALLY IMMEDIATE);
+SET default_tablespace = ''; SET default_table_access_method = heap;
+SET default_tablespace = 'other';
+BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE; SHOW transaction_deferrable; SHOW transaction_read_only; COMMIT AND NO CHAIN;
+SET SESSION CHARACTERISTICS AS TRANSACTION DEFERRABLE;
+SHOW transaction_deferrable;
+START TRANSACTION NOT DEFERRABLE, ISOLATION LEVEL REPEATABLE READ READ WRITE; SHOW transaction_deferrable; SHOW transaction_isolation;
+SELECT 1; SET TRANSACTION DEFERRABLE;
+ROLLBACK; SET default_transaction_deferrable TO DEFAULT;
+BEGIN READ DEFERRABLE ONLY;
+BEGIN DEFERRABLE,;
+
 -- An oracle table.
 CREATE TABLE o (timeline text NOT NULL, read_ts DECIMAL(20,0) NOT NULL, write_ts DECIMAL(20,0) NOT NULL, PRIMARY KEY(timeline));
 -- with: a | 18446744073709551615 | 10000
@@ -185,6 +231,7 @@ UPDATE o SET write_ts = NULL;
 UPDATE o SET write_ts = 0 WHERE timeline = 'none';
 BEGIN; DELETE FROM o; INSERT INTO o VALUES ('a', 1, 2), ('b', 4, 3); UPDATE o SET read_ts = read_ts + 1; COMMIT;
 SELECT timeline, GREATEST(read_ts, write_ts) as ts FROM o ORDER BY ts DESC;
+UPDATE o SET read_ts = read_ts + 1 WHERE timeline IN ('b', 'none', 'b') RETURNING *;
 
 -- Settings in transactions.
 BEGIN; SET application_name = 'a'; SAVEPOINT s; SET application_name = 'b'; ROLLBACK TO s; SHOW application_name; ROLLBACK; SHOW application_name;

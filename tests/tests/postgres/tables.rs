@@ -61,8 +61,29 @@ async fn a_prepared_statement_follows_its_table_through_a_drop() {
     .await;
     assert_eq!(run(&scan, 0).await, Ok(1));
     play(&mut other, "0: DROP TABLE t; CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b))").await;
-    assert_eq!(run(&insert, 1).await, Err("0A000".into()));
+    assert_eq!(run(&scan, 0).await, Err("0A000".into()));
     assert_eq!(cluster.rw.status().await.shards, 1, "only the catalog is left");
+    assert_eq!(run(&insert, 0).await, Ok(1), "it names no column");
+    play(&mut other, "0: DROP TABLE t; CREATE TABLE t (a text PRIMARY KEY, b numeric(20), c numeric(20))")
+        .await;
+    assert_eq!(run(&insert, 1).await, Err("0A000".into()));
+}
+
+#[tokio::test]
+async fn headwater_tables_shows_the_prefix_of_a_recreated_table() {
+    let cluster = unrecorded(0).await;
+    let mut sessions: [Raw; 1] = sessions(&cluster).await;
+    let script = format!(
+        "0: CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, '')
+         0: SELECT * FROM headwater_tables => public, consensus, ; public, t, @pg/public.t/
+         0: DROP TABLE t; CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, 'new')"
+    );
+    play(&mut sessions, &script).await;
+    let rows = sessions[0].query("SELECT prefix FROM headwater_tables").await;
+    let shard = format!("{}a", rows[2].strip_prefix("row ").unwrap());
+    let head =
+        cluster.client().await.head(&ShardName::new(&shard).unwrap(), Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "new");
 }
 
 #[tokio::test]

@@ -19,8 +19,11 @@ use crate::execute::Outcome;
 use crate::parse::Script;
 use crate::rows::Rows;
 use crate::session::{Prepared, Run, no_statement};
-use crate::statement::{Control, Statement};
+use crate::statement::{Access, Control, Statement};
 use crate::value::{Format, Kind, Value};
+
+/// The rows that a portal reads when it is opened. A concurrent `DELETE` or `UPDATE` cannot make fetching them fail.
+const OPENING_ROWS: u64 = 256;
 
 /// A statement with its parameters, and how far it has run.
 pub(super) struct Portal {
@@ -29,12 +32,16 @@ pub(super) struct Portal {
     parameters: Charged<Vec<Option<Value>>>,
     formats: Vec<Format>,
     progress: Progress,
+    /// The number of the innermost savepoint when it was bound.
+    savepoint: u64,
 }
 
 enum Progress {
     Bound,
     /// The remaining rows, and the command tag without their count.
     Returning(Rows, &'static str),
+    /// Opening it failed with an error that belongs to its first `Execute`.
+    Failed(Box<SqlError>),
     Done,
 }
 
@@ -97,10 +104,60 @@ impl Connection {
         let columns = prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()).map_or(0, Vec::len);
         let formats = (0..columns).map(|place| Format::at(&message.result_column_format_codes, place));
         let formats = formats.collect::<Result<_, _>>()?;
-        let portal = Portal { prepared, parameters, formats, progress: Progress::Bound };
-        self.portals.put(message.portal_name.unwrap_or_default(), bytes, portal, &self.wire.account)?;
+        let name = message.portal_name.unwrap_or_default();
+        let is_query = prepared.as_ref().is_some_and(|prepared| {
+            matches!(
+                prepared.statement,
+                Statement::Table(Access::Select(_)) | Statement::View { .. } | Statement::Introspection(_)
+            )
+        });
+        // If `Execute` follows at once, the client cannot tell which of the two messages took the snapshot.
+        let opened = (is_query && !self.wire.execute_follows(&name).await?).then(|| name.clone());
+        let savepoint = self.session.savepoint_number();
+        let portal = Portal { prepared, parameters, formats, progress: Progress::Bound, savepoint };
+        self.portals.put(name, bytes, portal, &self.wire.account)?;
+        if let Some(name) = opened {
+            Box::pin(self.open(&name)).await?;
+        }
         self.wire.put(PgWireBackendMessage::BindComplete(BindComplete::new()));
         Ok(())
+    }
+
+    /// Starts a query that was just bound, which fixes its rows.
+    async fn open(&mut self, name: &str) -> Result<(), SqlError> {
+        let Some(Portal { prepared: Some(prepared), parameters, .. }) = self.portals.get(name) else {
+            unreachable!("the portal has a query");
+        };
+        let run =
+            Run { prepared, arguments: parameters, copied: &[], is_last: false, rows_max: OPENING_ROWS };
+        let opened = self.session.run(run).await.and_then(|outcome| {
+            let Outcome::Rows(rows, tag) = outcome else { unreachable!("a query returns rows") };
+            self.portals.hold(name, rows.bytes())?;
+            Ok(Progress::Returning(rows, tag))
+        });
+        let progress = match opened {
+            // PostgreSQL meets invalid data, conflicts and limits only when it reads rows.
+            Err(error) if matches!(&error.code[..2], "22" | "40" | "53" | "54") => {
+                Progress::Failed(Box::new(error))
+            }
+            opened => opened?,
+        };
+        self.portals.get_mut(name).expect("a query closes no portal").progress = progress;
+        Ok(())
+    }
+
+    /// Closes the portals that end with a statement that has just succeeded.
+    pub(super) async fn close_portals(&mut self, control: &Control) {
+        match control {
+            Control::Commit | Control::Rollback | Control::ClosePortals | Control::DiscardAll => {
+                self.portals.clear().await
+            }
+            Control::RollbackTo(_) => {
+                let savepoint = self.session.savepoint_number();
+                self.portals.retain(|portal| portal.savepoint < savepoint).await;
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn describe(&mut self, message: &Describe) -> Result<(), Failure> {
@@ -151,12 +208,6 @@ impl Connection {
                 match self.run(run).await? {
                     Outcome::Rows(rows, tag) => (rows, tag),
                     Outcome::Done(tag) => {
-                        if matches!(
-                            prepared.statement,
-                            Statement::Control(Control::Commit | Control::Rollback)
-                        ) {
-                            self.portals.clear().await;
-                        }
                         self.complete(tag);
                         return Ok(());
                     }
@@ -166,6 +217,7 @@ impl Connection {
                 self.session.node.start_statement(&self.session.settings);
                 (rows, tag)
             }
+            Progress::Failed(error) => return Err(Failure::Sql(*error)),
             Progress::Done => {
                 return Err(
                     SqlError::new(sqlstate::WRONG_STATE, format!("portal \"{name}\" cannot be run")).into()

@@ -69,7 +69,7 @@ pub(super) fn described(columns: &[(String, pgwire::api::Type)], formats: &[Form
     let field = |(place, (name, of_type)): (usize, &(String, pgwire::api::Type))| {
         let size = match of_type.oid() {
             16 => 1,
-            23 => 4,
+            23 | 26 => 4,
             20 => 8,
             _ => -1,
         };

@@ -6,7 +6,7 @@ use headwater_security::Role;
 
 use super::{Executor, Groups, Outcome};
 use crate::error::SqlError;
-use crate::filter::{Keys, Selection};
+use crate::filter::{KeyRange, Keys, Selection};
 use crate::rows::{Cursor, Reading, Rows};
 use crate::statement::Delete;
 use crate::table::{DATA, MARKER, Shape, Table};
@@ -65,8 +65,15 @@ impl Executor<'_> {
 
     /// Removes all rows of a table that is dropped. The commit fails if another transaction writes to it.
     pub(super) async fn remove_all(&mut self, table: &Table) -> Result<(), SqlError> {
-        let mut listing =
-            Listing::start(self.transaction, self.node, table, &table.prefix, self.consistency).await?;
+        let mut listing = Listing::start(
+            self.transaction,
+            self.node,
+            table,
+            &table.prefix,
+            &KeyRange::default(),
+            self.consistency,
+        )
+        .await?;
         while let Some(group) = listing.next(self.transaction, self.node).await? {
             self.remove(table.shape, group, ALL)?;
         }

@@ -12,7 +12,7 @@ use super::{Executor, Outcome, written};
 use crate::error::{SqlError, sqlstate};
 use crate::scalar::{Arguments, Scalar};
 use crate::statement::{Guard, GuardTest, Insert};
-use crate::table::{KEY, MARKER, Record, SEQNO, Shape, Table};
+use crate::table::{KEY, MARKER, Record, SEQNO, Shape, Table, primary_key_name};
 use crate::transaction::{Edit, Group, View};
 use crate::value::Value;
 
@@ -99,8 +99,10 @@ impl Executor<'_> {
             keys.push((key.clone(), shard));
             pace().await;
         }
-        let groups =
-            self.transaction.groups(self.node, keys, table.shape == Shape::Log, self.consistency).await?;
+        let groups = self
+            .transaction
+            .groups(self.node, keys, table.shape == Shape::Log, self.consistency, None)
+            .await?;
         let mut added = vec![false; records.len()];
         for (mut group, mut indexes) in groups.into_iter().zip(by_key.into_values()) {
             if guard.map(|guard| holds(&guard.test, &group, self.arguments)).transpose()? == Some(false) {
@@ -242,6 +244,8 @@ pub(super) fn duplicate(table: &Table, name: &str, record: &Record) -> SqlError 
     if table.shape == Shape::Log {
         values += &format!(", {}", seqno(record));
     }
-    SqlError::new(sqlstate::UNIQUE, format!("duplicate key value violates unique constraint \"{name}_pkey\""))
+    let name = primary_key_name(name);
+    SqlError::new(sqlstate::UNIQUE, format!("duplicate key value violates unique constraint \"{name}\""))
         .detail(format!("Key ({columns})=({values}) already exists."))
+        .constraint(name)
 }

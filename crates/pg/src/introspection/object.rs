@@ -7,10 +7,7 @@ use headwater_node::pace;
 
 use super::identifier::quote;
 use crate::catalog::Database;
-use crate::table::{Shape, Table};
-
-/// The longest table name that leaves room for `_pkey` in an identifier.
-const INDEX_STEM_BYTES_MAX: usize = 58;
+use crate::table::{Shape, Table, primary_key_name};
 
 /// What a session can see.
 pub(crate) struct Inventory {
@@ -78,10 +75,9 @@ impl Inventory {
                 is_visible: found_in == Some(schema),
                 ..named(name)
             };
-            let stem = (0..=INDEX_STEM_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default();
             let key: Vec<_> = columns[..shape.key_columns()].iter().map(|column| quote(column)).collect();
             let index = Object {
-                name: format!("{stem}_pkey"),
+                name: primary_key_name(name),
                 oid: oid((schema, name, "index"), &mut oids),
                 is_index: true,
                 table: name.clone(),

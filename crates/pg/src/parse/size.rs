@@ -48,11 +48,22 @@ pub(super) fn tree_bytes(tokens: &[TokenWithSpan]) -> usize {
 }
 
 /// An upper bound on the depth of a statement's tree: its number of tokens. The rows of a `VALUES` list are
-/// siblings, so only the longest one counts.
+/// siblings, so only the longest one counts. Nor do the constants with which an `IN` list or an array starts.
 pub(super) fn depth_bound(tokens: &[TokenWithSpan]) -> usize {
     let (mut bound, mut rest) = (0, tokens);
     while let [first, after @ ..] = rest {
         (bound, rest) = (bound + 1, after);
+        if let (Token::Word(word), [open, list @ ..]) = (&first.token, rest)
+            && matches!(
+                (word.keyword, &open.token),
+                (Keyword::IN, Token::LParen) | (Keyword::ARRAY, Token::LBracket)
+            )
+        {
+            (bound, rest) = (bound + 1, list);
+            while let Some(after) = after_constant(rest) {
+                rest = after;
+            }
+        }
         if !matches!(&first.token, Token::Word(word) if word.keyword == Keyword::VALUES) {
             continue;
         }
@@ -67,6 +78,19 @@ pub(super) fn depth_bound(tokens: &[TokenWithSpan]) -> usize {
         bound += longest;
     }
     bound
+}
+
+/// What follows a string, a parameter or `NULL`, its cast if it has one, and a comma.
+fn after_constant(tokens: &[TokenWithSpan]) -> Option<&[TokenWithSpan]> {
+    let is_constant = match &tokens.first()?.token {
+        Token::Word(word) => word.keyword == Keyword::NULL,
+        token => matches!(
+            token,
+            Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_) | Token::Placeholder(_)
+        ),
+    };
+    let length = if tokens.get(1)?.token == Token::DoubleColon { 3 } else { 1 };
+    (is_constant && tokens.get(length)?.token == Token::Comma).then(|| &tokens[length + 1..])
 }
 
 /// If the tokens start with a parenthesis, their number up to the matching one, or to the end.

@@ -104,6 +104,45 @@ impl<'a> Tokens<'a> {
     }
 }
 
+/// Removes the transaction modes `DEFERRABLE` and `NOT DEFERRABLE`, which the parser lacks. Returns the last one.
+pub(super) fn take_deferrable(list: &mut Vec<TokenWithSpan>) -> Option<bool> {
+    use Keyword::*;
+    let word =
+        |list: &[TokenWithSpan], at: usize| list.get(at).map_or(NoKeyword, |token| keyword(&token.token));
+    let words = |list: &[TokenWithSpan], at: usize| [0, 1, 2, 3, 4].map(|offset| word(list, at + offset));
+    let is_comma =
+        |list: &[TokenWithSpan], at: usize| list.get(at).is_some_and(|token| token.token == Token::Comma);
+    let mut at = match words(list, 0) {
+        [BEGIN, WORK, ..] | [BEGIN | START | SET, TRANSACTION, ..] => 2,
+        [BEGIN, ..] => 1,
+        [SET, SESSION | LOCAL, TRANSACTION, ..] => 3,
+        [SET, SESSION, CHARACTERISTICS, AS, TRANSACTION] => 5,
+        _ => return None,
+    };
+    let mut is_deferrable = None;
+    loop {
+        match words(list, at) {
+            [ISOLATION, LEVEL, SERIALIZABLE, ..] => at += 3,
+            [ISOLATION, LEVEL, ..] => at += 4,
+            [READ, ..] => at += 2,
+            [first @ DEFERRABLE, ..] | [first @ NOT, DEFERRABLE, ..] => {
+                is_deferrable = Some(first != NOT);
+                list.drain(at..=at + usize::from(first == NOT));
+            }
+            _ => return is_deferrable,
+        }
+        // A comma between two modes is optional.
+        if is_comma(list, at) && matches!(word(list, at + 1), ISOLATION | READ | DEFERRABLE | NOT) {
+            list.remove(at);
+        }
+    }
+}
+
+/// Whether an escape sequence has put NUL into a string.
+pub(super) fn has_nul(token: &Token) -> bool {
+    matches!(token, Token::EscapedStringLiteral(text) | Token::UnicodeStringLiteral(text) if text.contains('\0'))
+}
+
 fn keyword(token: &Token) -> Keyword {
     if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword }
 }

@@ -27,6 +27,8 @@ pub(super) struct Block {
     /// What a rollback restores.
     before: Arc<Settings>,
     savepoints: Vec<Savepoint>,
+    /// Also counts those that no longer exist.
+    savepoints_created: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -34,10 +36,14 @@ pub(super) struct State {
     /// The level's name.
     pub(super) isolation: &'static str,
     pub(super) reads_only: bool,
+    /// Commits are in serial order, so every snapshot is safe, and a deferrable transaction need not wait for one.
+    pub(super) is_deferrable: bool,
 }
 
 struct Savepoint {
     name: String,
+    /// Counts from 1 within the transaction, and is never reused.
+    number: u64,
     mark: Mark,
     state: State,
     settings: Arc<Settings>,
@@ -50,10 +56,15 @@ impl Block {
     pub(super) fn new(settings: &Arc<Settings>) -> Block {
         Block {
             transaction: Transaction::new(Isolation::of(settings.isolation)),
-            state: State { isolation: settings.isolation, reads_only: settings.reads_only },
+            state: State {
+                isolation: settings.isolation,
+                reads_only: settings.reads_only,
+                is_deferrable: settings.is_deferrable,
+            },
             has_queried: false,
             before: settings.clone(),
             savepoints: Vec::new(),
+            savepoints_created: 0,
         }
     }
 
@@ -91,6 +102,10 @@ impl Block {
         if is_fixed && self.state.reads_only && modes.reads_only == Some(false) {
             return Err(too_late("transaction read-write mode"));
         }
+        if is_fixed && modes.is_deferrable.is_some() {
+            return Err(too_late("[NOT] DEFERRABLE"));
+        }
+        self.state.is_deferrable = modes.is_deferrable.unwrap_or(self.state.is_deferrable);
         self.state.reads_only = modes.reads_only.unwrap_or(self.state.reads_only);
         Ok(())
     }
@@ -167,7 +182,9 @@ impl Session {
         }
         let mut charge = self.node.account.charge();
         charge.raise_to(bytes as u64)?;
+        self.block.savepoints_created += 1;
         self.block.savepoints.push(Savepoint {
+            number: self.block.savepoints_created,
             name: shortened(name).into(),
             mark,
             state,
@@ -176,6 +193,11 @@ impl Session {
             _charge: charge,
         });
         Ok(())
+    }
+
+    /// The number of the innermost savepoint, or 0. Later savepoints have larger numbers.
+    pub(crate) fn savepoint_number(&self) -> u64 {
+        self.block.savepoints.last().map_or(0, |savepoint| savepoint.number)
     }
 
     pub(super) async fn release(&mut self, name: &str) -> Result<(), SqlError> {

@@ -52,10 +52,13 @@ impl Session {
                 self.warn_outside_block("SET TRANSACTION");
                 self.block.set_modes(*modes).map(|()| "SET")?
             }
-            Control::SetDefaults(Modes { isolation, reads_only }) => {
+            Control::SetDefaults(Modes { isolation, reads_only, is_deferrable }) => {
                 isolation.map(|level| self.set("default_transaction_isolation", level, false)).transpose()?;
                 reads_only
                     .map(|on| self.set("default_transaction_read_only", on_off(on), false))
+                    .transpose()?;
+                is_deferrable
+                    .map(|on| self.set("default_transaction_deferrable", on_off(on), false))
                     .transpose()?;
                 "SET"
             }
@@ -88,6 +91,7 @@ impl Session {
                 self.statements.remove(name);
                 "DEALLOCATE"
             }
+            Control::ClosePortals => "CLOSE CURSOR ALL",
             Control::Nothing { tag } => tag,
         };
         Ok(Outcome::Done(tag.into()))
@@ -95,14 +99,13 @@ impl Session {
 
     pub(super) fn set(&mut self, name: &str, value: &str, is_local: bool) -> Result<(), SqlError> {
         let mut modes = Modes::default();
+        let switch = || settings::switch(value).ok_or_else(|| settings::invalid(name, value));
         match name {
             "transaction_isolation" => {
                 modes.isolation = Some(settings::one_of(name, value, &ISOLATION_LEVELS)?)
             }
-            "transaction_read_only" => {
-                modes.reads_only =
-                    Some(settings::switch(value).ok_or_else(|| settings::invalid(name, value))?);
-            }
+            "transaction_read_only" => modes.reads_only = Some(switch()?),
+            "transaction_deferrable" => modes.is_deferrable = Some(switch()?),
             _ => {
                 Arc::make_mut(&mut self.settings).set(name, value)?;
                 if !is_local {

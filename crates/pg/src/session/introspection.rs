@@ -35,6 +35,7 @@ impl Session {
             parameters: vec![Kind::Text; types.len()],
             types,
             target: None,
+            named: [false; 3],
         })
     }
 

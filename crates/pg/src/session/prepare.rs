@@ -11,7 +11,7 @@ use crate::cost::{ALLOCATION_BYTES, Charged, charge_statement, offload_if};
 use crate::error::SqlError;
 use crate::parse::{Parsed, Tree};
 use crate::scalar::Scalar;
-use crate::statement::{self, Access, Statement, Target};
+use crate::statement::{self, Access, Control, NamedColumns, Statement, Target};
 use crate::table::{Table, TableName};
 use crate::value::Kind;
 
@@ -30,11 +30,22 @@ pub(crate) struct Prepared {
     pub(crate) types: Vec<u32>,
     /// Its table's name, and the definition that it was matched with. Each run resolves the name again.
     pub(super) target: Option<(TableName, Arc<Table>)>,
+    /// For each column of that table, whether the statement or its result depends on the column's name.
+    pub(super) named: [bool; 3],
     /// The columns of its result, if it has one.
     pub(crate) columns: Option<Vec<(String, Type)>>,
 }
 
 impl Prepared {
+    /// Whether it has the same meaning and result columns for `table` as for the one that it was matched with.
+    pub(super) fn fits(&self, table: &Table) -> bool {
+        self.target.as_ref().is_some_and(|(_, matched)| {
+            let is_kept = |index: usize| !self.named[index] || matched.columns[index] == table.columns[index];
+            std::ptr::eq(&**matched, table)
+                || matched.shape == table.shape && (0..self.named.len()).all(is_kept)
+        })
+    }
+
     /// What it counts toward the session's limit beyond the size of its text.
     pub(crate) fn bytes(&self) -> usize {
         let rows = if let Statement::Table(Access::Insert(insert)) = &self.statement {
@@ -143,15 +154,30 @@ fn matched(
     target: Option<(TableName, Arc<Table>)>,
     declared: &[u32],
 ) -> Result<Prepared, SqlError> {
-    let (statement, parameters) = Statement::of(
+    let named = NamedColumns::default();
+    let (mut statement, parameters) = Statement::of(
         &tree.statement,
         &tree.literals,
-        target.as_ref().map(|(name, table)| Target { name, table }),
+        target.as_ref().map(|(name, table)| Target { name, table, named: &named }),
         declared,
     )?;
+    if let Statement::Control(
+        Control::Begin { modes, .. } | Control::SetTransaction(modes) | Control::SetDefaults(modes),
+    ) = &mut statement
+    {
+        modes.is_deferrable = tree.is_deferrable;
+    }
+    let named = named.map(|is_named| is_named.get());
     let types = parameters.iter().enumerate().map(|(index, kind)| match declared.get(index) {
         Some(&oid) if oid != 0 => oid,
         _ => kind.to_type().oid(),
     });
-    Ok(Prepared { types: types.collect(), columns: statement.columns(), statement, parameters, target })
+    Ok(Prepared {
+        types: types.collect(),
+        columns: statement.columns(),
+        statement,
+        parameters,
+        target,
+        named,
+    })
 }

@@ -11,7 +11,6 @@ use crate::execute::{Executor, Outcome};
 use crate::node::timed_out;
 use crate::settings::Isolation;
 use crate::statement::{Access, Ddl, Statement};
-use crate::table::Table;
 
 /// How often a read is repeated because its shards changed meanwhile.
 const READS_MAX: usize = 20;
@@ -34,7 +33,7 @@ impl Session {
 
     async fn directly(&mut self, run: Run<'_>, is_alone: bool) -> Result<Option<Outcome>, SqlError> {
         let statement = &run.prepared.statement;
-        let (Statement::Table(access), Some((name, matched))) = (statement, &run.prepared.target) else {
+        let (Statement::Table(access), Some((name, _))) = (statement, &run.prepared.target) else {
             return Ok(None);
         };
         let (transaction, writes) = (&self.block.transaction, statement.writes().is_some());
@@ -43,21 +42,26 @@ impl Session {
             return Ok(None);
         }
         let level = self.settings.consistency;
-        let table = match self.cached_table(name) {
-            Some(table) => Some(table),
+        let path = &self.settings.search_path;
+        let found = match self.cached_table(name) {
+            Some(table) => name.schemas(path).first().zip(Some(table)),
             None if writes && !self.node.is_rw => None,
             None => {
                 let catalog =
                     self.node.load_catalog(if writes { Consistency::Strong } else { level }).await?;
-                let found = catalog.find(self.node.catalog.database(), name, &self.settings.search_path);
-                found.map(|(_, table)| table.clone())
+                let found = catalog.find(self.node.catalog.database(), name, path);
+                found.map(|(schema, table)| (schema, table.clone()))
             }
         };
-        let Some(table) = table.filter(|table| has_same_columns(table, matched)) else { return Ok(None) };
+        let Some((schema, table)) = found.filter(|(_, table)| run.prepared.fits(table)) else {
+            return Ok(None);
+        };
         let direct = Direct { node: &mut self.node, table: &table, arguments: run.arguments };
         match access {
             Access::Select(select) => direct.select(select, level, run.rows_max).await,
-            Access::Insert(insert) => direct.insert(&name.name, insert).await,
+            Access::Insert(insert) => {
+                direct.insert(&name.name, insert).await.map_err(|error| error.in_table(schema, &name.name))
+            }
             Access::Delete(delete) => Box::pin(direct.delete(delete)).await,
             _ => Ok(None),
         }
@@ -123,14 +127,15 @@ impl Session {
         let path = &self.settings.search_path;
         let outcome = match (statement, &run.prepared.target) {
             (Statement::Ddl(ddl), _) => executor.ddl(ddl, path).await?,
-            (Statement::Table(access), Some((name, matched))) => {
+            (Statement::Table(access), Some((name, _))) => {
                 let catalog = executor.catalog().await?;
                 let located = catalog.locate(executor.node.catalog.database(), name, path)?;
                 let (table, name) = (&*located.table, &located.name);
-                if !has_same_columns(table, matched) {
+                if !run.prepared.fits(table) {
                     let why = "cached plan must not change result type";
                     return Err(SqlError::new(sqlstate::NOT_SUPPORTED, why)
-                        .hint("The table has other columns now. Prepare the statement again."));
+                        .hint("The table has other columns now. Prepare the statement again.")
+                        .cause(Cause::StalePlan));
                 }
                 if needs_rw {
                     // Reading the catalog may have shown that the node has stepped down.
@@ -141,13 +146,14 @@ impl Session {
                 }
                 match access {
                     Access::Select(select) | Access::CopyOut(select) => {
-                        executor.select(table, select, run.rows_max).await?
+                        executor.select(table, select, run.rows_max).await
                     }
-                    Access::Insert(insert) => executor.insert(table, name, insert).await?,
-                    Access::Update(update) => executor.update(table, update).await?,
-                    Access::Delete(delete) => executor.delete(table, delete).await?,
-                    Access::CopyIn(_) => executor.copy(table, name, run.copied).await?,
+                    Access::Insert(insert) => executor.insert(table, name, insert).await,
+                    Access::Update(update) => executor.update(table, update).await,
+                    Access::Delete(delete) => executor.delete(table, delete).await,
+                    Access::CopyIn(_) => executor.copy(table, name, run.copied).await,
                 }
+                .map_err(|error| error.in_table(&located.schema, name))?
             }
             _ => unreachable!("the statement is DDL or has a table"),
         };
@@ -158,9 +164,4 @@ impl Session {
         notices.into_iter().for_each(|notice| self.note(notice));
         Ok(outcome)
     }
-}
-
-/// Whether a statement that was matched with one table is valid for the other.
-fn has_same_columns(a: &Table, b: &Table) -> bool {
-    std::ptr::eq(a, b) || a.shape == b.shape && a.columns == b.columns
 }

@@ -52,9 +52,7 @@ impl Session {
                 }
                 rows
             }
-            Statement::Introspection(query) => {
-                query.rows(&self.inventory().await?, run.arguments, &account).await?
-            }
+            Statement::Introspection(query) => query.rows(self.inventory(), run.arguments, &account).await?,
             Statement::Constants(constants) => {
                 let mut row = Vec::with_capacity(constants.len());
                 for (.., constant) in constants {
@@ -121,6 +119,7 @@ impl Session {
             "transaction_read_only" => {
                 on_off(self.block.state.reads_only || self.is_read_only().await?).into()
             }
+            "transaction_deferrable" => on_off(self.block.state.is_deferrable).into(),
             "in_hot_standby" => on_off(self.is_read_only().await?).into(),
             name => self.settings.get(name).ok_or_else(|| settings::unknown(name))?.1.into(),
         })

@@ -1,17 +1,18 @@
 //! Binds expressions: resolves their columns, and checks and infers their types.
 
 use sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, UnaryOperator, Value as Literal,
+    ArrayElemTypeDef, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, UnaryOperator,
+    Value as Literal,
 };
 
 use super::parameters::Parameters;
 use super::plain::{self, Call};
 use super::source::{Source, folded};
-use crate::decimal;
 use crate::error::SqlError;
 use crate::scalar::{Function, Scalar, aggregate};
 use crate::table::{KEY, SEQNO, Shape};
 use crate::value::{Kind, Value};
+use crate::{array, decimal};
 
 /// The top of an expression.
 enum Node<'a> {
@@ -30,6 +31,28 @@ pub(super) fn value(expr: &Expr, kind: Kind, parameters: &mut Parameters) -> Res
     scalar(expr, kind, None, parameters)
 }
 
+/// Binds a list of `text` values.
+pub(super) fn texts(list: &[Expr], parameters: &mut Parameters) -> Result<Vec<Scalar>, SqlError> {
+    array::check_length(list.len())?;
+    list.iter().map(|element| value(element, Kind::Text, parameters)).collect()
+}
+
+/// Binds a `text[]`: the elements of `ARRAY[...]`, or one [packed](crate::array) literal or parameter.
+pub(super) fn text_array(expr: &Expr, parameters: &mut Parameters) -> Result<Vec<Scalar>, SqlError> {
+    match expr {
+        Expr::Nested(expr) => text_array(expr, parameters),
+        Expr::Cast {
+            expr,
+            data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)),
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            format: None,
+        } if kind_of(element) == Some(Kind::Text) => text_array(expr, parameters),
+        Expr::Array(array) if array.named => texts(&array.elem, parameters),
+        Expr::Value(_) => Ok(vec![value(expr, Kind::TextArray, parameters)?]),
+        _ => Err(plain::unknown(expr)),
+    }
+}
+
 /// Binds an expression that has its own type, or else `text`.
 pub(super) fn output(
     expr: &Expr,
@@ -37,6 +60,9 @@ pub(super) fn output(
     parameters: &mut Parameters,
 ) -> Result<(Scalar, Kind), SqlError> {
     let kind = infer(expr, source, parameters)?.unwrap_or(Kind::Text);
+    if kind == Kind::TextArray {
+        return Err(SqlError::unsupported("an array is supported only in = ANY (...)"));
+    }
     Ok((scalar(expr, kind, source, parameters)?, kind))
 }
 

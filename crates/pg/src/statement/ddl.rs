@@ -1,8 +1,8 @@
 //! Matches `CREATE` and `DROP`.
 
 use sqlparser::ast::{
-    ColumnOption, CreateTable, CreateTableOptions, DataType, ExactNumberInfo, Expr, ObjectType, SchemaName,
-    Statement as Tree, TableConstraint,
+    ColumnOption, ConstraintCharacteristics, CreateTable, CreateTableOptions, DataType, DeferrableInitial,
+    ExactNumberInfo, Expr, ObjectType, SchemaName, Statement as Tree, TableConstraint,
 };
 
 use super::source::{duplicate_column, folded, simple_name, table_name};
@@ -102,7 +102,7 @@ fn shape(tree: &CreateTable, names: &[String]) -> Option<Shape> {
         for option in &column.options {
             match &option.option {
                 ColumnOption::NotNull => {}
-                ColumnOption::PrimaryKey(key) if key.characteristics.is_none() => {
+                ColumnOption::PrimaryKey(key) if key.characteristics.is_none_or(is_immediate) => {
                     keys.push(vec![name.clone()])
                 }
                 _ => return None,
@@ -115,14 +115,22 @@ fn shape(tree: &CreateTable, names: &[String]) -> Option<Shape> {
             Expr::Identifier(name) if column.to_string() == name.to_string() => Some(folded(name)),
             _ => None,
         });
-        let is_plain =
-            key.characteristics.is_none() && key.include.is_empty() && key.index_options.is_empty();
+        let is_plain = key.characteristics.is_none_or(is_immediate)
+            && key.include.is_empty()
+            && key.index_options.is_empty();
         keys.push(columns.collect::<Option<_>>().filter(|_| is_plain)?);
     }
     let kinds =
         tree.columns.iter().map(|column| column_kind(&column.data_type)).collect::<Option<Vec<_>>>()?;
     let fits = |shape: &Shape| kinds == shape.kinds() && keys == [&names[..shape.key_columns()]];
     [Shape::Log, Shape::Oracle].into_iter().find(fits)
+}
+
+/// Whether a constraint has at most `NOT DEFERRABLE` and `INITIALLY IMMEDIATE`, the defaults.
+fn is_immediate(
+    ConstraintCharacteristics { deferrable, initially, enforced }: ConstraintCharacteristics,
+) -> bool {
+    deferrable != Some(true) && initially != Some(DeferrableInitial::Deferred) && enforced.is_none()
 }
 
 fn column_kind(data_type: &DataType) -> Option<Kind> {

@@ -13,6 +13,7 @@ use super::types::{Guard, Insert};
 use super::{Target, bind, guard, select};
 use crate::error::{SqlError, sqlstate};
 use crate::scalar::Scalar;
+use crate::table::primary_key_name;
 
 /// `around` is the query whose `WITH` stands before the `INSERT`.
 pub(super) fn insert(
@@ -85,7 +86,7 @@ fn check_conflict_target(target: &ConflictTarget, source: &Source) -> Result<(),
         }
         ConflictTarget::OnConstraint(name) => {
             let (name, table) = (simple_name(name)?, &source.called);
-            if name != format!("{table}_pkey") {
+            if name != primary_key_name(table) {
                 let why = format!("constraint \"{name}\" for table \"{table}\" does not exist");
                 return Err(SqlError::new(sqlstate::NO_OBJECT, why));
             }

@@ -72,7 +72,10 @@ pub(super) fn select(query: &Query, target: Target, parameters: &mut Parameters)
     let order = order(keys, filter.key.is_some(), source.table.shape);
     let limit = match outer.limit {
         None => None,
-        Some(LimitClause::LimitOffset { limit, offset: None, limit_by }) if limit_by.is_empty() => {
+        Some(LimitClause::LimitOffset { limit, offset, limit_by })
+            if limit_by.is_empty()
+                && offset.as_ref().is_none_or(|offset| offset.value.to_string() == "0") =>
+        {
             limit.as_ref().map(|limit| bind::value(limit, Kind::Number, parameters)).transpose()?
         }
         Some(clause) => return Err(plain::unknown(clause)),
@@ -126,6 +129,7 @@ fn outputs(
                 continue;
             }
         };
+        all.named.iter().for_each(|is_named| is_named.set(true));
         let all = of_columns(&[0, 1, 2], all);
         columns.extend(all.columns);
         scalars.extend_from_slice(&all.scalars);

@@ -39,8 +39,8 @@ pub(super) fn statement(tree: &Tree) -> Result<Statement, SqlError> {
         },
         Tree::ShowVariable { variable } => return Ok(Statement::Show(shown(variable))),
         Tree::Discard { object_type: DiscardObject::ALL } => Control::DiscardAll,
-        // There are neither cursors nor notifications.
-        Tree::Close { cursor: CloseCursor::All } => Control::Nothing { tag: "CLOSE CURSOR ALL" },
+        Tree::Close { cursor: CloseCursor::All } => Control::ClosePortals,
+        // There are no notifications.
         Tree::UNLISTEN { .. } => Control::Nothing { tag: "UNLISTEN" },
         Tree::Deallocate { name, .. } => Control::Deallocate(Some(folded(name)).filter(|name| name != "all")),
         other => return Err(plain::unknown(other)),

@@ -1,10 +1,10 @@
 //! Names in a statement, and the conditions on a table's rows.
 
-use sqlparser::ast::{BinaryOperator, Expr, Ident, ObjectName, ObjectNamePart, TableFactor};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, ObjectName, ObjectNamePart, TableFactor};
 
-use super::bind::value;
+use super::bind::{self, value};
 use super::parameters::Parameters;
-use super::{Target, plain};
+use super::{NamedColumns, Target, plain};
 use crate::error::{SqlError, sqlstate};
 use crate::filter::Filter;
 use crate::table::{KEY, SEQNO, Shape, Table, TableName};
@@ -16,6 +16,7 @@ pub(super) struct Source<'a> {
     pub(super) called: String,
     /// The schema that may qualify that name.
     schema: Option<&'a str>,
+    pub(super) named: &'a NamedColumns,
 }
 
 /// An identifier as PostgreSQL reads it.
@@ -50,6 +51,7 @@ impl<'a> Source<'a> {
             table: target.table,
             called: target.name.name.clone(),
             schema: target.name.schema.as_deref(),
+            named: target.named,
         }
     }
 
@@ -62,14 +64,14 @@ impl<'a> Source<'a> {
         match alias {
             None => Ok(Source::unaliased(target)),
             Some(alias) if alias.columns.is_empty() => {
-                Ok(Source { table: target.table, called: folded(&alias.name), schema: None })
+                Ok(Source { called: folded(&alias.name), schema: None, ..Source::unaliased(target) })
             }
             Some(_) => Err(plain::unknown(factor)),
         }
     }
 
     pub(super) fn named(&self, name: &str) -> Result<usize, SqlError> {
-        self.table.column(name).ok_or_else(|| {
+        self.table.column(name).inspect(|column| self.named[*column].set(true)).ok_or_else(|| {
             no_column(name).hint(format!("The table has the columns {}.", self.table.columns.join(", ")))
         })
     }
@@ -130,44 +132,76 @@ impl<'a> Source<'a> {
         part: &Expr,
         parameters: &mut Parameters,
     ) -> Result<bool, SqlError> {
-        let has_key = filter.key.is_some() || filter.like.is_some();
-        let is_seqno = |column| column == Some(SEQNO) && self.table.shape == Shape::Log;
-        let (column, op, other, is_mirrored) = match part {
-            Expr::Between { expr, negated: false, low, high } if is_seqno(self.column(expr)?) => {
-                filter.from.push((value(low, Kind::Number, parameters)?, 0));
-                filter.to.push((value(high, Kind::Number, parameters)?, 0));
-                return Ok(true);
+        let has_key = filter.key.is_some();
+        let takes_list = !has_key && filter.list.is_none();
+        match part {
+            Expr::Between { expr, negated: false, low, high } => {
+                let Some(column) = self.column(expr)? else { return Ok(false) };
+                return Ok(self.compare(filter, column, (Some(0), None), low, parameters)?
+                    && self.compare(filter, column, (None, Some(0)), high, parameters)?);
             }
-            Expr::Like { negated: false, any: false, expr, pattern, escape_char: None }
-                if self.column(expr)? == Some(KEY) && !has_key =>
+            Expr::BinaryOp { left, op, right } => {
+                let (column, other, is_mirrored) = match (self.column(left)?, self.column(right)?) {
+                    (Some(column), None) => (column, right, false),
+                    (None, Some(column)) => (column, left, true),
+                    _ => return Ok(false),
+                };
+                let offsets = match (op, is_mirrored) {
+                    (BinaryOperator::Eq, _) => (Some(0), Some(0)),
+                    (BinaryOperator::GtEq, false) | (BinaryOperator::LtEq, true) => (Some(0), None),
+                    (BinaryOperator::Gt, false) | (BinaryOperator::Lt, true) => (Some(1), None),
+                    (BinaryOperator::LtEq, false) | (BinaryOperator::GtEq, true) => (None, Some(0)),
+                    (BinaryOperator::Lt, false) | (BinaryOperator::Gt, true) => (None, Some(-1)),
+                    _ => return Ok(false),
+                };
+                return self.compare(filter, column, offsets, other, parameters);
+            }
+            Expr::Like { negated: false, any: false, expr, pattern, escape_char }
+                if self.column(expr)? == Some(KEY)
+                    && !has_key
+                    && filter.like.is_none()
+                    && escape_char.as_ref().is_none_or(|escape| escape.to_string() == r"'\'") =>
             {
                 filter.like = Some(value(pattern, Kind::Text, parameters)?);
+            }
+            Expr::In { expr, target: InTarget::List(list), negated: false, global: false }
+                if self.column(expr)? == Some(KEY) && takes_list =>
+            {
+                filter.list = Some(bind::texts(list, parameters)?);
+            }
+            Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+                if self.column(left)? == Some(KEY) && takes_list =>
+            {
+                filter.list = Some(bind::text_array(right, parameters)?);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Makes `other` a column's lower bound, its upper bound or both, with these offsets. Returns whether that is supported.
+    fn compare(
+        &self,
+        filter: &mut Filter,
+        column: usize,
+        (from, to): (Option<i8>, Option<i8>),
+        other: &Expr,
+        parameters: &mut Parameters,
+    ) -> Result<bool, SqlError> {
+        let (kind, lower, upper) = match column {
+            SEQNO if self.table.shape == Shape::Log => (Kind::Number, &mut filter.from, &mut filter.to),
+            KEY if from != to && filter.key.is_none() => {
+                (Kind::Text, &mut filter.keys_from, &mut filter.keys_to)
+            }
+            KEY if !filter.restricts_keys() => {
+                filter.key = Some(value(other, Kind::Text, parameters)?);
                 return Ok(true);
             }
-            Expr::BinaryOp { left, op, right } => match (self.column(left)?, self.column(right)?) {
-                (column @ Some(_), None) => (column, op, right, false),
-                (None, column @ Some(_)) => (column, op, left, true),
-                _ => return Ok(false),
-            },
             _ => return Ok(false),
         };
-        if column == Some(KEY) && *op == BinaryOperator::Eq && !has_key {
-            filter.key = Some(value(other, Kind::Text, parameters)?);
-            return Ok(true);
-        }
-        // The offsets of the lower and the upper bound.
-        let (from, to) = match (op, is_mirrored) {
-            _ if !is_seqno(column) => return Ok(false),
-            (BinaryOperator::Eq, _) => (Some(0), Some(0)),
-            (BinaryOperator::GtEq, false) | (BinaryOperator::LtEq, true) => (Some(0), None),
-            (BinaryOperator::Gt, false) | (BinaryOperator::Lt, true) => (Some(1), None),
-            (BinaryOperator::LtEq, false) | (BinaryOperator::GtEq, true) => (None, Some(0)),
-            (BinaryOperator::Lt, false) | (BinaryOperator::Gt, true) => (None, Some(-1)),
-            _ => return Ok(false),
-        };
-        let bound = value(other, Kind::Number, parameters)?;
-        filter.from.extend(from.map(|offset| (bound.clone(), offset)));
-        filter.to.extend(to.map(|offset| (bound, offset)));
+        let bound = value(other, kind, parameters)?;
+        lower.extend(from.map(|offset| (bound.clone(), offset)));
+        upper.extend(to.map(|offset| (bound, offset)));
         Ok(true)
     }
 }

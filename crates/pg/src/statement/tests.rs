@@ -12,10 +12,11 @@ use crate::value::Value;
 /// Matches a tree as if every table were a standard one.
 fn matched(tree: &ast::Statement, declared: &[u32]) -> Result<(Statement, Vec<Kind>), SqlError> {
     let (name, table) = (target(tree)?, Table::standard("public", "consensus"));
+    let named = NamedColumns::default();
     Statement::of(
         tree,
         &Literals::default(),
-        name.as_ref().map(|(name, _)| Target { name, table: &table }),
+        name.as_ref().map(|(name, _)| Target { name, table: &table, named: &named }),
         declared,
     )
 }
@@ -150,7 +151,23 @@ fn near_misses_are_refused() {
         "SELECT * FROM consensus WHERE shard = 'a' OR sequence_number = 1",
         "SELECT * FROM consensus WHERE shard = 'a' AND data = ''",
         "SELECT * FROM consensus WHERE shard = 'a' AND shard = 'b'",
-        "SELECT * FROM consensus WHERE shard > 'a'",
+        "SELECT * FROM consensus WHERE shard <> 'a'",
+        "SELECT * FROM consensus WHERE shard > 'a' AND shard = 'b'",
+        "SELECT * FROM consensus WHERE shard = 'a' AND shard > 'b'",
+        "SELECT * FROM consensus WHERE shard = 'a' AND shard IN ('b')",
+        "SELECT * FROM consensus WHERE shard IN ('a') AND shard IN ('b')",
+        "SELECT * FROM consensus WHERE shard NOT IN ('a')",
+        "SELECT * FROM consensus WHERE shard NOT BETWEEN 'a' AND 'b'",
+        "SELECT * FROM consensus WHERE shard > ANY($1)",
+        "SELECT * FROM consensus WHERE shard = ALL($1)",
+        "SELECT * FROM consensus WHERE shard = ANY($1::bigint[])",
+        "SELECT * FROM consensus WHERE shard LIKE 'a' ESCAPE '!'",
+        "DELETE FROM consensus WHERE shard = ANY($1) RETURNING $1",
+        "INSERT INTO consensus SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT * FROM consensus WHERE shard IN ($1, 'a'))",
+        "COPY consensus FROM STDIN WITH DELIMITER AS ','",
+        "COPY consensus FROM STDIN WITH NULL AS ''",
+        "COPY consensus FROM STDIN (ENCODING 'LATIN1')",
+        "CREATE TABLE t (a text, b bigint, c bytea, PRIMARY KEY (a, b) DEFERRABLE)",
         "SELECT * FROM consensus WHERE shard = 'a' AND sequence_number NOT BETWEEN 1 AND 2",
         "SELECT * FROM consensus WHERE shard = 'a' LIMIT 1 OFFSET 1",
         "SELECT data, data FROM consensus WHERE shard = 'a'",

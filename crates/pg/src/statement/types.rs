@@ -75,6 +75,8 @@ pub(crate) enum Control {
     },
     ResetAll,
     DiscardAll,
+    /// `CLOSE ALL`
+    ClosePortals,
     /// One prepared statement, or all.
     Deallocate(Option<String>),
     /// Releases something that no session can have.
@@ -88,6 +90,7 @@ pub(crate) enum Control {
 pub(crate) struct Modes {
     pub(crate) isolation: Option<&'static str>,
     pub(crate) reads_only: Option<bool>,
+    pub(crate) is_deferrable: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Debug)]

@@ -34,6 +34,6 @@ pub(crate) fn columns(view: &str) -> Vec<(&'static str, Type)> {
             ("error", Type::TEXT),
         ],
         READS => vec![("served", Type::TEXT), ("reads", Type::INT8)],
-        _ => vec![("schema", Type::TEXT), ("name", Type::TEXT)],
+        _ => vec![("schema", Type::TEXT), ("name", Type::TEXT), ("prefix", Type::TEXT)],
     }
 }

@@ -1,6 +1,6 @@
 //! Matches `DELETE`, `UPDATE` and `COPY`.
 
-use sqlparser::ast::{self, AssignmentTarget, CopyOption, CopySource, CopyTarget, Expr};
+use sqlparser::ast::{self, AssignmentTarget, CopyLegacyOption, CopyOption, CopySource, CopyTarget, Expr};
 
 use super::parameters::Parameters;
 use super::source::{Source, folded, simple_name};
@@ -9,6 +9,7 @@ use super::{Target, bind, guard, plain, select};
 use crate::error::{SqlError, sqlstate};
 use crate::filter::Filter;
 use crate::scalar::Scalar;
+use crate::settings::encoding;
 use crate::table::{KEY, Shape};
 use crate::value::Kind;
 
@@ -85,9 +86,17 @@ pub(super) fn copy(
     let is_default = |option: &CopyOption| match option {
         CopyOption::Format(format) => folded(format) == "text",
         CopyOption::Null(null) => null == "\\N",
-        option => matches!(option, CopyOption::Delimiter('\t') | CopyOption::Header(false)),
+        CopyOption::Encoding(name) => encoding(name).is_some(),
+        option => matches!(
+            option,
+            CopyOption::Delimiter('\t') | CopyOption::Header(false) | CopyOption::Freeze(false)
+        ),
     };
-    if !options.iter().all(is_default) || !legacy_options.is_empty() {
+    let is_legacy_default = |option: &CopyLegacyOption| match option {
+        CopyLegacyOption::Null(null) => null == "\\N",
+        option => *option == CopyLegacyOption::Delimiter('\t'),
+    };
+    if !options.iter().all(is_default) || !legacy_options.iter().all(is_legacy_default) {
         return Err(SqlError::unsupported("COPY supports only the text format, with its default options"));
     }
     // The parser takes the lines after the statement for its data.

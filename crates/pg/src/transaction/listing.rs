@@ -1,20 +1,18 @@
 //! Lists a table's groups a page at a time, in key order and as of one LSN.
-//!
-//! Other clients write between two pages. A [`Pin`] keeps the earlier bounds of the shards that they change.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_node::memory::Account;
 use headwater_node::pace;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
-use headwater_protocol::{Consistency, Lsn, ShardName};
-use headwater_shard_log::{Pin, ShardLog};
+use headwater_protocol::{Consistency, ShardName};
+use headwater_shard_log::Pin;
 
+use super::pinned::Pinned;
 use super::{Group, Transaction, View};
 use crate::error::{Cause, SqlError};
+use crate::filter::KeyRange;
 use crate::node::{Node, State};
 use crate::rows::Held;
 use crate::table::{MARKERS, RESERVED, Shape, Table, covers};
@@ -23,27 +21,23 @@ use crate::table::{MARKERS, RESERVED, Shape, Table, covers};
 const FIRST_PAGE_SHARDS: u32 = 64;
 /// The shards in a later page. Nothing is applied while the node reads one.
 const PAGE_SHARDS: u32 = 512;
-/// The limit on one listing's before-images.
-const PIN_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct Listing {
-    /// The length of the table's prefix, which a key omits.
-    prefix_bytes: usize,
     entries: Pages,
     /// `None` if the table's shape has no markers.
     markers: Option<Pages>,
-    lsn: Lsn,
-    /// The log that all pages must come from.
-    log: Option<Arc<ShardLog>>,
-    pin: Option<Pin>,
+    pinned: Pinned,
     /// Every listed state, as long as the transaction could remember them all.
     seen: Option<Vec<(ShardName, State)>>,
     held: Held,
 }
 
-/// The shards that one prefix [covers].
+/// The shards that one prefix [covers], within a range of keys.
 struct Pages {
     prefix: String,
+    /// Where the key starts in a name.
+    key_start: usize,
+    range: KeyRange,
     page: VecDeque<(ShardName, State)>,
     /// The name after which the next page starts; `None` after the last page.
     after: Option<String>,
@@ -52,37 +46,35 @@ struct Pages {
 }
 
 impl Listing {
-    /// Starts to list the groups of a table whose shards start with `prefix`.
+    /// Starts to list the groups of a table whose shards start with `prefix`, and whose keys are in `range`.
     pub(crate) async fn start(
         transaction: &mut Transaction,
         node: &mut Node,
         table: &Table,
         prefix: &str,
+        range: &KeyRange,
         level: Consistency,
     ) -> Result<Listing, SqlError> {
-        let entries = Pages::new(prefix.into(), transaction);
-        let markers =
-            (table.shape == Shape::Log).then(|| Pages::new(format!("{MARKERS}{prefix}"), transaction));
+        let pages = |start: &str| {
+            Pages::new([start, prefix].concat(), start.len() + table.prefix.len(), range.clone(), transaction)
+        };
+        let (entries, markers) = (pages(""), (table.shape == Shape::Log).then(|| pages(MARKERS)));
         let prefixes: Vec<_> =
             std::iter::once(&entries).chain(&markers).map(|pages| pages.prefix.clone()).collect();
-        let log = node.shared.current.shard_log();
-        let loads = log.as_ref().map(|log| log.loads());
-        let (_, barrier) = node.states(&[], transaction.snapshot.map_or(level, Consistency::AtLeast)).await?;
-        let pin = log.as_ref().map(|log| pin(log, prefixes.clone(), &node.account));
-        // The barrier shows that the log is at one LSN, unless a checkpoint has been loaded since.
-        let pin = pin.filter(|_| log.as_ref().map(|log| log.loads()) == loads);
-        let lsn = transaction.snapshot.unwrap_or(pin.as_ref().map_or(barrier, |pin| pin.lsn().max(barrier)));
+        let selected = prefixes.clone();
+        let selects = move |name: &str| selected.iter().any(|prefix| covers(prefix, name));
+        let pinned = Pinned::new(transaction, node, level, selects).await?;
         // Even an error can show the client something about the rows.
         for prefix in prefixes {
-            transaction.remember_prefix(prefix, lsn, &node.account)?;
+            transaction.remember_prefix(prefix, pinned.lsn, &node.account)?;
         }
         let seen = transaction.can_remember(0).then(Vec::new);
         let held = Held::new(&node.account);
-        Ok(Listing { prefix_bytes: table.prefix.len(), entries, markers, lsn, log, pin, seen, held })
+        Ok(Listing { entries, markers, pinned, seen, held })
     }
 
     pub(crate) fn pin(&self) -> Option<&Pin> {
-        self.pin.as_ref()
+        self.pinned.pin.as_ref()
     }
 
     /// The next group that has rows. Call [`Listing::finish`] after the last one that is used.
@@ -95,13 +87,9 @@ impl Listing {
             pace().await;
             while self.all_pages().any(Pages::needs_page) {
                 for pages in std::iter::once(&mut self.entries).chain(&mut self.markers) {
-                    pages.read(node, self.lsn, self.pin.as_ref()).await?;
+                    pages.read(node, &self.pinned).await?;
                 }
-                if node.shared.current.shard_log().as_ref().map(Arc::as_ptr)
-                    != self.log.as_ref().map(Arc::as_ptr)
-                {
-                    return Err(SqlError::moved("the node changed its role while the table was listed"));
-                }
+                self.pinned.check_role(node)?;
                 self.held.resize(self.bytes())?;
                 pace().await;
             }
@@ -120,7 +108,8 @@ impl Listing {
                 Some(View::of(owner, State::Unwritten))
             };
             if let Some(entries) = entries.or_else(only_marker) {
-                let key = Bytes::copy_from_slice(&entries.shard.as_str().as_bytes()[self.prefix_bytes..]);
+                let key =
+                    Bytes::copy_from_slice(&entries.shard.as_str().as_bytes()[self.entries.key_start..]);
                 let group = Group { key, entries, marker };
                 if group.head().is_some() {
                     return Ok(Some(group));
@@ -136,12 +125,13 @@ impl Listing {
         listed: Option<(ShardName, State)>,
     ) -> Result<Option<View>, SqlError> {
         let Some((name, state)) = listed else { return Ok(None) };
-        if state.lsn() <= self.lsn && state.span().is_none() && !transaction.pending.contains_key(&name) {
+        if state.lsn() <= self.pinned.lsn
+            && state.span().is_none()
+            && !transaction.pending.contains_key(&name)
+        {
             return Ok(None);
         }
-        if state.lsn() > self.lsn && transaction.snapshot.is_none() {
-            return Err(SqlError::moved("too many shards changed while the table was listed"));
-        }
+        self.pinned.check_state(state, transaction)?;
         let view = transaction.view(name, state)?;
         self.seen.take_if(|seen| !transaction.can_remember(seen.len() + 1));
         self.seen.iter_mut().for_each(|seen| seen.push((view.shard.clone(), view.stored)));
@@ -154,8 +144,9 @@ impl Listing {
         transaction: &mut Transaction,
         node: &mut Node,
     ) -> Result<(), SqlError> {
+        let is_whole = self.entries.range == KeyRange::default();
         // A snapshot can repeat the listing after concurrent changes only if it remembers every shard.
-        while self.seen.is_some() {
+        while is_whole && self.seen.is_some() {
             match self.next(transaction, node).await {
                 Ok(Some(_)) => {}
                 Ok(None) => break,
@@ -165,13 +156,13 @@ impl Listing {
             }
         }
         let Some(seen) = self.seen.take() else { return Ok(()) };
-        let prefixes = self.all_pages().map(|pages| pages.prefix.clone()).collect();
+        let prefixes = self.all_pages().filter(|_| is_whole).map(|pages| pages.prefix.clone()).collect();
         transaction.remember_listing(prefixes, seen, &node.account).await
     }
 
     /// Makes the commit require that no listed shard has changed, and that no other has appeared.
     pub(crate) fn guard_drop(&self, transaction: &mut Transaction) {
-        transaction.dropped.extend(self.all_pages().map(|pages| (pages.prefix.clone(), self.lsn)));
+        transaction.dropped.extend(self.all_pages().map(|pages| (pages.prefix.clone(), self.pinned.lsn)));
     }
 
     fn all_pages(&self) -> impl Iterator<Item = &Pages> {
@@ -187,29 +178,38 @@ impl Listing {
 }
 
 impl Pages {
-    fn new(prefix: String, transaction: &Transaction) -> Pages {
-        let written = transaction.written_under(&prefix).cloned().collect();
-        let after = (prefix.len() <= SHARD_NAME_BYTES_MAX).then(String::new);
-        Pages { prefix, page: VecDeque::new(), after, written }
+    fn new(prefix: String, key_start: usize, range: KeyRange, transaction: &Transaction) -> Pages {
+        let written = transaction
+            .written_under(&prefix)
+            .filter(|name| range.contains(&name.as_str()[key_start..]))
+            .cloned()
+            .collect();
+        let after =
+            range.before_start().map_or_else(String::new, |key| [&prefix[..key_start], &key].concat());
+        let after = (prefix.len() <= SHARD_NAME_BYTES_MAX).then_some(after);
+        Pages { prefix, key_start, range, page: VecDeque::new(), after, written }
     }
 
     fn needs_page(&self) -> bool {
         self.page.is_empty() && self.after.is_some()
     }
 
-    /// Reads the next page, if it is needed. A shard that changed after `lsn` has its pinned state, if there is one.
-    async fn read(&mut self, node: &mut Node, lsn: Lsn, pin: Option<&Pin>) -> Result<(), SqlError> {
+    /// Reads the next page, if it is needed.
+    async fn read(&mut self, node: &mut Node, pinned: &Pinned) -> Result<(), SqlError> {
         let Some(after) = self.after.take_if(|_| self.page.is_empty()) else { return Ok(()) };
-        let is_short = after.is_empty() || node.account.room() < 1 << 20;
+        let is_first = self.page.capacity() == 0;
+        let is_short = is_first || node.account.room() < 1 << 20;
         let limit = if is_short { FIRST_PAGE_SHARDS } else { PAGE_SHARDS };
-        let (page, more, _) = node.list_page(&self.prefix, after, limit, Consistency::AtLeast(lsn)).await?;
-        self.after = page.last().filter(|_| more).map(|last| resume_after(&self.prefix, last.name.as_str()));
+        let (page, more, _) =
+            node.list_page(&self.prefix, after, limit, Consistency::AtLeast(pinned.lsn)).await?;
+        let last = page.last().map(|last| last.name.as_str());
+        let last = last.filter(|last| more && !self.range.ends_before(&last[self.key_start..]));
+        self.after = last.map(|last| resume_after(&self.prefix, last));
         self.page.reserve_exact(page.len());
-        for info in page.into_iter().filter(|info| covers(&self.prefix, info.name.as_str())) {
-            let state = match pin.filter(|_| info.lsn > lsn).and_then(|pin| pin.before(&info.name)) {
-                Some(pinned) => pinned.as_ref().map_or(State::Unwritten, State::of),
-                None => State::of(&info),
-            };
+        let is_selected =
+            |name: &str| covers(&self.prefix, name) && self.range.contains(&name[self.key_start..]);
+        for info in page.into_iter().filter(|info| is_selected(info.name.as_str())) {
+            let state = pinned.state(&info.name, State::of(&info));
             self.page.push_back((info.name, state));
         }
         Ok(())
@@ -239,16 +239,6 @@ impl Transaction {
             .take_while(move |name| name.as_str().starts_with(prefix))
             .filter(move |name| covers(prefix, name.as_str()))
     }
-}
-
-/// Pins the shards that the prefixes [cover](covers). The account pays for each image before it is saved.
-fn pin(log: &Arc<ShardLog>, prefixes: Vec<String>, account: &Account) -> Pin {
-    // The other half is for the statement's pages and rows.
-    let (bytes_max, mut held) = ((account.room() / 2).min(PIN_BYTES_MAX), Held::new(account));
-    log.pin(
-        move |name| prefixes.iter().any(|prefix| covers(prefix, name)),
-        move |bytes| bytes as u64 <= bytes_max && held.resize(bytes).is_ok(),
-    )
 }
 
 /// Where a listing continues after `last`. It skips the other tables that lie within the native table's range.

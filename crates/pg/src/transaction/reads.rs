@@ -6,6 +6,7 @@ use headwater_node::pace;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Lsn, ShardName};
 
+use super::pinned::Pinned;
 use super::{Transaction, View};
 use crate::error::SqlError;
 use crate::node::{Node, State};
@@ -60,13 +61,14 @@ impl Transaction {
         Ok(())
     }
 
-    /// Reads the groups with these keys and shards, in the same order.
+    /// Reads the groups with these keys and shards, in the same order; with `pinned`, as of its LSN.
     pub(crate) async fn groups(
         &mut self,
         node: &mut Node,
         keys: Vec<(Bytes, ShardName)>,
         with_markers: bool,
         level: Consistency,
+        pinned: Option<&Pinned>,
     ) -> Result<Vec<Group>, SqlError> {
         let mut held = Held::new(&node.account);
         held.add(keys.len() * (size_of::<Group>() + 2 * size_of::<(ShardName, State)>()))?;
@@ -76,10 +78,19 @@ impl Transaction {
             names.push(shard.clone());
             names.extend(with_markers.then(|| marker_of(shard)).flatten());
         }
-        let (states, lsn) = node.states(&names, self.snapshot.map_or(level, Consistency::AtLeast)).await?;
+        let (states, mut lsn) =
+            node.states(&names, self.snapshot.map_or(level, Consistency::AtLeast)).await?;
+        if let Some(pinned) = pinned {
+            pinned.check_role(node)?;
+            lsn = pinned.lsn;
+        }
         let mut groups: Vec<Group> = Vec::with_capacity(keys.len());
         let mut keys = keys.into_iter().peekable();
-        for (name, state) in names.into_iter().zip(states) {
+        for (name, mut state) in names.into_iter().zip(states) {
+            if let Some(pinned) = pinned {
+                state = pinned.state(&name, state);
+                pinned.check_state(state, self)?;
+            }
             let view = self.view(name, state)?;
             self.remember(&view, lsn, &node.account)?;
             pace().await;
@@ -99,7 +110,7 @@ impl Transaction {
             && self.fully_seen.len() < PREFIXES_MAX
     }
 
-    /// Remembers the states of all shards with the prefixes.
+    /// Remembers listed states. They include those of all shards with the prefixes.
     pub(super) async fn remember_listing(
         &mut self,
         prefixes: Vec<String>,

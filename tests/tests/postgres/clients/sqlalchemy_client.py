@@ -1,5 +1,6 @@
 """Uses SQLAlchemy with its defaults and the driver named in the argument, and prints what it sees."""
 
+import io
 import sys
 
 import sqlalchemy as sa
@@ -40,8 +41,8 @@ with engine.begin() as connection:
     try:
         with connection.begin_nested():
             connection.execute(events.insert(), rows("a", 3, 1))
-    except sa.exc.IntegrityError:
-        print("duplicate")
+    except sa.exc.IntegrityError as error:
+        print("duplicate", error.orig.diag.schema_name, error.orig.diag.table_name, error.orig.diag.constraint_name)
     with connection.begin_nested():
         print(connection.execute(events.insert().returning(version), rows("b", 1)).all())
 
@@ -53,13 +54,20 @@ with engine.connect().execution_options(isolation_level="SERIALIZABLE") as conne
     print(connection.execute(events.delete().where(stream == "a", version < 1)).rowcount)
     connection.commit()
 
-with engine.connect() as connection:
+if sys.argv[1] == "psycopg2":
+    with engine.connect() as connection, connection.connection.cursor() as cursor:
+        cursor.copy_from(io.StringIO("copied\t0\tdata\n"), "consensus")
+        cursor.copy_to(sys.stdout, "consensus")
+
+with engine.connect().execution_options(postgresql_readonly=True, postgresql_deferrable=True) as connection:
     for query in [
         sa.select(events).order_by(stream, version),
         sa.select(events).where(stream == "a").order_by(version.desc()).limit(1),
         sa.select(sa.func.count()).select_from(events).where(stream.like("a%")),
         sa.select(stream, sa.func.max(version).label("head")).group_by(stream).order_by(stream),
         sa.select(sa.func.coalesce(sa.func.max(version), -1)).where(stream == "none"),
+        sa.select(stream).where(stream.in_(["ab", *map(str, range(300))])),
+        sa.select(stream).where(stream == sa.any_(sa.literal(["ab", "none"], sa.ARRAY(sa.Text)))),
     ]:
         print(connection.execute(query).all())
 

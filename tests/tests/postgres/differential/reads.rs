@@ -85,10 +85,18 @@ impl Workload<'_> {
     fn filter(&mut self, table: &Table) -> (String, Vec<Parameter>) {
         let (mut conditions, mut parameters) = (Vec::new(), Vec::new());
         let shard = self.shard();
-        match self.rng.usize(..3) {
+        match self.rng.usize(..5) {
             0 => {}
             1 => {
                 conditions.push("<s> = $1".to_owned());
+                parameters.push(Text(shard.into()));
+            }
+            2 => {
+                conditions.push(self.pick(&["<s> IN ($1, $2)", "<s> = ANY(ARRAY[$1, $2])"]).to_owned());
+                parameters.extend([shard, self.shard()].map(|shard| Text(shard.into())));
+            }
+            3 => {
+                conditions.push(format!("<s> {} $1", self.pick(&["<", "<=", ">", ">="])));
                 parameters.push(Text(shard.into()));
             }
             _ => {

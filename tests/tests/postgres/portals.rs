@@ -1,0 +1,61 @@
+//! When a portal takes its snapshot, and when it ends. PostgreSQL must give the same results.
+
+use headwater_tests::postgresql::PostgreSql;
+use pgwire::messages::PgWireFrontendMessage as Message;
+use pgwire::messages::extendedquery::{Bind, Execute, Parse, Sync};
+
+use crate::door;
+use crate::raw::Raw;
+use crate::script::{COLUMNS, play, summary, unrecorded};
+
+fn bind(portal: &str, sql: &str) -> [Message; 2] {
+    let bind = Bind::new(Some(portal.into()), None, Vec::new(), Vec::new(), Vec::new());
+    [Message::Parse(Parse::new(None, sql.into(), Vec::new())), Message::Bind(bind)]
+}
+
+fn execute(portal: &str) -> Message {
+    Message::Execute(Execute::new(Some(portal.into()), 0))
+}
+
+async fn sync(session: &mut Raw, messages: impl IntoIterator<Item = Message>) -> String {
+    summary(&session.ask(messages.into_iter().chain([Message::Sync(Sync::new())])).await.unwrap())
+}
+
+#[tokio::test]
+async fn a_portal_has_the_rows_from_when_it_was_bound() {
+    const ROWS: &str = "SELECT sequence_number FROM t ORDER BY shard, 1";
+    const ADD: &str = "INSERT INTO t VALUES ('a', 2, '')";
+    let reset = format!(
+        "0: DROP TABLE IF EXISTS t; CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, ''), ('a', 1, '')"
+    );
+    let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
+    for address in [postgresql.address(), &door(&cluster.rw).await] {
+        let mut sessions = [Raw::connect(address).await.unwrap(), Raw::connect(address).await.unwrap()];
+        for (begin, query, meanwhile, expected) in [
+            ("BEGIN", ROWS, &*format!("0: {ADD}"), "0; 1"),
+            ("BEGIN", ROWS, "0: DELETE FROM t", "0; 1"),
+            ("BEGIN", "SELECT count(*) FROM t", &format!("1: {ADD}"), "2"),
+            ("BEGIN", "SELECT data FROM t LIMIT 1", "1: DELETE FROM t", r"\\x"),
+            ("BEGIN ISOLATION LEVEL REPEATABLE READ", ROWS, &format!("1: {ADD}"), "0; 1"),
+            ("BEGIN", ADD, "0: SELECT count(*) FROM t => 2", "INSERT 0 1"),
+            ("BEGIN", "SELECT * FROM t LIMIT -1", "0: SELECT 1", "2201W"),
+            ("BEGIN; SAVEPOINT s", ROWS, "0: RELEASE s; SAVEPOINT s; ROLLBACK TO s", "0; 1"),
+            ("BEGIN; SAVEPOINT s", ROWS, "0: ROLLBACK TO s", "34000"),
+            ("BEGIN", ROWS, "0: ROLLBACK; BEGIN", "34000"),
+            ("BEGIN", ROWS, "0: CLOSE ALL", "34000"),
+        ] {
+            play(&mut sessions, &format!("{reset}\n0: {begin}")).await;
+            assert_eq!(sync(&mut sessions[0], bind("p", query)).await, "", "{query}");
+            play(&mut sessions, meanwhile).await;
+            assert_eq!(
+                sync(&mut sessions[0], [execute("p")]).await,
+                expected,
+                "{begin}; {query}; {meanwhile}"
+            );
+            play(&mut sessions, "0: ROLLBACK").await;
+        }
+        // The `Execute` that follows the query's `Bind` is for another portal.
+        let pipeline = [bind("pw", ADD), bind("p", ROWS), [execute("pw"), execute("p")]];
+        assert_eq!(sync(&mut sessions[0], pipeline.into_iter().flatten()).await, "0; 1");
+    }
+}
