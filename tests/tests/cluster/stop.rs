@@ -47,7 +47,8 @@ async fn stopped_under_load_the_rw_answers_what_it_took_and_its_ros_end_equal() 
     }
 }
 
-/// False if an RO was held up for so long that the RW did not wait for it, as may happen on a busy machine.
+/// False if an RO was held up for so long that the RW did not wait for it, as may happen on a busy machine. The RW must
+/// hold exactly the acknowledged writes in either case.
 async fn stop_under_load(entries: u64) -> bool {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
     let mut writers = JoinSet::new();
@@ -68,29 +69,27 @@ async fn stop_under_load(entries: u64) -> bool {
     // A writer that was stopped before its first write must not have created its shard.
     acknowledged.retain(|_, seqnos| !seqnos.is_empty());
     let log = cluster.rw.log();
-    if log.contains("RO disconnected") || log.contains("RO did not catch up") {
-        return false;
-    }
+    assert!(log.contains("close record written"));
+    let ros_kept_up = !log.contains("RO disconnected") && !log.contains("RO did not catch up");
 
-    // The ROs were told that nothing follows, and have everything.
     let mut states = Vec::new();
-    for ro in &cluster.ros {
-        ro.logged("the RW shut down gracefully").await;
-        states.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
+    if ros_kept_up {
+        for ro in &cluster.ros {
+            ro.logged("the RW shut down gracefully").await;
+            states.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
+        }
     }
-    assert!(states[0] == states[1], "the ROs differ");
-    assert!(cluster.rw.log().contains("close record written"), "with a record that says so");
 
     cluster.rw.start().await;
     let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
-    assert!(ours == states[0], "what the ROs had at the end is what the log holds");
+    assert!(states.iter().all(|state| *state == ours), "an RO's final state differs from the log");
     let stored: BTreeMap<ShardName, Vec<Seqno>> = ours
         .into_iter()
         .map(|(shard, entries)| (shard, entries.iter().map(|entry| entry.seqno).collect()))
         .collect();
     assert_eq!(stored, acknowledged);
     cluster.all_attached().await;
-    true
+    ros_kept_up
 }
 
 /// A connection has many writes in flight: those that the RW has read are all answered.
