@@ -25,6 +25,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct Etcd {
     endpoints: Vec<Endpoint>,
     current: AtomicUsize,
+    disruptions: AtomicUsize,
     ttl: Duration,
     health: Mutex<Health>,
 }
@@ -47,7 +48,13 @@ impl Etcd {
             let endpoint = Endpoint::new(address.clone(), access.clone(), timeout).await;
             endpoints.push(endpoint.map_err(|error| Error::Invalid(format!("endpoint {number}: {error}")))?);
         }
-        Ok(Etcd { endpoints, current: AtomicUsize::new(0), health: Mutex::default(), ttl })
+        Ok(Etcd {
+            endpoints,
+            current: AtomicUsize::new(0),
+            disruptions: AtomicUsize::new(0),
+            health: Mutex::default(),
+            ttl,
+        })
     }
 
     /// The TTL in whole seconds, rounded up.
@@ -83,6 +90,17 @@ impl Etcd {
         self.health.lock().failure.as_ref().map(|(error, _)| error.clone())
     }
 
+    /// Counts failures and changes of the endpoint. While it is unchanged, all requests use one working connection.
+    pub(crate) fn disruptions(&self) -> usize {
+        self.disruptions.load(Ordering::Relaxed)
+    }
+
+    fn select(&self, endpoint: usize) {
+        if self.current.swap(endpoint, Ordering::Relaxed) != endpoint {
+            self.disruptions.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Sends a request of one round trip, and returns the first response. Whenever an endpoint fails or is slow, the
     /// next one gets the request too. A request may therefore be executed more than once.
     pub(crate) async fn call<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
@@ -98,7 +116,7 @@ impl Etcd {
             if sent < count {
                 let at = (first + sent) % count;
                 // Later requests do not wait for the endpoint that this one has passed.
-                self.current.store(at, Ordering::Relaxed);
+                self.select(at);
                 pending.push(async move { (at, self.endpoints[at].call(request).await) });
                 sent += 1;
             }
@@ -107,9 +125,12 @@ impl Etcd {
                 Some(response) = pending.next() => response,
                 () = tokio::time::sleep(hedge_delay), if sent < count => continue,
             };
+            if result.is_err() {
+                self.disruptions.fetch_add(1, Ordering::Relaxed);
+            }
             match result {
                 Ok(response) => {
-                    self.current.store(at, Ordering::Relaxed);
+                    self.select(at);
                     let (mut health, now) = (self.health.lock(), Instant::now());
                     health.responded = Some(now);
                     health.failure.take_if(|(_, until)| *until <= now);
@@ -117,7 +138,7 @@ impl Etcd {
                 }
                 // A rejection must not be hidden behind the error of a member that is down.
                 Err(source) if source.cause().remedy().is_some() => {
-                    self.current.store((at + 1) % count, Ordering::Relaxed);
+                    self.select((at + 1) % count);
                     let error = self.error(at, source);
                     // Reads succeed while etcd rejects writes, so a rejection outlasts them.
                     self.health.lock().failure = Some((error.to_string(), Instant::now() + self.ttl));
@@ -226,6 +247,7 @@ mod tests {
         let etcd = Etcd {
             endpoints: Vec::new(),
             current: AtomicUsize::new(0),
+            disruptions: AtomicUsize::new(0),
             health: Mutex::default(),
             ttl: crate::DEFAULT_TTL,
         };

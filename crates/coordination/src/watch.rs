@@ -1,4 +1,4 @@
-use etcd_client::{Client, WatchOptions};
+use etcd_client::{Client, WatchOptions, WatchStream};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::watch;
 use tracing::warn;
@@ -38,6 +38,7 @@ async fn follow(coordinator: Coordinator, sender: watch::Sender<Option<Seen>>) {
     let mut backoff = coordinator.etcd.backoff();
     let mut affiliation = coordinator.affiliation.subscribe();
     let mut malformed = false;
+    let mut changes = Changes { etcd: &coordinator.etcd, prefix: &coordinator.prefix, watch: None };
     loop {
         let read = coordinator.snapshot().await.and_then(|keys| Ok((keys.holder()?, keys.revision)));
         let changed = match read {
@@ -49,7 +50,7 @@ async fn follow(coordinator: Coordinator, sender: watch::Sender<Option<Seen>>) {
                     changed
                 });
                 tokio::select! {
-                    changed = next_change(&coordinator.etcd, &coordinator.prefix, revision) => changed,
+                    changed = changes.next(revision) => changed,
                     _ = affiliation.changed() => Ok(true),
                 }
             }
@@ -66,27 +67,44 @@ async fn follow(coordinator: Coordinator, sender: watch::Sender<Option<Seen>>) {
             // The endpoint logs that it is unavailable.
             Ok(false) | Err(_) => {}
         }
+        changes.watch = None;
         tokio::time::sleep(backoff.delay()).await;
     }
 }
 
-/// Returns after a change since `revision`, or when the next periodic read is due. False if the watch broke.
-async fn next_change(etcd: &Etcd, prefix: &str, revision: i64) -> Result<bool, Error> {
-    let ask = |client: Client| async move {
-        let options = WatchOptions::new().with_prefix().with_start_revision(revision + 1);
-        client.watch_client().watch(prefix, Some(options)).await
-    };
-    let mut watch = etcd.call(ask).await?;
-    let change = async {
-        while let Ok(Some(message)) = watch.message().await {
-            if message.canceled() {
-                return false;
+/// Keeps one watch open for as long as it works, because etcd counts the end of every watch as an error.
+struct Changes<'a> {
+    etcd: &'a Etcd,
+    prefix: &'a str,
+    /// The watch, and [`Etcd::disruptions`] before it was opened.
+    watch: Option<(WatchStream, usize)>,
+}
+
+impl Changes<'_> {
+    /// Returns when a key may have changed since `revision`, or the next periodic read is due. False if the watch broke.
+    async fn next(&mut self, revision: i64) -> Result<bool, Error> {
+        let (prefix, disruptions) = (self.prefix, self.etcd.disruptions());
+        let open = |client: Client| async move {
+            let options = WatchOptions::new().with_prefix().with_start_revision(revision + 1);
+            client.watch_client().watch(prefix, Some(options)).await
+        };
+        // A stalled watch is as silent as an idle one. Only the reads on its connection show the difference.
+        let watch = match self.watch.take() {
+            Some((watch, before)) if before == disruptions => watch,
+            _ => self.etcd.call(open).await?,
+        };
+        let (watch, _) = self.watch.insert((watch, disruptions));
+        let change = async {
+            while let Ok(Some(message)) = watch.message().await {
+                if message.canceled() {
+                    return false;
+                }
+                if !message.events().is_empty() {
+                    return true;
+                }
             }
-            if !message.events().is_empty() {
-                return true;
-            }
-        }
-        false
-    };
-    Ok(tokio::time::timeout(etcd.refresh(), change).await.unwrap_or(true))
+            false
+        };
+        Ok(tokio::time::timeout(self.etcd.refresh(), change).await.unwrap_or(true))
+    }
 }

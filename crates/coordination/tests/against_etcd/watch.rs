@@ -92,11 +92,32 @@ async fn deaf_it_finds_out() {
     let etcd = Etcd::start().await;
     let proxy = Proxy::start(etcd.endpoint()).await;
     let a = acquire(&coordinator(&[etcd.endpoint()], PATIENCE).await, "a", 1).await;
-    let mut seen = Seen::by(coordinator(&[proxy.address(), etcd.endpoint()], LONG).await);
+    let spare = Proxy::start(etcd.endpoint()).await;
+    spare.set(Mode::Cut);
+    let mut seen = Seen::by(coordinator(&[proxy.address(), spare.address()], LONG).await);
     assert_eq!(seen.next().await, Some(candidate("a", 1)));
     eventually("etcd knows that it watches", || async { (etcd.watchers().await == 1).then_some(()) }).await;
     // Nothing comes any more, and nothing says so.
     proxy.set(Mode::Held);
+    spare.set(Mode::Open);
     a.set_epoch(Epoch::new(2)).await.unwrap();
     assert_eq!(seen.next().await, Some(candidate("a", 2)));
+    let watches = async || etcd.requests("started", &["Watch"]).await;
+    eventually("the stalled watch is replaced", async || (watches().await > 1).then_some(())).await;
+}
+
+/// etcd never counts the end of a watch as a success.
+#[tokio::test]
+async fn one_watch_outlasts_changes_and_periodic_reads() {
+    let etcd = Etcd::start().await;
+    let mut seen = Seen::by(coordinator(&[etcd.endpoint()], LONG * 2).await);
+    assert_eq!(seen.next().await, None);
+    let reads = async || etcd.requests("started", &["\"Range\""]).await;
+    let before = reads().await;
+    eventually("it reads again", async || (reads().await > before).then_some(())).await;
+    let a = acquire(&coordinator(&[etcd.endpoint()], PATIENCE).await, "a", 1).await;
+    assert_eq!(seen.next().await, Some(candidate("a", 1)));
+    a.resign().await.unwrap();
+    assert_eq!(seen.next().await, None);
+    assert_eq!(etcd.requests("started", &["Watch"]).await, 1);
 }

@@ -130,20 +130,20 @@ impl PbLeaseService for Etcd {
 impl PbWatchService for Etcd {
     type WatchStream = Replies<PbWatchResponse>;
 
-    /// Sends one empty event at the first change. A node watches all keys, ignores the event's contents, and starts a
-    /// new watch after it.
+    /// Sends an empty event after each change. A node watches all keys, and ignores the event's contents.
     async fn watch(&self, requests: Request<Streaming<PbWatchRequest>>) -> Reply<Self::WatchStream> {
         let request = requests.into_inner().message().await?.and_then(|request| request.request_union);
         let Some(PbWatchRequestUnion::CreateRequest(watch)) = request else {
             return unsupported("this watch request");
         };
-        let mut store = self.0.subscribe();
-        let changed = async move {
-            let _ = store.wait_for(|store| store.revision() >= watch.start_revision).await;
-            PbWatchResponse { events: vec![PbEvent::default()], ..Default::default() }
-        };
+        let changes =
+            stream::unfold((self.0.subscribe(), watch.start_revision), |(mut store, next)| async move {
+                let revision = store.wait_for(|store| store.revision() >= next).await.ok()?.revision();
+                let event = PbWatchResponse { events: vec![PbEvent::default()], ..Default::default() };
+                Some((event, (store, revision + 1)))
+            });
         let created = PbWatchResponse { created: true, ..Default::default() };
-        let responses = stream::iter([created]).chain(stream::once(changed)).chain(stream::pending());
+        let responses = stream::iter([created]).chain(changes);
         Ok(Response::new(responses.map(Ok).boxed()))
     }
 }
