@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::Failure;
 use crate::access::Access;
 use crate::error::Cause;
+use crate::{Failure, version};
 
 /// How often a persistent rejection is logged.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ impl Endpoint {
             result = send().await;
         }
         match &result {
-            Ok(_) => self.succeeded(),
+            Ok(_) => self.succeeded(&session),
             // A later request got through, so the connection works.
             Err(Failure::Timeout(_)) if self.state.lock().responded > Some(sent) => {}
             Err(failure @ Failure::Timeout(_)) => {
@@ -171,9 +171,12 @@ impl Endpoint {
             .map_err(|_| Failure::Timeout(self.timeout))??)
     }
 
-    fn succeeded(&self) {
+    fn succeeded(&self, session: &Session) {
         let mut state = self.state.lock();
-        state.responded = Some(Instant::now());
+        if state.responded.replace(Instant::now()).is_none() {
+            let check = version::check(session.client.clone(), self.address.clone());
+            tokio::spawn(tokio::time::timeout(SETUP_TIMEOUT, check));
+        }
         if std::mem::take(&mut state.unavailable) {
             info!(endpoint = self.address, "etcd endpoint available again");
         }

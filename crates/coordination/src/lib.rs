@@ -28,8 +28,8 @@
 //!
 //! - Every node uses the same TTL.
 //! - No operator deletes `rw` or restores etcd from a backup while a node holds the lease. Stop the RW first.
-//! - etcd does not expire leases early. Multi-member clusters of 3.4, and of 3.5 before 3.5.13, could do so
-//!   when a leader was replaced without noticing it.
+//! - etcd does not expire leases early. Multi-member clusters before 3.4.31, and of 3.5 before 3.5.13, can
+//!   do so when a leader is replaced without noticing it. A node logs a warning about them.
 //!
 //! # Timing
 //!
@@ -59,6 +59,7 @@ mod members;
 mod record;
 mod reign;
 mod scope;
+mod version;
 mod watch;
 
 use std::sync::Arc;
