@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod security;
+mod service_manager;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,7 +13,6 @@ use std::time::{Duration, Instant};
 use headwater_protocol::status;
 use headwater_security::{Guard, Identity};
 use parking_lot::Mutex;
-use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
@@ -265,8 +265,7 @@ impl Host {
             if let Some(path) = &self.common.ready_file {
                 write_ready_file(path, &self.address)?;
             }
-            // A service manager waits for it, where there is one.
-            if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+            if let Err(error) = service_manager::notify_ready() {
                 warn!(%error, "cannot notify the service manager of readiness");
             }
             info!(address = %self.address, "serving");

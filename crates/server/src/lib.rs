@@ -35,6 +35,7 @@ use headwater_wal::{
     AnyRecord, DataDir, LogIdentity, OpenError, Recovered, RecoveredState, ReignOptions, Standing,
     turn_direct_io_off, turn_flushing_off,
 };
+use nix::sys::signal::{SigSet, Signal};
 use tracing::{error, info, warn};
 
 use crate::config::Config;
@@ -53,8 +54,11 @@ pub enum Program {
 }
 
 /// Runs a node with the process's arguments, until it shuts down.
+///
+/// SIGHUP has no effect, provided that the caller has started no other thread.
 pub fn main(program: Program) -> ExitCode {
-    let ran = configure(program, std::env::args_os()).and_then(|(config, given)| {
+    let configured = block_sighup().and_then(|()| configure(program, std::env::args_os()));
+    let ran = configured.and_then(|(config, given)| {
         let limits = Limits::read();
         configure_allocator(&limits);
         let _traces = init_logging(&config.common.log)?;
@@ -85,6 +89,13 @@ impl Program {
             Program::Ro => "ro-node",
         }
     }
+}
+
+/// Log rotation and closed terminals send SIGHUP, and systemd does not restart a service that it has killed.
+///
+/// Later threads inherit the mask. Unlike a handler, it needs no runtime and interrupts no system call.
+fn block_sighup() -> Result<(), String> {
+    SigSet::from(Signal::SIGHUP).thread_block().map_err(|error| format!("cannot block SIGHUP: {error}"))
 }
 
 fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Result<(Config, Given), String> {
