@@ -37,7 +37,7 @@ services:
     command: [ro-node, --name, ro-2, --advertise, "ro-2:7600"]
     ports: ["127.0.0.1:7602:7600", "127.0.0.1:7702:7700", "127.0.0.1:7802:7800"]
     volumes: ["ro-2:/var/lib/headwater"]
-  # One member, because all containers share one host. Writes stop while it is down.
+  # One member, because all containers share one host. There is no failover while it is down.
   etcd:
     image: quay.io/coreos/etcd:v3.5.21
     command:

@@ -3,10 +3,10 @@
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
 #   kubectl apply -f deploy/kubernetes/headwater.yaml
 #
-# For RDMA, apply ../kubernetes-rdma instead.
+# For RDMA, apply ../kubernetes-rdma instead. For Prometheus, see ../kubernetes-monitoring.
 # The first pod bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
-# PostgreSQL clients find it with: host=headwater-0.headwater,headwater-1.headwater,headwater-2.headwater
-# port=7700 target_session_attrs=read-write
+# PostgreSQL clients find it with: port=7700 target_session_attrs=read-write
+# host=headwater-0.headwater.NAMESPACE.svc,headwater-1.headwater.NAMESPACE.svc,headwater-2.headwater.NAMESPACE.svc
 apiVersion: v1
 kind: Service
 metadata:
@@ -48,8 +48,6 @@ data:
     users = "/run/headwater/users.toml"
     # An acknowledged write is on two volumes, so a failover keeps it.
     commit = "flushed 1"
-    # A pod with an empty volume joins these instead of bootstrapping a second cluster.
-    peers = "headwater-0.headwater:7600,headwater-1.headwater:7600,headwater-2.headwater:7600"
     etcd = "headwater-etcd-0.headwater-etcd:2379,headwater-etcd-1.headwater-etcd:2379,headwater-etcd-2.headwater-etcd:2379"
 ---
 apiVersion: policy/v1
@@ -76,9 +74,6 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: headwater}
-      annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "7800"
     spec:
       terminationGracePeriodSeconds: 60
       # Release 0.1.0 rejects the HEADWATER_* variables that service links inject.
@@ -96,18 +91,27 @@ spec:
         - name: node
           # Build it with deploy/container/Containerfile, and prefix the name of your registry.
           image: headwater:0.1.1
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+          # Clients are redirected to the advertised name, so it must resolve in every namespace.
           # Only the first pod may bootstrap, and only if its volume, its peers and etcd know of no cluster.
           command:
             - /bin/sh
             - -c
             - |
               case $HOSTNAME in *-0) set -- rw-node ;; *) set -- ro-node ;; esac
-              exec "$@" --config /etc/headwater/node.toml --name "$HOSTNAME" --advertise "$HOSTNAME.headwater:7600"
+              suffix=headwater.$POD_NAMESPACE.svc:7600
+              exec "$@" --config /etc/headwater/node.toml --name "$HOSTNAME" \
+                --advertise "$HOSTNAME.headwater.$POD_NAMESPACE.svc:7600" \
+                --peers "headwater-0.$suffix,headwater-1.$suffix,headwater-2.$suffix"
           ports:
             - {name: native, containerPort: 7600}
             - {name: postgres, containerPort: 7700}
             - {name: http, containerPort: 7800}
           # Startup reads a checkpoint and replays the log, and has no time limit.
+          # With TLS, add `scheme: HTTPS` to both probes.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
@@ -116,8 +120,9 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             failureThreshold: 2
+          # The memory quota follows the limit. Keep the request equal to it: pods above their request are evicted first.
           resources:
-            requests: {cpu: "1", memory: 2Gi}
+            requests: {cpu: "1", memory: 8Gi}
             limits: {memory: 8Gi}
           securityContext:
             allowPrivilegeEscalation: false
@@ -234,7 +239,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            requests: {cpu: 100m, memory: 128Mi}
+            requests: {cpu: 100m, memory: 512Mi}
             limits: {memory: 512Mi}
           securityContext:
             allowPrivilegeEscalation: false

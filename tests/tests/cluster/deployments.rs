@@ -1,7 +1,9 @@
 //! The start-up logic of the files in `deploy/`, run as local processes.
 
+mod kubernetes;
 mod rdma_access;
 mod shipped;
+mod systemd;
 
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE};
@@ -10,20 +12,36 @@ use headwater_tests::etcd::Etcd;
 use crate::automatic_failover::{append, settled};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kubernetes_bootstraps_once_and_fails_over() {
-    bootstraps_once_and_fails_over(shipped::kubernetes()).await;
+async fn kubernetes_bootstraps_once_fails_over_and_renames_its_nodes() {
+    let (mut cluster, mut etcd) = shipped::kubernetes();
+    bootstraps_once_and_fails_over(&mut cluster, &mut etcd).await;
+    kubernetes::roll_out_new_names(&mut cluster).await;
+    warns_only_about_an_affected_etcd(&cluster, &etcd).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compose_bootstraps_once_and_fails_over() {
-    bootstraps_once_and_fails_over(shipped::compose()).await;
+    let (mut cluster, mut etcd) = shipped::compose();
+    bootstraps_once_and_fails_over(&mut cluster, &mut etcd).await;
+    warns_only_about_an_affected_etcd(&cluster, &etcd).await;
 }
 
-async fn bootstraps_once_and_fails_over((mut cluster, mut etcd): (Cluster, Vec<Etcd>)) {
+async fn warns_only_about_an_affected_etcd(cluster: &Cluster, etcd: &[Etcd]) {
+    const WARNING: &str = "this etcd version can expire leases early";
+    let status = etcd[0].connect().await.status().await.unwrap();
+    let mut affected = (0..=30).map(|n| format!("3.4.{n}")).chain((0..=12).map(|n| format!("3.5.{n}")));
+    if etcd.len() > 1 && affected.any(|version| version == status.version()) {
+        cluster.rw.logged(WARNING).await;
+    } else {
+        assert!(!cluster.rw.log().contains(WARNING));
+    }
+}
+
+async fn bootstraps_once_and_fails_over(cluster: &mut Cluster, etcd: &mut [Etcd]) {
     // Containers start in any order.
     cluster.rw.spawn();
     cluster.ros.iter_mut().for_each(|ro| ro.spawn());
-    Etcd::start_all(&mut etcd).await;
+    Etcd::start_all(etcd).await;
     let (_, epoch) = settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
     for node in cluster.nodes() {
         node.until("all three count", |status| status.members.nodes.iter().filter(|m| m.counts).count() == 3)

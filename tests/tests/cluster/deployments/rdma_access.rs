@@ -1,11 +1,7 @@
 //! The shipped files leave a node access to RDMA. These tests read the files; they run no container or service.
 
-use super::shipped::{KUBERNETES, block, value};
+use super::shipped::{KUBERNETES, UNITS, block, value};
 
-const UNITS: [&str; 2] = [
-    include_str!("../../../../deploy/systemd/headwater-rw.service"),
-    include_str!("../../../../deploy/systemd/headwater-ro.service"),
-];
 const OVERLAY: &str = include_str!("../../../../deploy/kubernetes-rdma/kustomization.yaml");
 const CONTAINERFILE: &str = include_str!("../../../../deploy/container/Containerfile");
 

@@ -8,6 +8,10 @@ use headwater_tests::cluster::{Cluster, Node, free_port};
 use headwater_tests::etcd::Etcd;
 
 pub(super) const KUBERNETES: &str = include_str!("../../../../deploy/kubernetes/headwater.yaml");
+pub(super) const UNITS: [&str; 2] = [
+    include_str!("../../../../deploy/systemd/headwater-rw.service"),
+    include_str!("../../../../deploy/systemd/headwater-ro.service"),
+];
 const COMPOSE: &str = include_str!("../../../../deploy/compose/compose.yaml");
 
 pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
@@ -18,11 +22,14 @@ pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
             (0..value(set, "replicas").parse().unwrap()).map(|i: u8| format!("{}-{i}", value(set, "name")));
         names.map(|pod| (pod.clone(), format!("{pod}.{}", value(set, "serviceName"))))
     };
-    let network = Network::of(pods(nodes).chain(pods(etcd)).map(|(_, host)| host));
-    let script = block(nodes, "- |").replace("exec ", "echo ");
-    let commands = pods(nodes).map(|(pod, host)| {
-        let output =
-            Command::new("/bin/sh").args(["-c", &script]).env("HOSTNAME", pod).env("PATH", "").output();
+    // Only names that resolve in other namespaces lead to a node.
+    let node_pods = || pods(nodes).map(|(pod, host)| (pod, format!("{host}.db.svc")));
+    let network = Network::of(node_pods().chain(pods(etcd)).map(|(_, host)| host));
+    let (script, env) = (block(nodes, "- |").replace("exec ", "echo "), block(nodes, "env:"));
+    assert_eq!(value(&env, "fieldRef"), "{fieldPath: metadata.namespace}");
+    let commands = node_pods().map(|(pod, host)| {
+        let variables = [("HOSTNAME", &*pod), (value(&env, "- name"), "db"), ("PATH", "")];
+        let output = Command::new("/bin/sh").args(["-c", &script]).envs(variables).output();
         (host, String::from_utf8(output.unwrap().stdout).unwrap())
     });
     let mut cluster = network.cluster(commands);
@@ -30,8 +37,9 @@ pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
     let dir = cluster.dir.path();
     let mut config: BTreeMap<String, String> = toml::from_str(&block(KUBERNETES, "node.toml: |")).unwrap();
     for value in config.values_mut() {
-        *value =
-            network.localize(value, "headwater-0.headwater").replace("/run/headwater", dir.to_str().unwrap());
+        *value = network
+            .localize(value, "headwater-0.headwater.db.svc")
+            .replace("/run/headwater", dir.to_str().unwrap());
     }
     fs::write(dir.join("node.toml"), toml::to_string(&config).unwrap()).unwrap();
     fs::write(dir.join("secret"), "0123456789abcdef").unwrap();

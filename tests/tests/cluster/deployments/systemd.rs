@@ -1,0 +1,58 @@
+//! What systemd requires of a node and of its units. These tests do not run systemd.
+
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+use headwater_tests::cluster::Node;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::shipped::UNITS;
+
+#[test]
+fn the_units_have_no_start_limit() {
+    for unit in UNITS {
+        // systemd ignores the setting in any other section.
+        let (unit_section, _) = unit.split_once("[Service]").unwrap();
+        assert!(unit_section.lines().any(|line| line == "StartLimitIntervalSec=0"));
+    }
+}
+
+#[tokio::test]
+async fn readiness_reaches_a_path_and_an_abstract_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify").display().to_string();
+    for (name, variable, address) in [
+        ("path", path.clone(), SocketAddr::from_pathname(&path)),
+        ("abstract", format!("@{path}"), SocketAddr::from_abstract_name(&path)),
+    ] {
+        let manager = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
+        manager.set_nonblocking(true).unwrap();
+        let mut node = Node::rw(dir.path(), name);
+        node.set_variable("NOTIFY_SOCKET", variable).start().await;
+        // The notification precedes the first response.
+        node.status().await;
+        let mut message = [0; 64];
+        let length = manager.recv(&mut message).expect(name);
+        assert_eq!(&message[..length], b"READY=1\n");
+    }
+}
+
+#[tokio::test]
+async fn sighup_ends_neither_a_starting_nor_a_serving_node() {
+    let hang_up = |node: &Node| kill_process(Pid::from_raw(node.pid() as i32).unwrap(), Signal::HUP).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
+    rw.set("peers", ro.address()).spawn();
+    rw.logged("waiting for a peer to respond before bootstrapping").await;
+    hang_up(&rw);
+    ro.start().await;
+    rw.ready().await;
+    hang_up(&rw);
+    hang_up(&ro);
+    ro.attached().await;
+    for node in [&mut ro, &mut rw] {
+        node.terminate();
+        assert_eq!(node.exited().await.code(), Some(0));
+    }
+}
