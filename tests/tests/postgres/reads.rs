@@ -92,11 +92,14 @@ async fn a_listing_is_one_snapshot_while_its_shards_change() {
     };
     let keys: Vec<_> = (0..1_000).map(|n| format!("'k{n:03}'")).collect();
     let named = format!("SELECT a FROM o WHERE k IN ({})", keys.join(", "));
+    let pairs: Vec<_> = (7_000..12_000).map(|n| format!("a{n},s{n:05}")).collect();
+    let moved = format!("SELECT count(*) FROM consensus WHERE shard = ANY('{{{}}}')", pairs.join(","));
     let reads = async {
         for node in [&cluster.rw, &cluster.ros[0]] {
             let mut reader = Raw::connect(&door(node).await).await.unwrap();
             for _ in 0..3 {
                 assert_eq!(summary(&reader.query("SELECT count(*) FROM consensus").await), "12000");
+                assert_eq!(summary(&reader.query(&moved).await), "5000");
                 for sql in ["SELECT a FROM o", &named] {
                     let values = summary(&reader.query(sql).await);
                     let values: Vec<i64> = values.split("; ").map(|value| value.parse().unwrap()).collect();
