@@ -27,6 +27,8 @@ use crate::failure::Failure;
 pub(crate) struct Output {
     json: bool,
     colour: bool,
+    /// Overrides the width of the terminal.
+    width: Option<u16>,
 }
 
 /// The sequences with which a table starts and ends the colours of [`Output::verdict`].
@@ -48,7 +50,13 @@ impl Output {
     /// Uses colour on a terminal, unless `NO_COLOR` is set.
     pub(crate) fn new(json: bool) -> Output {
         let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Output { json, colour: !refused && io::stdout().is_terminal() }
+        Output { json, colour: !refused && io::stdout().is_terminal(), width: None }
+    }
+
+    /// Text without colour, for a terminal of this width.
+    #[cfg(test)]
+    pub(crate) fn plain(width: u16) -> Output {
+        Output { json: false, colour: false, width: Some(width) }
     }
 
     /// Whether JSON is wanted.
@@ -124,9 +132,9 @@ impl Output {
         let _ = writeln!(io::stderr(), "headwater: {}", Message(what));
     }
 
-    /// A table with that header. Columns whose name is in `numbers` are right-aligned.
+    /// A table with that header. Columns whose name is in `numbers` are right-aligned and never wrap.
     pub(crate) fn table<const N: usize>(self, header: [&str; N], numbers: &[&str]) -> Table {
-        Table::new(&header, numbers, self.colour)
+        Table::new(&header, numbers, self)
     }
 
     /// A cell in the colour of `verdict`, if colour is enabled.
@@ -203,7 +211,7 @@ mod tests {
 
     #[test]
     fn only_line_breaks_and_table_colours_reach_the_terminal() {
-        let (plain, coloured) = (Output { json: false, colour: false }, Output { json: false, colour: true });
+        let (plain, coloured) = (Output::plain(80), Output { colour: true, ..Output::plain(80) });
         assert_eq!(coloured.escape("a\x1b[2J\r\n"), "a\\x1b[2J\\r\n");
         assert_eq!(plain.escape("\x1b[39m"), r"\x1b[39m");
 

@@ -102,7 +102,8 @@ impl Report {
             "node", "address", "role", "epoch", "uptime", "shards", "entries", "data", "memory", "quota",
             "clients", "state",
         ];
-        let mut table = out.table(header, &numbers);
+        let optional = ["uptime", "clients", "memory", "entries", "quota", "data", "shards", "epoch"];
+        let mut table = out.table(header, &numbers).optional(&optional);
         for node in &self.nodes {
             match node {
                 Node::Known { address, status } => {
@@ -149,7 +150,8 @@ impl Report {
             "lag",
             "transport",
         ];
-        let mut table = out.table(header, &header[1..10]);
+        let optional = ["archived", "persisted", "appended", "received", "flushed", "unapplied"];
+        let mut table = out.table(header, &header[1..10]).optional(&optional);
         for status in self.known() {
             let positions = &status.positions;
             let lsn = |lsn: Option<Lsn>| lsn.map_or_else(|| "-".into(), |lsn| units::count(lsn.get()));
@@ -185,7 +187,7 @@ impl Report {
 
     fn reads(&self, out: Output) -> String {
         let header = ["node", "strong reads", "fetches", "timed out", "reads by path"];
-        let mut table = out.table(header, &header[1..4]);
+        let mut table = out.table(header, &header[1..4]).optional(&["fetches", "timed out"]);
         for status in self.known() {
             table.add_row([
                 Name(&status.name).to_string(),
@@ -278,7 +280,7 @@ mod tests {
         let refused = ClientError::Unreachable { address: "a:1".into(), why: "refused".into() };
         let report = Report::of(vec![("a:1".into(), Err(refused)), ("b:2".into(), Ok(node("ro", away)))]);
         assert!(report.any_known());
-        let text = report.people(Output::new(false));
+        let text = report.people(Output::plain(u16::MAX));
         for expected in [
             "a:1 cannot be reached",
             "Not attached to the RW: connection refused",
@@ -300,7 +302,7 @@ mod tests {
     }
 
     fn text_of<const N: usize>(nodes: [NodeReport; N]) -> String {
-        Report::of(nodes.map(|node| (node.address.clone(), Ok(node))).into()).people(Output::new(false))
+        Report::of(nodes.map(|node| (node.address.clone(), Ok(node))).into()).people(Output::plain(u16::MAX))
     }
 
     #[test]
@@ -352,7 +354,7 @@ mod tests {
     #[test]
     fn long_embedded_names_wrap_at_80_columns() {
         let rw = rw_with_embedded(&[(&"Z".repeat(128), "[2001:db8:1111:2222:3333:4444:5555:6666]:54321")]);
-        let text = embedded::table(Output::new(false), &rw).unwrap();
+        let text = embedded::table(Output::plain(80), &rw).unwrap();
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert_eq!(text.matches('Z').count(), 128, "{text}");
     }

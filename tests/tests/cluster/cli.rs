@@ -294,3 +294,23 @@ async fn status_does_not_take_an_embedded_lease_holder_for_a_node() {
     drop(replica);
     eventually("the table is gone", async || (!text("status").contains("embedded")).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_fits_a_terminal_without_splitting_addresses() {
+    let cluster = Cluster::start(&[], &["tcp"]).await;
+    for (columns, no_color) in [(80, ""), (80, "1"), (120, ""), (120, "1")] {
+        let status = format!(r#"stty rows 50 cols {columns}; "$PROGRAM" status --deadline 60s"#);
+        let mut terminal = std::process::Command::new("script");
+        terminal.args(["-qec", &status, "/dev/null"]).env("PROGRAM", program("headwater"));
+        terminal.envs([
+            ("SHELL", "/bin/sh"),
+            ("HEADWATER_NODES", cluster.rw.address()),
+            ("NO_COLOR", no_color),
+        ]);
+        let text = String::from_utf8(terminal.output().unwrap().stdout).unwrap();
+        assert!(text.contains(cluster.rw.address()), "{text}");
+        let widest = text.lines().map(|line| line.matches('─').count()).max().unwrap();
+        assert!((1..=columns).contains(&widest), "{text}");
+        assert!(columns > 80 || text.contains("too narrow for: uptime"), "{text}");
+    }
+}

@@ -96,7 +96,7 @@ impl Report {
     /// For people.
     pub(crate) fn people(&self, out: Output) -> String {
         let header = ["operation", "rate", "p50", "p90", "p99", "p99.9", "max", "count"];
-        let mut table = out.table(header, &header[1..]);
+        let mut table = out.table(header, &header[1..]).optional(&["p90", "count", "p99.9"]);
         let rows = [("compare-and-set", self.cas), ("read", self.read), ("concurrent write", self.beside)];
         for (what, summary) in rows.into_iter().filter_map(|(what, summary)| Some((what, summary?))) {
             let time = |us: f64| units::time(Duration::from_secs_f64(us / 1e6));

@@ -29,7 +29,7 @@ pub(super) async fn run(
     });
     out.emit(&json, || {
         let header = ["shard", "first", "head", "entries", "size", "last LSN"];
-        let mut table = out.table(header, &header[1..]);
+        let mut table = out.table(header, &header[1..]).optional(&["last LSN", "first", "entries"]);
         for shard in &list.shards {
             table.add_row([
                 Name(shard.name.as_str()).to_string(),

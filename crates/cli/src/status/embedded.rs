@@ -6,17 +6,13 @@ use headwater_protocol::text::Name;
 use crate::output::Output;
 use crate::units;
 
-/// Applications choose the names, so long ones wrap even if the output is not a terminal.
-const WIDTH_MAX: u16 = 80;
-
 /// One row per embedded replica of `node`; `None` if it has none.
 pub(super) fn table(out: Output, node: &NodeReport) -> Option<String> {
     let embedded = node.embedded.as_ref().filter(|embedded| !embedded.replicas.is_empty())?;
     let mut replicas = Vec::from_iter(&embedded.replicas);
     replicas.sort_by_key(|replica| (&replica.name, &replica.peer));
     let header = ["embedded replica", "peer", "link", "unapplied", "silent", "lease"];
-    let mut table = out.table(header, &header[3..5]);
-    table.limit_width(WIDTH_MAX);
+    let mut table = out.table(header, &header[3..5]).optional(&["link", "silent", "lease"]);
     for replica in &replicas {
         table.add_row([
             Name(&replica.name).to_string(),
