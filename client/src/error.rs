@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use headwater_protocol::text::Name;
+use headwater_protocol::text::{Name, rounded};
 use headwater_protocol::{Error, ErrorKind, Seqno, ShardName};
 use thiserror::Error;
 
@@ -29,7 +29,7 @@ pub enum ClientError {
         in_flight_write: bool,
     },
     /// The deadline passed. A read can be retried; a write that was sent may have committed, or may still commit.
-    #[error("{address} did not respond within {after:?}{}", unknown_outcome(*.in_flight_write))]
+    #[error("{address} did not respond within {:?}{}", rounded(*.after), unknown_outcome(*.in_flight_write))]
     Timeout {
         /// The node's address.
         address: String,

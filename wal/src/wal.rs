@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crossbeam::utils::CachePadded;
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
 use headwater_protocol::status::ClockJump;
+use headwater_protocol::text::rounded;
 use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
 use headwater_sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use headwater_sync::{Condvar, Mutex, Parker, Unparker};
@@ -197,7 +198,7 @@ impl Wal {
         if let Some(before) = history.current() {
             let left = before.outlives_rw().saturating_sub(options.quiet_since.elapsed());
             if !left.is_zero() {
-                tracing::info!(?left, "waiting for the previous epoch's leases to expire");
+                tracing::info!(left = ?rounded(left), "waiting for the previous epoch's leases to expire");
             }
             std::thread::sleep(left);
         }

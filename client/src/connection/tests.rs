@@ -391,3 +391,13 @@ async fn the_node_is_told_to_answer_in_time() {
     let late = connection.truncate(&shard(), Seqno::ZERO, Duration::ZERO).await.unwrap_err();
     assert!(matches!(late, ClientError::Timeout { in_flight_write: false, .. }), "{late}");
 }
+
+#[test]
+fn a_timeout_shows_a_rounded_time() {
+    for (nanos, shown) in [(999_997_905, "1s"), (1_254_000_001, "1.25s"), (49_949_999, "49.9ms"), (0, "0ns")]
+    {
+        let after = Duration::from_nanos(nanos);
+        let error = ClientError::Timeout { address: "a:1".into(), after, in_flight_write: false };
+        assert_eq!(error.to_string(), format!("a:1 did not respond within {shown}"));
+    }
+}

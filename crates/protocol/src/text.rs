@@ -1,9 +1,10 @@
-//! The escaping rule for users' text in terminals and logs.
+//! How users' text and measured times appear in terminals and logs.
 //!
 //! Printable text, including quotes, backslashes and non-ASCII letters, is printed verbatim. Characters that could move the cursor, start a
 //! line or reorder text are printed as `\n`, `\r`, `\t`, or `\xHH` for each UTF-8 byte. Output for programs, such as JSON, uses the exact text.
 
 use std::fmt::{self, Display, Write};
+use std::time::Duration;
 
 /// Whether `c` is a control character (C0, DEL, C1), a line or paragraph separator, or a bidirectional formatting character.
 pub fn needs_escape(c: char) -> bool {
@@ -48,6 +49,13 @@ impl<T: Display> Display for Message<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(Escaper(f), "{}", self.0)
     }
+}
+
+/// Rounds a measured time to three significant digits, for display with `{:?}`.
+pub fn rounded(time: Duration) -> Duration {
+    let Ok(nanos) = u64::try_from(time.as_nanos()) else { return time };
+    let step = 10_u64.pow(nanos.max(100).ilog10() - 2);
+    Duration::from_nanos(nanos.saturating_add(step / 2) / step * step)
 }
 
 struct Escaper<W>(W);

@@ -175,3 +175,16 @@ async fn the_page_lists_embedded_replicas() {
     browser.until("byId('embedded').hidden").await;
     assert_eq!(browser.complaints(), [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromium: scripts/pictures"]
+async fn the_page_counts_a_frozen_ro() {
+    let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp", "tcp"]).await;
+    let mut browser = page(&cluster.rw).await;
+    browser.until("byId('summary').textContent.endsWith('2 of 2.')").await;
+    cluster.ros[1].pause();
+    browser
+        .until("rows.get('ro1').row.matches('.gone') && byId('summary').textContent.endsWith('1 of 2.')")
+        .await;
+    assert_eq!(browser.eval(r"/\.\d{3,}m?s/.test(document.body.innerText)"), false);
+}

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use headwater_protocol::Lsn;
+use headwater_protocol::text::rounded;
 use headwater_shard_log::ShardLog;
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
@@ -153,7 +154,8 @@ impl Keeper {
         let written = write(self.dir.path(), about, &self.log, || (self.sources.whole)(), stop)?;
         if let Some(info) = &written {
             info!(
-                from = %info.from.lsn, whole = %info.whole, bytes = info.bytes, shards = info.shards, took = ?began.elapsed(),
+                from = %info.from.lsn, whole = %info.whole, bytes = info.bytes, shards = info.shards,
+            took = ?rounded(began.elapsed()),
                 "checkpoint written"
             );
         }
