@@ -3,13 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use headwater_protocol::text::{Message, Name};
-use headwater_settings::file;
+use headwater_settings::file::{self, BOM};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use thiserror::Error;
-
-/// The byte order mark that some editors put at the start of a file.
-pub(crate) const BOM: &str = "\u{feff}";
 
 /// A file is unreadable or invalid. The message names the file and contains no secret.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]

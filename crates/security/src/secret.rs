@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use headwater_settings::file::BOM;
 use tracing::warn;
 
 use crate::SecurityError;
-use crate::file::{BOM, read_text};
+use crate::file::read_text;
 
 /// A shorter cluster secret could be guessed.
 const CLUSTER_SECRET_BYTES_MIN: usize = 16;
@@ -14,7 +15,7 @@ const ALSO_ACCEPT: &str = "also-accept:";
 
 /// The secrets in a file, at least one. Clients authenticate with the first; a node accepts all of its own.
 ///
-/// A BOM stays in the secret: SCRAM's normalization (RFC 4013) removes it.
+/// A BOM stays in the secret: SCRAM's normalization (RFC 4013) usually removes it. See [`bom_variant`].
 fn read_secrets(path: &Path, check: fn(&str) -> Result<(), String>) -> Result<Vec<String>, SecurityError> {
     let text = read_text(path)?;
     // ASCII case folding keeps every offset.
@@ -52,6 +53,16 @@ pub(crate) fn cluster_secrets(path: &Path) -> Result<Vec<String>, SecurityError>
             "the cluster secret needs at least {CLUSTER_SECRET_BYTES_MIN} bytes; generate one with `openssl rand -base64 32`"
         )),
     })
+}
+
+/// The same cluster secret as read from a file with a BOM if this one has none, and vice versa.
+///
+/// SCRAM does not normalize a secret of several lines, so the two differ. A node accepts both, and sends its own
+/// unchanged, as earlier releases expect.
+#[cfg(feature = "server")]
+pub(crate) fn bom_variant(secret: &str) -> Option<String> {
+    let variant = secret.strip_prefix(BOM).map_or_else(|| format!("{BOM}{secret}"), String::from);
+    secret.contains(char::is_control).then_some(variant)
 }
 
 pub(crate) fn user_secrets(path: &Path) -> Result<Vec<String>, SecurityError> {

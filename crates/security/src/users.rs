@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::warn;
 
-use crate::secret::cluster_secrets;
+use crate::secret::{bom_variant, cluster_secrets};
 use crate::watched::Watched;
 use crate::{NODE, Principal, Role, SecurityError};
 pub use challenge::Challenge;
@@ -180,7 +180,8 @@ fn read_list(path: &Path) -> Result<BTreeMap<String, User>, SecurityError> {
 fn read_secret(path: &Path) -> Result<User, SecurityError> {
     let secrets = cluster_secrets(path)?;
     let user = User::new(Role::Admin, "", &secrets[0]);
-    let also_accepted = secrets[1..].iter().map(|secret| user.password.with_secret(secret)).collect();
+    let others = secrets[1..].iter().cloned().chain(secrets.iter().filter_map(|secret| bom_variant(secret)));
+    let also_accepted = others.map(|secret| user.password.with_secret(&secret)).collect();
     Ok(User { also_accepted, ..user })
 }
 

@@ -1,13 +1,28 @@
-//! Reads the files that settings name. Errors do not quote the contents, which may be secret.
+//! Reads the files that users write. Errors do not quote the contents, which may be secret.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::path::Path;
 
 /// Far above any real configuration, users or certificate file. A larger one is a wrong path.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Reads a file or pipe of bounded size that is not UTF-16.
+/// The byte order mark that some editors put at the start of a file.
+pub const BOM: &str = "\u{feff}";
+
+/// Skips a UTF-8 byte order mark at the start of a slice or a regular file, and rejects a UTF-16 one.
+pub fn skip_bom<R: BufRead>(mut text: R) -> io::Result<R> {
+    match text.fill_buf()? {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            return Err(io::Error::other("the file is UTF-16; save it as UTF-8"));
+        }
+        start if start.starts_with(BOM.as_bytes()) => text.consume(BOM.len()),
+        _ => {}
+    }
+    Ok(text)
+}
+
+/// Reads a file or pipe of bounded size that is not UTF-16. A [`BOM`] stays, because it can be part of a password.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let (file, mut bytes) = (File::open(path)?, Vec::new());
     if file.metadata()?.len() > BYTES_MAX
@@ -15,9 +30,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     {
         return Err(io::Error::other(format!("the file exceeds {} MiB; check the path", BYTES_MAX >> 20)));
     }
-    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes[..] {
-        return Err(io::Error::other("the file is UTF-16; save it as UTF-8"));
-    }
+    skip_bom(&bytes[..])?;
     Ok(bytes)
 }
 

@@ -80,7 +80,7 @@ impl Given {
 
     /// Adds `text`, the contents of the TOML file at `path`.
     pub fn add_file(&mut self, path: &Path, text: &str) -> Result<(), SettingError> {
-        let text = text.trim_start_matches('\u{feff}');
+        let text = text.trim_start_matches(crate::file::BOM);
         let line_at = |offset| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
             let line = line_at(error.span().map_or(0, |span| span.start));

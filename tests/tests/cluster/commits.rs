@@ -58,7 +58,7 @@ async fn the_cli_commits_binary_data_and_reads_it_back() {
     });
     let (code, done) = cli_with_input(rw, "commit -", &document.to_string()).await;
     assert_eq!((code, &done["effects"][2]), (0, &json!({ "shard": "b", "seqno": 5 })), "{done}");
-    let (code, again) = cli_with_input(rw, "commit -", &document.to_string()).await;
+    let (code, again) = cli_with_input(rw, "commit -", &format!("\u{feff}{document}")).await;
     assert_eq!((code, &again["condition"], &again["head"]), (3, &json!(1), &json!(1)), "{again}");
 
     let (_, heads) = cli(rw, "heads missing a").await;

@@ -11,6 +11,7 @@ use headwater_client::{ClientError, Commit, Condition, Operation};
 use headwater_protocol::limits::ENTRY_BYTES_MAX;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_settings::file::skip_bom;
 use serde::Deserialize;
 
 use crate::cluster::shard_name;
@@ -74,6 +75,7 @@ fn parse(json: &[u8]) -> Result<Commit, String> {
     if json.len() as u64 > DOCUMENT_BYTES_MAX {
         return Err(format!("the document exceeds {}; split the commit", units::bytes(DOCUMENT_BYTES_MAX)));
     }
+    let json = skip_bom(json).map_err(|error| error.to_string())?;
     let document: Document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     if document.conditions.is_empty() && document.operations.is_empty() {
         return Err("the document has neither conditions nor operations".into());

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use headwater_settings::file::skip_bom;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -26,8 +27,8 @@ pub(super) fn is_partition(dir: &Path) -> bool {
 /// Whether the log's first file starts with a Delta action.
 pub(super) fn has_actions(log: &Listing) -> bool {
     let first = log.versions().map(|(_, file)| file).find(|file| file.is_file());
-    let Some(Ok(file)) = first.map(File::open) else { return false };
-    let mut json = serde_json::Deserializer::from_reader(BufReader::new(file));
+    let Some(Ok(file)) = first.map(|path| skip_bom(BufReader::new(File::open(path)?))) else { return false };
+    let mut json = serde_json::Deserializer::from_reader(file);
     BTreeMap::<String, IgnoredAny>::deserialize(&mut json)
         .is_ok_and(|line| ACTIONS.iter().any(|action| line.contains_key(*action)))
 }

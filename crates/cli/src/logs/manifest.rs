@@ -3,6 +3,7 @@
 use std::path::{Component, PathBuf};
 
 use headwater_protocol::{Seqno, ShardName};
+use headwater_settings::file::skip_bom;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -44,6 +45,7 @@ impl Manifest {
         struct Header {
             format: u64,
         }
+        let json = skip_bom(json).map_err(|error| error.to_string())?;
         let corrupt = |why: String| format!("corrupt manifest ({why}); use another copy of the export");
         let Header { format } = serde_json::from_slice(json).map_err(|e| corrupt(e.to_string()))?;
         if format != FORMAT {

@@ -157,6 +157,9 @@ fn a_format_1_shard_named_delta_log_keeps_its_name() {
     assert_eq!(names(&ambiguous), ["x"]);
     assert!(ambiguous.warnings[0].contains("--plain"));
     assert_eq!(names(&read_plain(&alone.path().join("x")).unwrap()), ["_delta_log"]);
+
+    fs::write(alone.path().join(&files[0]), "\u{feff}{\"commitInfo\":{}}\n").unwrap();
+    assert_eq!(names(&read(&alone.path().join("x")).unwrap()), ["x"]);
 }
 
 #[test]

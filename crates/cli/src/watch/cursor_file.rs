@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use headwater_client::PrefixCursor;
 use headwater_protocol::text::Name;
+use headwater_settings::file::skip_bom;
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep_until};
 
@@ -65,7 +66,8 @@ fn load(path: &Path, prefix: &str) -> Result<Option<PrefixCursor>, Failure> {
         opened => opened.map_err(Failure::file("read", path))?,
     };
     let invalid = |why: String| Failure::Usage(format!("--cursor {}: {why}", Name(&path.to_string_lossy())));
-    let cursor: PrefixCursor = serde_json::from_reader(BufReader::new(file))
+    let json = skip_bom(BufReader::new(file)).map_err(|error| invalid(error.to_string()))?;
+    let cursor: PrefixCursor = serde_json::from_reader(json)
         .map_err(|error| invalid(format!("not a valid cursor: {error}; pass a new file to start again")))?;
     if cursor.prefix() != prefix {
         return Err(invalid(format!(

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
+use headwater_settings::file::BOM;
 use toml_edit::{DocumentMut, ImDocument, Item, Value};
 
-use crate::file::{BOM, read_text};
+use crate::file::read_text;
 use crate::{NODE, SecurityError, User};
 
 const VALID: &str = "every part is valid TOML";
@@ -35,7 +36,8 @@ impl UsersFile {
     fn parse(path: &Path, text: &str) -> Result<UsersFile, SecurityError> {
         let (has_bom, has_crlf) = (text.starts_with(BOM), text.contains("\r\n"));
         let mut file = UsersFile { has_bom, has_crlf, ..UsersFile::default() };
-        let text = text.trim_start_matches(BOM).replace("\r\n", "\n");
+        // Concatenated files may each start with a BOM.
+        let text = text.trim_start_matches(BOM).replace(&format!("\n{BOM}"), "\n").replace("\r\n", "\n");
         let mut start = 0;
         while start < text.len() {
             let part = first_part(&text[start..]);

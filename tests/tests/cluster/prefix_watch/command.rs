@@ -51,6 +51,8 @@ async fn the_command_resumes_from_its_cursor_file() {
     // Killed as soon as it has started.
     assert_eq!(Watcher::start(&cluster, "").line()["event"], "complete");
 
+    // As an editor may save it.
+    fs::write(&file, format!("\u{feff}{}", fs::read_to_string(&file).unwrap())).unwrap();
     client.append(&shard, "one".into()).await.unwrap();
     let mut watcher = Watcher::start(&cluster, "");
     assert_eq!(

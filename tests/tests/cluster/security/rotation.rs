@@ -116,3 +116,24 @@ async fn files_saved_on_windows_have_the_same_meaning() {
     assert_eq!(accepted(&node, "node", secret.trim()).await, [true; 3]);
     open(&node, files.trusting().user_from_file("ann", &files.path("ann")).unwrap()).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bom_does_not_change_a_wrapped_secret_or_concatenated_users() {
+    let files = Files::new();
+    let wrapped = "a secret that is long\nand wrapped by openssl\n";
+    fs::write(files.path("plain"), wrapped).unwrap();
+    fs::write(files.path("marked"), format!("\u{feff}{wrapped}")).unwrap();
+    for (own, users) in [("plain", ""), ("marked", "\u{feff}# first file\n\u{feff}")] {
+        fs::copy(files.path(own), files.path("secret")).unwrap();
+        fs::write(files.path("users.toml"), users).unwrap();
+        let ann = files.add_user("ann", "reader", "");
+        let mut node = files.rw();
+        node.start().await;
+        open(&node, files.trusting().user("ann", &ann)).await.unwrap();
+        for file in ["plain", "marked"].map(|name| files.path(name).display().to_string()) {
+            let output =
+                headwater(&["shards", "--deadline=60s", "--nodes", node.address(), "--secret-file", &file]);
+            assert!(output.status.success(), "{own}, {file}: {output:?}");
+        }
+    }
+}

@@ -50,3 +50,19 @@ async fn corruption_fails_the_import_and_writes_nothing_to_the_shard() {
     let (_, report, stderr) = headwater(&target, dir, &["import", "copy"]);
     assert!(report["verified"] == false && stderr.contains("has no manifest"), "{stderr}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bom_is_skipped_in_the_manifest_and_kept_in_entries() {
+    let (source, target) = tokio::join!(Cluster::start(&[], &[]), Cluster::start(&[], &[]));
+    let dir = source.dir.path();
+    create(&connect(&source).await, "a", 0, &["\u{feff}x".into()]).await;
+    succeed(&source, dir, &["export", "copy"]);
+    let file = dir.join("copy/_headwater-export.json");
+    let manifest = format!("\u{feff}{}", std::fs::read_to_string(&file).unwrap());
+    std::fs::write(&file, Vec::from_iter(manifest.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    let (code, report, _) = headwater(&target, dir, &["import", "copy"]);
+    assert!(code == 1 && report.to_string().contains("UTF-16"), "{report}");
+    std::fs::write(&file, manifest).unwrap();
+    succeed(&target, dir, &["import", "copy"]);
+    assert_eq!(contents(&target).await, contents(&source).await);
+}
