@@ -136,7 +136,8 @@ fn read(setting: &str, file: &Path) -> Result<String, String> {
 }
 
 fn read_pem(setting: &str, file: &Path, label: &str) -> Result<String, String> {
-    let pem = read(setting, file)?;
+    // Concatenated files may each start with a BOM.
+    let pem = read(setting, file)?.replace(headwater_settings::file::BOM, "");
     if !pem.contains(&format!("{label}-----")) {
         return Err(format!("{setting}: {} contains no PEM {label}", file.display()));
     }

@@ -108,7 +108,15 @@ impl Endpoint {
         }
         if let Some((user, password)) = self.access.credentials().map_err(etcd_client::Error::InvalidArgs)? {
             let mut client = session.client.clone();
-            match self.bounded(client.update_user(Some((user.into(), password)))).await {
+            let plain = password.trim_start_matches(headwater_settings::file::BOM);
+            let mut result = self.bounded(client.update_user(Some((user.into(), plain.into())))).await;
+            // If etcd's password was set from the same file, it includes the BOM.
+            if plain != password
+                && result.as_ref().is_err_and(|failure| failure.cause() == Cause::WrongPassword)
+            {
+                result = self.bounded(client.update_user(Some((user.into(), password)))).await;
+            }
+            match result {
                 // Nodes must get their credentials before authentication can be enabled without an outage.
                 Err(failure) if failure.cause() == Cause::AuthDisabled => {
                     warn!(

@@ -49,6 +49,14 @@ async fn tls_verifies_both_sides() {
     (security.cert, security.key) = (Some(client.clone()), Some(client_key));
     renewed(&acquire(&secured(&url, &security).await, "a", 1).await).await;
 
+    let mut marked = security.clone();
+    for path in [&mut marked.ca, &mut marked.cert, &mut marked.key].into_iter().flatten() {
+        let pem = fs::read_to_string(&path).unwrap();
+        path.as_mut_os_string().push(".bom");
+        fs::write(path, format!("\u{feff}{pem}")).unwrap();
+    }
+    assert_eq!(secured(&url, &marked).await.last().await.unwrap(), Some(candidate("a", 1)));
+
     rejection(&secured(&url, &anonymous).await).await;
     security.ca = Some(client);
     let error = rejection(&secured(&url, &security).await).await;
@@ -73,9 +81,11 @@ async fn the_lease_survives_enabling_auth_a_restart_and_a_new_password() {
     etcd.kill();
     etcd.restart().await;
     works().await;
-    fs::write(&file, "rotated").unwrap();
-    root(&etcd).await.user_change_password("ann", "rotated").await.unwrap();
-    works().await;
+    for (saved, password) in [("rotated", "rotated"), ("\u{feff}a\r\n", "a"), ("\u{feff}b", "\u{feff}b")] {
+        fs::write(&file, saved).unwrap();
+        root(&etcd).await.user_change_password("ann", password).await.unwrap();
+        works().await;
+    }
 
     for userinfo in ["", "ann:sesame@"] {
         let error = rejection(&coordinator(&[&format!("{userinfo}{}", etcd.endpoint())], LONG).await).await;
