@@ -29,7 +29,8 @@ pub(super) struct PrefixArgs {
     /// With --prefix: start with the existing entries instead of the next write
     #[arg(long)]
     existing: bool,
-    /// With --prefix: file that stores the position; if it exists, the watch resumes there
+    /// With --prefix: file that stores the position; if it exists, the watch resumes there. If the reader of
+    /// a pipe crashes, the events that it had not processed are lost
     #[arg(long, value_name = "FILE")]
     cursor: Option<PathBuf>,
     /// With --prefix: report entries that were truncated or deleted before delivery, and continue
