@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, ValueEnum};
 use headwater_protocol::text::Name;
-use headwater_security::{NODE, Principal, Role, User};
+use headwater_security::{NODE, Role, User};
 use serde::Serialize;
 use serde_json::json;
 
@@ -24,9 +24,10 @@ pub(crate) struct UserArgs {
     /// The user's permissions [default: the current role in --file]
     #[arg(long, ignore_case = true, required_unless_present = "file")]
     role: Option<RoleArg>,
-    /// Prefix of the shards that the user can access; '' for all [default: the current prefix in --file, or all]
+    /// Prefix of the shards that the user can access, without wildcards; repeat it for several, or pass '' for all
+    /// [default: the current prefixes in --file, or all]
     #[arg(long, value_name = "PREFIX")]
-    shards: Option<String>,
+    shards: Vec<String>,
     /// Users file to create or edit; prints the new secret instead of the entry
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -75,18 +76,19 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
     if let Some(path) = &args.file {
         (entry, note) = store::edit(path, |file| {
             let done = if file.get(name).is_some() { "replaced the secret of" } else { "added" };
-            let user = args.user(file.get(name), secret)?;
+            let user = args.user(out, file.get(name), secret)?;
             let entry = user.entry(name);
             file.set(name, user);
             Ok((entry, edited(done, name, path)))
         })?;
         text = format!("{secret}\n");
     } else {
-        let user = args.user(None, secret)?;
+        let user = args.user(out, None, secret)?;
         entry = user.entry(name);
         // An appended entry also replaces the permissions, so show them.
-        let Principal { shards, .. } = user.principal(name);
-        let scope = if shards.is_empty() { "all shards".into() } else { format!("prefix {}", Name(&shards)) };
+        let prefixes =
+            Vec::from_iter(user.prefixes().iter().map(|prefix| Name(prefix).to_string())).join(" and ");
+        let scope = if prefixes.is_empty() { "all shards".into() } else { format!("prefix {prefixes}") };
         note = format!("{} on {scope}; {}'s secret, shown only now: {secret}", user.role_name(), Name(name));
         // The file that this is appended to may lack its final newline.
         text = format!("\n{entry}");
@@ -113,25 +115,30 @@ fn edited(done: &str, name: &str, path: &Path) -> String {
 
 impl UserArgs {
     /// The new entry. Permissions that the flags omit stay as in `current`.
-    fn user(&self, current: Option<&User>, secret: &str) -> Result<User, Failure> {
+    fn user(&self, out: Output, current: Option<&User>, secret: &str) -> Result<User, Failure> {
         let is_replica =
             self.role.map_or(current.is_some_and(User::is_replica), |role| matches!(role, RoleArg::Replica));
-        let current = current.map(|user| user.principal(&self.name));
         let role = match (self.role, &current) {
             (Some(RoleArg::Reader | RoleArg::Replica), _) => Role::Reader,
             (Some(RoleArg::Writer), _) => Role::Writer,
             (Some(RoleArg::Admin), _) => Role::Admin,
-            (None, Some(current)) => current.role,
+            (None, Some(current)) => current.principal(&self.name).role,
             (None, None) => {
                 let name = Name(&self.name);
                 return Err(Failure::Usage(format!("the file has no user {name}; pass --role to add one")));
             }
         };
-        let shards = self.shards.clone().or(current.map(|current| current.shards)).unwrap_or_default();
-        if is_replica && !shards.is_empty() {
+        let mut user = if is_replica { User::replica(secret) } else { User::new(role, "", secret) };
+        let prefixes =
+            if self.shards.is_empty() { current.map(User::prefixes) } else { Some(&self.shards[..]) };
+        if let Some(prefixes) = prefixes {
+            user = user.with_prefixes(prefixes).map_err(|why| Failure::Usage(format!("--shards: {why}")))?;
+        }
+        if is_replica && user.prefixes() != [""] {
             let why = "the role replica receives all shards; pass --shards '', or use the role reader";
             return Err(Failure::Usage(why.into()));
         }
-        Ok(if is_replica { User::replica(secret) } else { User::new(role, &shards, secret) })
+        user.warnings().for_each(|warning| out.note(format_args!("warning: {warning}")));
+        Ok(user)
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn message(request: v2::Request) -> Message {
                 Operation::Read(Read::Scan { shard, from, limit, bytes_max }, consistency)
             }
             Request::Shards { prefix, after, limit, consistency } => {
-                Operation::Read(Read::Names { prefix, after, limit }, consistency)
+                Operation::Read(Read::Names { prefix: prefix.into(), after, limit }, consistency)
             }
             Request::CompareAndSet { shard, expected, data, commit } => {
                 Operation::Write(Write::CompareAndSet { shard, expected, data }, commit)
@@ -63,9 +63,9 @@ pub(crate) fn message(request: v2::Request) -> Message {
             Operation::Read(Read::Tail { shard, limit, bytes_max }, consistency)
         }
         v2::Request::List { prefix, after, limit, with_deleted, consistency } => {
-            Operation::Read(Read::List { prefix, after, limit, with_deleted }, consistency)
+            Operation::Read(Read::List { prefix: prefix.into(), after, limit, with_deleted }, consistency)
         }
-        v2::Request::WatchPrefix { prefix } => Operation::WatchPrefix { prefix },
+        v2::Request::WatchPrefix { prefix } => Operation::WatchPrefix { prefix: prefix.into() },
         _ => return Message::Unsupported,
     })
 }

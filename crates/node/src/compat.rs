@@ -147,11 +147,12 @@ pub(crate) fn handle_with_calls<S: Service + ?Sized>(
 ) -> Handled {
     let Origin { arrival, deadline, .. } = origin;
     let handled = match request(operation) {
-        v2::Request::V1(request) => {
+        Ok(v2::Request::V1(request)) => {
             let may_stream = matches!(request, Request::Watch { .. });
             service.call(Call { request, arrival, deadline }).handled(may_stream)
         }
-        request => service.call_v2(request, arrival, deadline).handled(),
+        Ok(request) => service.call_v2(request, arrival, deadline).handled(),
+        Err(error) => error.into(),
     };
     match (handled, service.clone()) {
         // Such a service may complete reads in `settle`, which `Current` calls only after writes.
@@ -300,7 +301,7 @@ pub fn watch_prefix(
     prefix: String,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
 ) -> BoxStream<'static, v2::Response> {
-    stream_changes(log, prefix, position, &Account::unbounded()).map(codec::response).boxed()
+    stream_changes(log, prefix.into(), position, &Account::unbounded()).map(codec::response).boxed()
 }
 
 impl crate::Counters {

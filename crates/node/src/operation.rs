@@ -6,6 +6,8 @@ use headwater_protocol::response::Reflects;
 use headwater_protocol::{CommitMode, Consistency, Entry, Error, Lsn, Seqno, ShardInfo, ShardName};
 use headwater_security::{Principal, Role};
 
+use crate::Prefix;
+
 /// A request. The messages of [`headwater_protocol`] with the same names document the fields.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -19,7 +21,7 @@ pub enum Operation {
         from: Seqno,
     },
     WatchPrefix {
-        prefix: String,
+        prefix: Prefix,
     },
     Status,
     /// A control command, as JSON.
@@ -51,12 +53,12 @@ pub enum Read {
     },
     /// A listing of names only.
     Names {
-        prefix: String,
+        prefix: Prefix,
         after: String,
         limit: u32,
     },
     List {
-        prefix: String,
+        prefix: Prefix,
         after: String,
         limit: u32,
         with_deleted: bool,
@@ -155,7 +157,7 @@ impl Operation {
         }
     }
 
-    /// Narrows a listing or a prefix watch to the user's prefix, then checks that the user's role suffices and that
+    /// Narrows a listing or a prefix watch to the user's prefixes, then checks that the user's role suffices and that
     /// every name and prefix is accessible.
     #[inline]
     pub fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
@@ -169,12 +171,7 @@ impl Operation {
                 shards.iter().try_for_each(|shard| user.require(Role::Reader, shard.as_str()))
             }
             Operation::Read(Read::Names { prefix, .. } | Read::List { prefix, .. }, _)
-            | Operation::WatchPrefix { prefix } => {
-                if user.shards.starts_with(prefix.as_str()) {
-                    prefix.clone_from(&user.shards);
-                }
-                user.require(Role::Reader, prefix)
-            }
+            | Operation::WatchPrefix { prefix } => prefix.narrow(user),
             Operation::Write(
                 Write::CompareAndSet { shard, .. }
                 | Write::Begin { shard, .. }
@@ -189,8 +186,8 @@ impl Operation {
                 conditions.chain(operations).try_for_each(|name| user.require(needed, name))
             }
             // A status reveals no shard's contents.
-            Operation::Status => user.require(Role::Reader, &user.shards),
-            Operation::Command(_) => user.require(Role::Admin, &user.shards),
+            Operation::Status => user.require_role(Role::Reader),
+            Operation::Command(_) => user.require_role(Role::Admin),
         }
     }
 }

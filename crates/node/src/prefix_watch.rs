@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::select_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{PrefixWatch, ShardLog};
@@ -9,9 +10,9 @@ use headwater_shard_log::{PrefixWatch, ShardLog};
 use crate::memory::Account;
 use crate::pace::offload_detached;
 use crate::read::{SHORT_SHARDS, loading};
-use crate::{Reply, next_slice};
+use crate::{Prefix, Reply, next_slice};
 
-/// Prefix watches per node.
+/// Prefix watches per node. Each part of a [`Prefix`] counts as one.
 const WATCHES_MAX: usize = 1024;
 /// The largest head that is sent with its data, which saves the client a scan.
 const HEAD_BYTES_MAX: usize = 4 << 10;
@@ -28,13 +29,38 @@ const SHARD_BYTES_MAX: u64 = 2304;
 struct Feed {
     log: Arc<ShardLog>,
     account: Account,
-    prefix: String,
-    changes: PrefixWatch,
+    prefix: Prefix,
+    /// One subscription per part of the prefix.
+    changes: Vec<PrefixWatch>,
     /// While the whole prefix is being listed: the last name sent, or an empty string.
     listing: Option<String>,
 }
 
 impl Feed {
+    fn waiting(&self) -> u64 {
+        self.changes.iter().map(PrefixWatch::waiting).fold(0, u64::saturating_add)
+    }
+
+    async fn changed(&self) {
+        match &self.changes[..] {
+            [one] => one.changed().await,
+            several => select_all(several.iter().map(|part| Box::pin(part.changed()))).await.0,
+        }
+    }
+
+    /// Like [`PrefixWatch::take`]. It visits every part, so that one listing serves all that have overflowed.
+    fn take_changes(&self, limit: usize) -> Option<Vec<ShardName>> {
+        let mut names = self.changes[0].take(limit);
+        for part in &self.changes[1..] {
+            let taken = part.take(limit - names.as_ref().map_or(0, Vec::len));
+            match (&mut names, taken) {
+                (Some(names), Some(taken)) => names.extend(taken),
+                _ => names = None,
+            }
+        }
+        names
+    }
+
     /// The next reply, of up to `limit` shards. `position` must have been applied before the call.
     fn next(&mut self, position: Lsn, limit: u64) -> Reply {
         // When memory is short, the replies get smaller.
@@ -43,12 +69,12 @@ impl Feed {
         let snapshot = self.log.snapshot();
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
-                let (names, more) =
-                    snapshot.names(&self.prefix, Some(after), count.min(LISTED_MAX) as u32, true);
+                let names = |part: &str, limit| snapshot.names(part, Some(after), limit, true);
+                let (names, more) = self.prefix.page(count.min(LISTED_MAX) as u32, names);
                 self.listing = names.last().filter(|_| more).map(ShardName::to_string);
                 names
             }
-            None => self.changes.take(count as usize).unwrap_or_else(|| {
+            None => self.take_changes(count as usize).unwrap_or_else(|| {
                 self.listing = Some(String::new());
                 Vec::new()
             }),
@@ -61,7 +87,7 @@ impl Feed {
         };
         let shards = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
         // Decided within the snapshot, so that no commit is split across a response without `more`.
-        let more = self.listing.is_some() || !self.changes.is_quiet();
+        let more = self.listing.is_some() || self.waiting() > 0;
         Reply::Changed { shards, more, lsn: snapshot.lsn().max(position) }
     }
 }
@@ -72,28 +98,31 @@ impl Feed {
 /// LSNs. The stream then ends with an error.
 pub fn stream_changes(
     log: Arc<ShardLog>,
-    prefix: String,
+    prefix: Prefix,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
     account: &Account,
 ) -> BoxStream<'static, Reply> {
-    if log.prefix_watches() >= WATCHES_MAX {
+    if log.prefix_watches() + prefix.parts().len() > WATCHES_MAX {
         let refused = Error::Overloaded(format!("this node already serves {WATCHES_MAX} prefix watches"));
         return stream::iter([refused.into()]).boxed();
     }
-    let mut charge = account.charge();
-    let changes = log.watch_prefix_within(&prefix, move |bytes| {
-        charge.set(bytes.min(charge.bytes()));
-        charge.raise_to(bytes).is_ok()
-    });
+    let subscribe = |part: &String| {
+        let mut charge = account.charge();
+        log.watch_prefix_within(part, move |bytes| {
+            charge.set(bytes.min(charge.bytes()));
+            charge.raise_to(bytes).is_ok()
+        })
+    };
+    let changes = prefix.parts().iter().map(subscribe).collect();
     let feed = Feed { changes, log, account: account.clone(), prefix, listing: Some(String::new()) };
     stream::unfold(Some((feed, position)), |state| async move {
         let (mut feed, position) = state?;
         if feed.listing.is_none() {
-            feed.changes.changed().await;
+            feed.changed().await;
         }
         let (account, log) = (feed.account.clone(), feed.log.clone());
         log.ready().await;
-        let waiting = if feed.listing.is_some() { LISTED_MAX } else { feed.changes.waiting() };
+        let waiting = if feed.listing.is_some() { LISTED_MAX } else { feed.waiting() };
         let step = move |limit| {
             let loads = feed.log.loads();
             match position().map(|position| feed.next(position, limit)) {
@@ -118,6 +147,7 @@ pub fn stream_changes(
 mod tests {
     use bytes::Bytes;
     use headwater_protocol::Seqno;
+    use headwater_security::{Role, User};
     use headwater_shard_log::{Step, StepKind};
 
     use super::*;
@@ -185,8 +215,24 @@ mod tests {
 
     #[tokio::test]
     async fn r7_it_ends_while_a_checkpoint_is_inconsistent() {
-        let mut watch = stream_changes(Arc::default(), String::new(), || None, &Account::unbounded());
+        let mut watch = stream_changes(Arc::default(), "".into(), || None, &Account::unbounded());
         let ended = watch.next().await.unwrap();
         assert!(matches!(ended, Reply::Error(Error::ReplicaBehind { .. })), "{ended:?}");
+    }
+
+    #[tokio::test]
+    async fn several_parts_share_the_reply_limit_and_list_again_if_one_overflows() {
+        let user = User::new(Role::Reader, "", "s").with_prefixes(&["p/1".into(), "p/2".into()]).unwrap();
+        let (log, mut prefix) = (Arc::new(ShardLog::new()), Prefix::from("p/"));
+        prefix.narrow(&user.principal("ann")).unwrap();
+        let memory =
+            crate::memory::Memory::new(crate::memory::Plan { buffers: 256 << 10, ..Default::default() });
+        let [mut large, mut small] = [Account::unbounded(), memory.account().unwrap()]
+            .map(|account| stream_changes(log.clone(), prefix.clone(), || Some(Lsn::ZERO), &account));
+        assert_eq!([sizes(&mut large).await, sizes(&mut small).await], [[0], [0]]);
+        create(&log, 19_998..30_005, 8);
+        assert_eq!(sizes(&mut large).await, [10_000, 2]);
+        let sizes = sizes(&mut small).await;
+        assert_eq!((sizes[0], sizes.iter().sum()), (0, 10_002));
     }
 }

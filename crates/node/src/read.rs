@@ -15,7 +15,7 @@ use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
-use crate::{Handled, Read, Reply, next_slice, pace};
+use crate::{Handled, Prefix, Read, Reply, next_slice, pace};
 use entries::{Range, Start};
 
 /// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
@@ -107,9 +107,10 @@ impl Read {
                 Lookup::Scan { shard, from, limit, bytes_max }
             }
             Read::Names { prefix, after, limit }
-                if count_roughly(log, &prefix, &after, limit) <= SHORT_SHARDS =>
+                if prefix.parts().len() == 1
+                    && count_roughly(log, &prefix, &after, limit) <= SHORT_SHARDS =>
             {
-                Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) }
+                Lookup::Names { prefix: prefix.parts()[0].clone(), after, limit: limit.min(SHARDS_NAMES_MAX) }
             }
             Read::Heads { shards, .. } if shards.len() > HEADS_MAX => return too_many_heads().into(),
             read => return read.behind_barrier(log, account, serve),
@@ -188,8 +189,19 @@ impl Read {
     pub(crate) fn read_at_once(self, log: &ShardLog, barrier: Reflects) -> Reply {
         match self {
             Read::Names { prefix, after, limit } => {
-                let names = Lookup::Names { prefix, after, limit: limit.min(SHARDS_NAMES_MAX) };
-                names.execute(log, barrier.lsn, barrier.served).0
+                let limit = limit.min(SHARDS_NAMES_MAX);
+                let (names, more) = if let [prefix] = prefix.parts() {
+                    // Unlike a snapshot, this does not pause appends.
+                    log.shards(prefix, Some(&after), limit)
+                } else {
+                    let snapshot = log.snapshot();
+                    prefix.page(limit, |part, limit| snapshot.names(part, Some(&after), limit, false))
+                };
+                Reply::Names {
+                    names,
+                    more,
+                    reflects: Reflects { lsn: barrier.lsn.max(log.created()), ..barrier },
+                }
             }
             Read::Heads { shards, with_data } => {
                 let snapshot = log.snapshot();
@@ -200,7 +212,8 @@ impl Read {
             }
             Read::List { prefix, after, limit, with_deleted } => {
                 let snapshot = log.snapshot();
-                let (shards, more) = snapshot.list(&prefix, &after, limit, with_deleted);
+                let list = |part: &str, limit| snapshot.list(part, &after, limit, with_deleted);
+                let (shards, more) = prefix.page(limit.min(SHARDS_NAMES_MAX), list);
                 Reply::List { shards, more, reflects: snapshot.reflects(barrier.lsn, barrier.served) }
             }
             Read::Tail { shard, limit, bytes_max } => {
@@ -212,8 +225,9 @@ impl Read {
 }
 
 /// An upper bound on the size of a listing. It is close enough to choose where the listing runs.
-fn count_roughly(log: &ShardLog, prefix: &str, after: &str, limit: u32) -> u32 {
-    let is_enough = |count: &u32| limit > *count && !log.names(prefix, Some(after), *count).1;
+fn count_roughly(log: &ShardLog, prefix: &Prefix, after: &str, limit: u32) -> u32 {
+    let names = |part: &str, limit| log.names(part, Some(after), limit);
+    let is_enough = |count: &u32| limit > *count && !prefix.page(*count, names).1;
     [SHORT_SHARDS, INLINE_SHARDS_MAX].into_iter().find(is_enough).unwrap_or(limit)
 }
 

@@ -27,6 +27,8 @@ mod wire;
 #[cfg(feature = "server")]
 mod expiry;
 #[cfg(feature = "server")]
+mod grant;
+#[cfg(feature = "server")]
 mod guard;
 #[cfg(feature = "server")]
 mod permission;

@@ -2,6 +2,8 @@ use headwater_protocol::Error;
 use headwater_protocol::text::Name;
 use serde::{Deserialize, Serialize};
 
+use crate::grant;
+
 /// A user's permissions. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -24,7 +26,8 @@ pub struct Principal {
     pub name: String,
     /// The user's role.
     pub role: Role,
-    /// The prefix of the shards that the user can access; empty for all shards.
+    /// The prefix of the shards that the user can access; empty for all shards. Several prefixes are encoded in it, so
+    /// read it through [`Principal::prefixes`].
     pub shards: String,
 }
 
@@ -39,23 +42,51 @@ impl Principal {
         self.role == Role::Admin && self.shards.is_empty()
     }
 
+    /// The prefixes of the shards that the user can access: at least one, sorted and disjoint.
+    #[inline]
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        grant::decode(&self.shards)
+    }
+
+    /// Whether the user can access a shard, or all with a prefix.
+    #[inline]
+    pub fn can_access(&self, name: &[u8]) -> bool {
+        // `memcmp` can be very slow on the dangling pointer of an empty string.
+        self.shards.is_empty() || self.prefixes().any(|prefix| name.starts_with(prefix.as_bytes()))
+    }
+
+    /// The parts of `prefix` that the user can access, sorted and disjoint. Returns [`Error::Denied`] if there are none.
+    pub fn narrow(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        if self.can_access(prefix.as_bytes()) {
+            return Ok(vec![prefix.into()]);
+        }
+        let parts = Vec::from_iter(self.prefixes().filter(|own| own.starts_with(prefix)).map(String::from));
+        if parts.is_empty() { Err(self.inaccessible()) } else { Ok(parts) }
+    }
+
     /// Returns [`Error::Denied`] unless the user has the role `needed` for a shard, or for all with a prefix.
     #[inline]
     pub fn require(&self, needed: Role, name: &str) -> Result<(), Error> {
+        self.require_role(needed)?;
+        if self.can_access(name.as_bytes()) { Ok(()) } else { Err(self.inaccessible()) }
+    }
+
+    /// Like [`Principal::require`], for a request that names no shard.
+    #[inline]
+    pub fn require_role(&self, needed: Role) -> Result<(), Error> {
         if self.role < needed {
             let (name, role, needed) = (Name(&self.name), self.role.name(), needed.name());
             return Err(Error::Denied(format!(
                 "user {name} has the role {role}, but this request requires {needed}"
             )));
         }
-        // `memcmp` can be very slow on the dangling pointer of an empty string.
-        if !self.shards.is_empty() && !name.starts_with(&self.shards) {
-            let (name, prefix) = (Name(&self.name), Name(&self.shards));
-            return Err(Error::Denied(format!(
-                "user {name} can access only shards with the prefix {prefix}"
-            )));
-        }
         Ok(())
+    }
+
+    #[cold]
+    fn inaccessible(&self) -> Error {
+        let prefixes = Vec::from_iter(self.prefixes().map(|prefix| Name(prefix).to_string())).join(" or ");
+        Error::Denied(format!("user {} can access only shards with the prefix {prefixes}", Name(&self.name)))
     }
 }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::warn;
 
+use crate::grant::Grant;
 use crate::secret::{bom_variant, cluster_secrets};
 use crate::watched::Watched;
 use crate::{NODE, Principal, Role, SecurityError};
@@ -32,9 +33,8 @@ pub struct Users {
 #[serde(deny_unknown_fields, expecting = "a table with `role` and `password`")]
 pub struct User {
     role: StoredRole,
-    /// The prefix of the shards that the user can access.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    shards: String,
+    #[serde(default, deserialize_with = "Grant::deserialize_checked", skip_serializing_if = "Grant::is_all")]
+    shards: Grant,
     password: Verifier,
     /// Further cluster secrets during a rotation, with the salt of `password`.
     #[serde(skip)]
@@ -113,7 +113,7 @@ impl Users {
             listed.get().values().flat_map(|user| user.password.salt.clone()).collect()
         };
         let password = Verifier::decoy(&self.listed.as_ref().map_or_else(Vec::new, salts), name);
-        User { role: StoredRole::Reader, shards: String::new(), password, also_accepted: Vec::new() }
+        User { role: StoredRole::Reader, shards: Grant::default(), password, also_accepted: Vec::new() }
     }
 
     fn look_up(&self, name: &str) -> (User, Option<Principal>) {
@@ -135,12 +135,36 @@ impl User {
             Role::Writer => StoredRole::Writer,
             Role::Admin => StoredRole::Admin,
         };
-        User { role, shards: shards.into(), password: Verifier::generate(secret), also_accepted: Vec::new() }
+        User {
+            role,
+            shards: Grant::One(shards.into()),
+            password: Verifier::generate(secret),
+            also_accepted: Vec::new(),
+        }
     }
 
     /// A user that can read all shards, also through an embedded replica.
     pub fn replica(secret: &str) -> User {
         User { role: StoredRole::Replica, ..User::new(Role::Reader, "", secret) }
+    }
+
+    /// Replaces the user's prefixes, or says why they are invalid.
+    pub fn with_prefixes(self, prefixes: &[String]) -> Result<User, &'static str> {
+        // Earlier releases cannot read a list.
+        let shards =
+            if let [one] = prefixes { Grant::One(one.clone()) } else { Grant::List(prefixes.into()) };
+        shards.check()?;
+        Ok(User { shards, ..self })
+    }
+
+    /// The user's prefixes as written. One empty prefix stands for all shards.
+    pub fn prefixes(&self) -> &[String] {
+        self.shards.prefixes()
+    }
+
+    /// Describes each prefix that looks like a pattern or a list.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.shards.warnings()
     }
 
     /// Whether the role is `replica`.
@@ -165,7 +189,7 @@ impl User {
             StoredRole::Writer => Role::Writer,
             StoredRole::Admin => Role::Admin,
         };
-        Principal { name: name.into(), role, shards: self.shards.clone() }
+        Principal { name: name.into(), role, shards: self.shards.encode() }
     }
 }
 
@@ -173,6 +197,11 @@ fn read_list(path: &Path) -> Result<BTreeMap<String, User>, SecurityError> {
     let file = UsersFile::read(path)?;
     for name in &file.repeated {
         warn!(file = %path.display(), user = %Name(name), "user has several entries; using the last one");
+    }
+    for (name, user) in &file.users {
+        for warning in user.warnings() {
+            warn!(file = %path.display(), user = %Name(name), "{warning}");
+        }
     }
     Ok(file.users)
 }

@@ -4,6 +4,7 @@ mod embedded;
 mod expiry;
 mod listing;
 mod page;
+mod prefixes;
 mod rotation;
 mod slow_path;
 mod streams;

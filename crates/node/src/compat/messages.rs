@@ -4,24 +4,36 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, v2};
 
-use crate::{Operation, Read, Reply, Write, codec};
+use crate::{Operation, Prefix, Read, Reply, Write, codec};
 
-pub(super) fn request(operation: Operation) -> v2::Request {
-    v2::Request::V1(match operation {
+pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
+    let one = |prefix: Prefix| match prefix.parts() {
+        [one] => Ok(one.clone()),
+        _ => Err(Error::Denied("this node serves only one of the user's prefixes per request".into())),
+    };
+    Ok(v2::Request::V1(match operation {
         Operation::Read(read, consistency) => match read {
             Read::Head { shard } => Request::Head { shard, consistency },
             Read::Scan { shard, from, limit, bytes_max } => {
                 Request::Scan { shard, from, limit, bytes_max, consistency }
             }
-            Read::Names { prefix, after, limit } => Request::Shards { prefix, after, limit, consistency },
+            Read::Names { prefix, after, limit } => {
+                Request::Shards { prefix: one(prefix)?, after, limit, consistency }
+            }
             Read::Tail { shard, limit, bytes_max } => {
-                return v2::Request::Tail { shard, limit, bytes_max, consistency };
+                return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }
             Read::Heads { shards, with_data } => {
-                return v2::Request::Heads { shards, with_data, consistency };
+                return Ok(v2::Request::Heads { shards, with_data, consistency });
             }
             Read::List { prefix, after, limit, with_deleted } => {
-                return v2::Request::List { prefix, after, limit, with_deleted, consistency };
+                return Ok(v2::Request::List {
+                    prefix: one(prefix)?,
+                    after,
+                    limit,
+                    with_deleted,
+                    consistency,
+                });
             }
         },
         Operation::Write(write, mode) => match write {
@@ -30,13 +42,13 @@ pub(super) fn request(operation: Operation) -> v2::Request {
             }
             Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode },
             Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
-            Write::Commit(commit) => return v2::Request::Commit { commit, mode },
+            Write::Commit(commit) => return Ok(v2::Request::Commit { commit, mode }),
         },
         Operation::Watch { shard, from } => Request::Watch { shard, from },
-        Operation::WatchPrefix { prefix } => return v2::Request::WatchPrefix { prefix },
+        Operation::WatchPrefix { prefix } => return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? }),
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
-    })
+    }))
 }
 
 pub(super) fn reply(response: impl Into<v2::Response>) -> Reply {

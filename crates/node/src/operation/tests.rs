@@ -57,7 +57,7 @@ fn every_name_and_prefix_must_be_accessible() {
         let denied = operation.authorize(&user(Role::Admin, "a/"));
         assert!(matches!(denied, Err(Error::Denied(_))), "{operation:?}");
     }
-    let mut wider = Operation::WatchPrefix { prefix: String::new() };
+    let mut wider = Operation::WatchPrefix { prefix: "".into() };
     wider.authorize(&user(Role::Reader, "a/")).unwrap();
-    assert!(matches!(wider, Operation::WatchPrefix { prefix } if prefix == "a/"));
+    assert!(matches!(wider, Operation::WatchPrefix { prefix } if prefix.parts() == ["a/"]));
 }

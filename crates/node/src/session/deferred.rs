@@ -78,9 +78,8 @@ impl Deferred {
         (service, limits, account, user): (&impl Service, &Limits, &Account, &Principal),
     ) -> Option<usize> {
         // A forbidden read gets its error without a wait.
-        let is_allowed = |name: &[u8]| user.shards.is_empty() || name.starts_with(user.shards.as_bytes());
         let may_wait =
-            |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && is_allowed(read.name);
+            |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && user.can_access(read.name);
         let mut reads = PeekedRead::all(requests).take_while(may_wait).take(limit);
         // A traced read waits alone, so that its span covers its fetch.
         let first = reads

@@ -7,13 +7,19 @@ use headwater_protocol::{Error, v2};
 use crate::{Principal, Role};
 
 impl Principal {
+    /// A wire request holds one prefix. If it spans several of the user's, it stays as it is and is then denied.
+    fn narrow_to_one(&self, prefix: &mut String) -> Result<(), Error> {
+        if let [only] = &self.narrow(prefix)?[..] {
+            prefix.clone_from(only);
+        }
+        Ok(())
+    }
+
     /// Narrows a shard listing to the user's prefix, then checks the request with [`Principal::permits`].
     #[deprecated(note = "the node authorizes its own request type with `Principal::require`")]
     pub fn authorize(&self, request: &mut Request) -> Result<(), Error> {
-        if let Request::Shards { prefix, .. } = request
-            && self.shards.starts_with(prefix.as_str())
-        {
-            prefix.clone_from(&self.shards);
+        if let Request::Shards { prefix, .. } = request {
+            self.narrow_to_one(prefix)?;
         }
         self.permits(request)
     }
@@ -30,8 +36,8 @@ impl Principal {
             | Request::Begin { shard, .. }
             | Request::Truncate { shard, .. } => (Role::Writer, shard.as_str()),
             // These reveal no shard's contents.
-            Request::Status | Request::Unwatch { .. } => (Role::Reader, self.shards.as_str()),
-            Request::Order(_) => (Role::Admin, self.shards.as_str()),
+            Request::Status | Request::Unwatch { .. } => return Ok(()),
+            Request::Order(_) => return self.require_role(Role::Admin),
         };
         self.require(needed, name)
     }
@@ -53,9 +59,7 @@ impl Principal {
             }
             v2::Request::Tail { shard, .. } => self.require(Role::Reader, shard.as_str()),
             v2::Request::List { prefix, .. } | v2::Request::WatchPrefix { prefix } => {
-                if self.shards.starts_with(prefix.as_str()) {
-                    prefix.clone_from(&self.shards);
-                }
+                self.narrow_to_one(prefix)?;
                 self.require(Role::Reader, prefix)
             }
             _ => Err(Error::Denied("no role permits this kind of request".into())),

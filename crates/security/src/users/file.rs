@@ -51,8 +51,7 @@ impl UsersFile {
                     format!("the name \"{NODE}\" is reserved for the cluster's own nodes; rename this user");
                 return Err(invalid(entry_offsets(part, NODE).first().copied().unwrap_or(0), &why));
             }
-            if let Some((name, _)) =
-                users.iter().find(|(_, user)| user.is_replica() && !user.shards.is_empty())
+            if let Some((name, _)) = users.iter().find(|(_, user)| user.is_replica() && !user.shards.is_all())
             {
                 let why = "the role replica receives all shards; remove `shards`, or use the role reader";
                 return Err(invalid(entry_offsets(part, name).first().copied().unwrap_or(0), why));
@@ -144,19 +143,24 @@ fn without_entry(part: &str, name: &str) -> String {
 fn updated(part: &str, name: &str, user: &User) -> Option<String> {
     let mut document: DocumentMut = part.parse().expect(VALID);
     let table = document.as_table_mut().get_mut(name)?.as_table_like_mut()?;
-    let password = String::from(user.password.clone());
-    for (key, text) in [("role", user.role_name()), ("shards", &user.shards), ("password", &password)] {
-        let mut new = Value::from(text);
+    let (role, password) = ([user.role_name().to_owned()], [String::from(user.password.clone())]);
+    for (key, texts) in [("role", &role[..]), ("shards", user.prefixes()), ("password", &password)] {
+        let mut new = if let [text] = texts { Value::from(text) } else { Value::from_iter(texts) };
         match table.get_mut(key).and_then(Item::as_value_mut) {
-            Some(old) if old.as_str() != Some(text) => {
+            Some(old) if strings(old) != texts => {
                 *new.decor_mut() = old.decor().clone();
                 *old = new;
             }
-            None if !text.is_empty() => drop(table.insert(key, Item::Value(new))),
+            None if texts != [""] => drop(table.insert(key, Item::Value(new))),
             _ => {}
         }
     }
     Some(document.to_string())
+}
+
+/// A string, or those in an array.
+fn strings(value: &Value) -> Vec<&str> {
+    value.as_array().into_iter().flatten().chain([value]).filter_map(Value::as_str).collect()
 }
 
 #[cfg(test)]

@@ -27,9 +27,11 @@ fn an_edit_changes_only_its_user() {
         file.set("ann", new.clone());
         assert_eq!(file.to_string(), text(&new));
 
-        file.set("ann", User { shards: "a/".into(), ..new.clone() });
+        for prefixes in [&["a/".to_owned()][..], &["b/".into(), "a/".into()]] {
+            file.set("ann", new.clone().with_prefixes(prefixes).unwrap());
+            assert_eq!(parse(&file.to_string()).users["ann"].prefixes(), prefixes);
+        }
         file.set("o'brien.jr", new.clone());
-        assert_eq!(parse(&file.to_string()).users["ann"].shards, "a/");
 
         assert!(file.remove("ann") && !file.remove("ann"));
         let left = file.to_string();
@@ -65,6 +67,10 @@ fn errors_name_the_line_and_no_secret() {
         ("[ann]\nsecret = '7654321'\n", 2, "unknown field `secret`"),
         ("\nann = '7654321'\n", 2, "expected a table"),
         ("\nSecret for ann: 7654321\n", 2, "expected"),
+        ("[ann]\nshards = []\n", 2, "list of prefixes is empty"),
+        ("[ann]\nshards = ['a/', '']\n", 2, "grants all shards"),
+        ("[ann]\nshards = '\u{ffff}'\n", 2, "U+FFFF"),
+        ("[ann]\nshards = [7654321]\n", 2, "a list of prefixes"),
         ("[ann]\nrole = 'king'\n", 2, "king"),
         ("\n\n[ann\n", 3, "table header"),
         (&format!("\n{}", user.entry(NODE)), 2, "cluster's own"),

@@ -1,0 +1,43 @@
+//! The names that a listing or a prefix watch covers.
+
+use headwater_protocol::Error;
+use headwater_security::Principal;
+
+/// A requested prefix. Authorization narrows it to the parts that the user can access.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Prefix {
+    /// At least one prefix. They are sorted and disjoint, so their names follow each other in order.
+    parts: Vec<String>,
+}
+
+impl<T: Into<String>> From<T> for Prefix {
+    fn from(prefix: T) -> Prefix {
+        Prefix { parts: vec![prefix.into()] }
+    }
+}
+
+impl Prefix {
+    pub(crate) fn parts(&self) -> &[String] {
+        &self.parts
+    }
+
+    pub(crate) fn narrow(&mut self, user: &Principal) -> Result<(), Error> {
+        self.parts = self.parts.iter().map(|part| user.narrow(part)).collect::<Result<Vec<_>, _>>()?.concat();
+        Ok(())
+    }
+
+    /// Up to `limit` items, and whether there are more. `page` returns the same for one part and a limit.
+    pub(crate) fn page<T>(&self, limit: u32, page: impl Fn(&str, u32) -> (Vec<T>, bool)) -> (Vec<T>, bool) {
+        let (mut items, mut more) = page(&self.parts[0], limit);
+        for part in &self.parts[1..] {
+            if more {
+                break;
+            }
+            let next;
+            (next, more) = page(part, limit - items.len() as u32);
+            items.extend(next);
+        }
+        (items, more)
+    }
+}

@@ -1,0 +1,97 @@
+//! Users with several prefixes, and prefixes that look like patterns.
+
+use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch};
+use headwater_embedded::{Choice, OpenError, Replica};
+use headwater_protocol::Consistency::Strong;
+use headwater_tests::cluster::connect;
+
+use super::*;
+use crate::commits::support::{committed, options};
+
+const OWN: [&str; 4] = ["b/1", "b/2", "d/1", "d/2"];
+const OTHERS: [&str; 4] = ["a", "b", "c/1", "e"];
+
+/// A node with these shards, and the secret of ann, who may write `OWN`.
+async fn start(files: &Files) -> (Node, String) {
+    files.user(&["ann", "--role=writer", "--shards=d/", "--shards=b/", "--shards=b/1", "--shards=unused/"]);
+    // A rotation keeps the prefixes.
+    let ann = files.user(&["ann"]);
+    let mut node = files.rw();
+    node.start().await;
+    for name in OWN.into_iter().chain(OTHERS) {
+        append(&node, name, 0).await;
+    }
+    (node, ann)
+}
+
+/// The shards of the next complete group of entries.
+async fn changed(watch: &mut PrefixWatch) -> Vec<String> {
+    let mut names = Vec::new();
+    loop {
+        match tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap().unwrap() {
+            PrefixEvent::Entry { shard, .. } => names.push(shard.to_string()),
+            PrefixEvent::Complete { .. } => return names,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
+    let files = Files::new();
+    let (node, ann) = start(&files).await;
+    let options = Options { identity: files.trusting().user("ann", &ann), ..options(node.address()) };
+    let client = connect(options.clone()).await;
+    for (prefix, after, limit, expected, more) in [
+        ("", "", 2, &OWN[..2], true),
+        ("", "", 4, &OWN[..], false),
+        ("", "b/1", 2, &OWN[1..3], true),
+        ("", "c", 9, &OWN[2..], false),
+        ("b", "", 9, &OWN[..2], false),
+        ("d/2", "", 9, &OWN[3..], false),
+    ] {
+        let expected = (Vec::from_iter(expected.iter().copied().map(shard)), more);
+        let page = client.shards(prefix, after, limit, Strong).await.unwrap();
+        assert_eq!((page.names, page.more), expected);
+        let page = client.list(prefix, after, limit, Strong).await.unwrap();
+        assert_eq!((page.shards.into_iter().map(|info| info.name).collect(), page.more), expected);
+    }
+    denied(client.shards("c", "", 9, Strong).await);
+    for name in OWN.map(shard) {
+        assert!(client.head(&name, Strong).await.unwrap().entry.is_some());
+    }
+
+    let mut watch = client.watch_prefix(PrefixCursor::new(""));
+    assert_eq!(changed(&mut watch).await, OWN);
+    let both = Commit::new().append(&shard("b/1"), "x").append(&shard("d/1"), "x");
+    for name in OTHERS {
+        denied(client.head(&shard(name), Strong).await);
+        denied(client.commit(&both.clone().delete(&shard(name))).await);
+        append(&node, name, 1).await;
+    }
+    committed(&client, both).await;
+    assert_eq!(changed(&mut watch).await, ["b/1", "d/1"]);
+    append(&node, "d/2", 1).await;
+    assert_eq!(changed(&mut watch).await, ["d/2"]);
+
+    let error = Replica::open(options, crate::embedded::over(Choice::Auto)).await.err().unwrap();
+    assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_that_looks_like_a_pattern_causes_a_warning() {
+    let files = Files::new();
+    for (prefix, warns) in [("orders/*", true), ("orders/%", true), ("a/,b/", true), ("a%2Fb/", false)] {
+        let output = headwater(&["user", "ann", "--role", "reader", "--shards", prefix]);
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr).contains("is matched literally"),
+            warns,
+            "{prefix}"
+        );
+    }
+    files.add_user("ann", "reader", "orders/*");
+    let mut node = files.rw();
+    node.start().await;
+    node.logged("the shard prefix orders/* is matched literally; remove the wildcard").await;
+}
