@@ -5,7 +5,7 @@ mod document;
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_client::{Condition, Effect, Outcome, ReadFrom};
+use headwater_client::{Commit, Condition, Effect, Outcome, ReadFrom};
 use headwater_protocol::Seqno;
 use headwater_protocol::text::Name;
 use serde_json::json;
@@ -36,7 +36,7 @@ pub(crate) async fn run(
     let outcome = client.commit(&commit).await.map_err(|error| {
         let advice = "All operations take effect, or none. The commit is safe to repeat if it has a `head` condition \
                       on a shard that it appends to";
-        Failure::of("cannot commit")(error).if_unknown(advice, None)
+        Failure::of(subject(&commit))(error).if_unknown(advice, None)
     })?;
     match &outcome {
         Outcome::Committed { lsn, effects } => {
@@ -66,6 +66,14 @@ pub(crate) async fn run(
             }))
         }
         _ => Err(unexpected(&outcome)),
+    }
+}
+
+/// The start of an error message. The RW names the failed operation only if there are several.
+fn subject(commit: &Commit) -> String {
+    match &commit.operations[..] {
+        [only] => format!("cannot commit the operation at index 0, on shard {}", Name(only.shard().as_str())),
+        _ => "cannot commit".into(),
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::response::Reflects;
+use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Consistency, Entry, Error, Lsn, Seqno, ShardInfo, ShardName};
 use headwater_security::{Principal, Role};
 
@@ -183,13 +184,30 @@ impl Operation {
                 let needed = if commit.operations.is_empty() { Role::Reader } else { Role::Writer };
                 let conditions = commit.conditions.iter().map(|condition| condition.name());
                 let operations = commit.operations.iter().map(|operation| operation.shard().as_str());
-                conditions.chain(operations).try_for_each(|name| user.require(needed, name))
+                user.require_role(needed)?;
+                authorize_items(user, "condition", conditions)?;
+                authorize_items(user, "operation", operations)
             }
             // A status reveals no shard's contents.
             Operation::Status => user.require_role(Role::Reader),
             Operation::Command(_) => user.require_role(Role::Admin),
         }
     }
+}
+
+/// Checks the names in a commit's conditions or operations. The error says which one is inaccessible.
+fn authorize_items<'a>(
+    user: &Principal,
+    what: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), Error> {
+    names.enumerate().try_for_each(|(index, name)| match user.require(Role::Reader, name) {
+        Err(Error::Denied(why)) => Err(Error::Denied(format!(
+            "{why}, but the commit's {what} at index {index} names `{}`",
+            Name(name)
+        ))),
+        result => result,
+    })
 }
 
 impl Reply {

@@ -139,3 +139,21 @@ async fn a_node_of_protocol_1_is_named_or_avoided() {
     let (code, heads) = cli(&old_ro.address, "heads s").await;
     assert_eq!((code, &heads["served"]), (0, &json!("rw")), "{heads}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_names_the_operation_that_failed() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let append = json!({ "op": "append", "shard": "a", "data": "" });
+    let delete = |shard| json!({ "op": "delete", "shard": shard });
+    for (operations, exit, code, named) in [
+        (json!([delete("b")]), 5, "unknown-shard", "operation at index 0, on shard b"),
+        (json!([append, delete("b")]), 1, "invalid-argument", "operation at index 1, on shard b"),
+        (json!([append, delete("a"), append]), 5, "invalid-argument", "operation at index 2"),
+        (json!([append, { "op": "delete" }]), 1, "invalid-argument", "operation 1: missing field `shard`"),
+    ] {
+        let document = json!({ "operations": operations }).to_string();
+        let (found, output) = cli_with_input(cluster.rw.address(), "commit -", &document).await;
+        assert_eq!((found, &output["error"]["code"]), (exit, &json!(code)), "{output}");
+        assert!(output["error"]["message"].as_str().unwrap().contains(named), "{output}");
+    }
+}

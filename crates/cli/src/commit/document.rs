@@ -1,5 +1,6 @@
 //! The JSON form of an atomic commit. See `help/commit.txt`.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -12,7 +13,8 @@ use headwater_protocol::limits::ENTRY_BYTES_MAX;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_settings::file::skip_bom;
-use serde::Deserialize;
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use crate::cluster::shard_name;
 use crate::failure::Failure;
@@ -24,10 +26,10 @@ const DOCUMENT_BYTES_MAX: u64 = 2 * ENTRY_BYTES_MAX as u64;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    #[serde(default)]
-    conditions: Vec<ConditionJson>,
-    #[serde(default)]
-    operations: Vec<OperationJson>,
+    #[serde(default, deserialize_with = "conditions")]
+    conditions: Vec<Condition>,
+    #[serde(default, deserialize_with = "operations")]
+    operations: Vec<Operation>,
 }
 
 #[derive(Deserialize)]
@@ -81,14 +83,39 @@ fn parse(json: &[u8]) -> Result<Commit, String> {
         return Err("the document has neither conditions nor operations".into());
     }
     let mut commit = Commit::new();
-    commit.conditions = convert("condition", document.conditions, condition)?;
-    commit.operations = convert("operation", document.operations, operation)?;
+    (commit.conditions, commit.operations) = (document.conditions, document.operations);
     Ok(commit)
 }
 
-fn convert<J, T>(what: &str, items: Vec<J>, item: fn(J) -> Result<T, String>) -> Result<Vec<T>, String> {
-    let numbered = items.into_iter().enumerate();
-    numbered.map(|(index, json)| item(json).map_err(|why| format!("{what} {index}: {why}"))).collect()
+fn conditions<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<Condition>, D::Error> {
+    json.deserialize_seq(Numbered { what: "condition", convert: condition })
+}
+
+fn operations<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<Operation>, D::Error> {
+    json.deserialize_seq(Numbered { what: "operation", convert: operation })
+}
+
+/// Reads a list, and adds the index of an invalid item to its error.
+struct Numbered<J, T> {
+    what: &'static str,
+    convert: fn(J) -> Result<T, String>,
+}
+
+impl<'de, J: Deserialize<'de>, T> Visitor<'de> for Numbered<J, T> {
+    type Value = Vec<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a list of {}s", self.what)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<T>, A::Error> {
+        let items =
+            std::iter::from_fn(|| list.next_element().transpose()).enumerate().map(|(index, json)| {
+                let item = json.map_err(|error| error.to_string()).and_then(self.convert);
+                item.map_err(|why| de::Error::custom(format_args!("{} {index}: {why}", self.what)))
+            });
+        items.collect()
+    }
 }
 
 fn condition(json: ConditionJson) -> Result<Condition, String> {

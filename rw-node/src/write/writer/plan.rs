@@ -36,7 +36,11 @@ pub(super) fn plan(
         let shard = operation.shard().clone();
         let before = plan.shards.get(&shard).copied().or_else(|| state(&shard));
         let step = step(operation, before).map_err(|error| match error {
-            error if count == 1 || error.is_shard_deleted() => error,
+            error if count == 1 => error,
+            // Clients recognize this error by the start of its text.
+            Error::InvalidArgument(ref why) if error.is_shard_deleted() => {
+                Error::InvalidArgument(format!("{why} (the commit's operation at index {index})"))
+            }
             Error::InvalidArgument(why) => misfit(index, &shard, &why),
             error => misfit(index, &shard, &error.to_string()),
         })?;

@@ -66,7 +66,9 @@ async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
     let both = Commit::new().append(&shard("b/1"), "x").append(&shard("d/1"), "x");
     for name in OTHERS {
         denied(client.head(&shard(name), Strong).await);
-        denied(client.commit(&both.clone().delete(&shard(name))).await);
+        let why = "user ann can access only shards with the prefix b/ or d/ or unused/";
+        let error = Error::Denied(format!("{why}, but the commit's operation at index 2 names `{name}`"));
+        assert_eq!(client.commit(&both.clone().delete(&shard(name))).await, Err(error.into()));
         append(&node, name, 1).await;
     }
     committed(&client, both).await;
