@@ -117,17 +117,22 @@ impl Node {
     /// Checks that the user has `role` for the shard, or for all shards with the prefix.
     ///
     /// Requests are not authorized one by one, since they also name the catalog and markers. Every path from a
-    /// statement to a table's shards must call this.
+    /// statement to a table's shards must call this, or [`Node::permit_role`] and [`Principal::narrow`].
     pub(crate) fn permit(&self, role: Role, name: &str) -> Result<(), SqlError> {
-        let Principal { name: user, role: granted, shards } = &self.principal;
-        let why = if *granted < role {
-            format!("has the role {}, but this statement requires {}", granted.name(), role.name())
-        } else if !name.starts_with(shards) {
-            format!("can access only shards with the prefix {}", Name(shards))
-        } else {
+        self.permit_role(role)?;
+        Ok(self.principal.require(role, name)?)
+    }
+
+    /// Checks only the role, for a statement whose shards are not known yet.
+    pub(crate) fn permit_role(&self, role: Role) -> Result<(), SqlError> {
+        if self.principal.role >= role {
             return Ok(());
-        };
-        Err(Error::Denied(format!("user {} {why}", Name(user))).into())
+        }
+        let (user, granted, needed) = (Name(&self.principal.name), self.principal.role.name(), role.name());
+        Err(Error::Denied(format!(
+            "user {user} has the role {granted}, but this statement requires {needed}"
+        ))
+        .into())
     }
 
     /// Executes a request. The reply is never an error.

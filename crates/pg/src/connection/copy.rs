@@ -28,7 +28,7 @@ impl Connection {
         // Fail before the client sends its data, where that is certain.
         self.session.start(&prepared.statement)?;
         let node = &mut self.session.node;
-        node.permit(Role::Writer, &node.principal.shards)?;
+        node.permit_role(Role::Writer)?;
         Box::pin(node.check_writable()).await?;
         let decoder = Decoder::new(columns, node.shared.entry_bytes_max);
         Box::pin(self.receive(decoder)).await

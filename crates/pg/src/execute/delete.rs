@@ -69,7 +69,7 @@ impl Executor<'_> {
             self.transaction,
             self.node,
             table,
-            &table.prefix,
+            std::slice::from_ref(&table.prefix),
             &KeyRange::default(),
             self.consistency,
         )

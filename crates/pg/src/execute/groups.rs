@@ -73,14 +73,18 @@ impl Executor<'_> {
                 groups.source = Source::Lookup(Box::new(lookup.await?));
             }
             Keys::Many { pattern, range, list: None } => {
-                let mut prefix = table.prefix.clone() + &pattern.prefix();
-                if self.node.principal.shards.starts_with(&prefix) {
-                    prefix.clone_from(&self.node.principal.shards);
-                }
-                self.node.permit(role, &prefix)?;
-                if !table.prefix.is_empty() || !prefix.starts_with(RESERVED) {
-                    let listing =
-                        Listing::start(self.transaction, self.node, table, &prefix, &range, self.consistency);
+                self.node.permit_role(role)?;
+                let mut prefixes = self.node.principal.narrow(&(table.prefix.clone() + &pattern.prefix()))?;
+                prefixes.retain(|prefix| !table.prefix.is_empty() || !prefix.starts_with(RESERVED));
+                if !prefixes.is_empty() {
+                    let listing = Listing::start(
+                        self.transaction,
+                        self.node,
+                        table,
+                        &prefixes,
+                        &range,
+                        self.consistency,
+                    );
                     groups.source = Source::Listing(Box::new(listing.await?), pattern);
                 }
             }

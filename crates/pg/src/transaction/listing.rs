@@ -26,6 +26,10 @@ pub(crate) struct Listing {
     entries: Pages,
     /// `None` if the table's shape has no markers.
     markers: Option<Pages>,
+    /// The entries and markers of the prefixes that follow.
+    later: VecDeque<(Pages, Option<Pages>)>,
+    /// The prefixes of all entries and markers.
+    prefixes: Vec<String>,
     pinned: Pinned,
     /// Every listed state, as long as the transaction could remember them all.
     seen: Option<Vec<(ShardName, State)>>,
@@ -46,31 +50,35 @@ struct Pages {
 }
 
 impl Listing {
-    /// Starts to list the groups of a table whose shards start with `prefix`, and whose keys are in `range`.
+    /// Starts to list the groups of a table whose shards start with one of `prefixes`, and whose keys are in `range`.
+    /// There must be at least one prefix, and they must be sorted and disjoint.
     pub(crate) async fn start(
         transaction: &mut Transaction,
         node: &mut Node,
         table: &Table,
-        prefix: &str,
+        prefixes: &[String],
         range: &KeyRange,
         level: Consistency,
     ) -> Result<Listing, SqlError> {
-        let pages = |start: &str| {
+        let pages = |start: &str, prefix: &str| {
             Pages::new([start, prefix].concat(), start.len() + table.prefix.len(), range.clone(), transaction)
         };
-        let (entries, markers) = (pages(""), (table.shape == Shape::Log).then(|| pages(MARKERS)));
-        let prefixes: Vec<_> =
-            std::iter::once(&entries).chain(&markers).map(|pages| pages.prefix.clone()).collect();
+        let both = |prefix: &String| {
+            (pages("", prefix), (table.shape == Shape::Log).then(|| pages(MARKERS, prefix)))
+        };
+        let mut later = VecDeque::from_iter(prefixes.iter().map(both));
+        let prefixes = Vec::from_iter(flatten(&later).map(|pages| pages.prefix.clone()));
+        let (entries, markers) = later.pop_front().expect("there is a prefix");
         let selected = prefixes.clone();
         let selects = move |name: &str| selected.iter().any(|prefix| covers(prefix, name));
         let pinned = Pinned::new(transaction, node, level, selects).await?;
         // Even an error can show the client something about the rows.
-        for prefix in prefixes {
-            transaction.remember_prefix(prefix, pinned.lsn, &node.account)?;
+        for prefix in &prefixes {
+            transaction.remember_prefix(prefix.clone(), pinned.lsn, &node.account)?;
         }
         let seen = transaction.can_remember(0).then(Vec::new);
         let held = Held::new(&node.account);
-        Ok(Listing { entries, markers, pinned, seen, held })
+        Ok(Listing { entries, markers, later, prefixes, pinned, seen, held })
     }
 
     pub(crate) fn pin(&self) -> Option<&Pin> {
@@ -85,7 +93,7 @@ impl Listing {
     ) -> Result<Option<Group>, SqlError> {
         loop {
             pace().await;
-            while self.all_pages().any(Pages::needs_page) {
+            while self.current_pages().any(Pages::needs_page) {
                 for pages in std::iter::once(&mut self.entries).chain(&mut self.markers) {
                     pages.read(node, &self.pinned).await?;
                 }
@@ -96,7 +104,11 @@ impl Listing {
             let owner =
                 self.markers.as_ref().and_then(Pages::peek).map(|name| &name.as_str()[MARKERS.len()..]);
             let (has_entries, has_marker) = match (self.entries.peek().map(ShardName::as_str), owner) {
-                (None, None) => return Ok(None),
+                (None, None) => {
+                    let Some(next) = self.later.pop_front() else { return Ok(None) };
+                    (self.entries, self.markers) = next;
+                    continue;
+                }
                 (Some(shard), Some(owner)) => (shard <= owner, owner <= shard),
                 (shard, owner) => (shard.is_some(), owner.is_some()),
             };
@@ -156,23 +168,27 @@ impl Listing {
             }
         }
         let Some(seen) = self.seen.take() else { return Ok(()) };
-        let prefixes = self.all_pages().filter(|_| is_whole).map(|pages| pages.prefix.clone()).collect();
+        let prefixes = if is_whole { self.prefixes.clone() } else { Vec::new() };
         transaction.remember_listing(prefixes, seen, &node.account).await
     }
 
     /// Makes the commit require that no listed shard has changed, and that no other has appeared.
     pub(crate) fn guard_drop(&self, transaction: &mut Transaction) {
-        transaction.dropped.extend(self.all_pages().map(|pages| (pages.prefix.clone(), self.pinned.lsn)));
+        transaction.dropped.extend(self.prefixes.iter().map(|prefix| (prefix.clone(), self.pinned.lsn)));
     }
 
-    fn all_pages(&self) -> impl Iterator<Item = &Pages> {
+    fn current_pages(&self) -> impl Iterator<Item = &Pages> {
         std::iter::once(&self.entries).chain(&self.markers)
     }
 
     fn bytes(&self) -> usize {
-        let states = self.all_pages().map(|pages| pages.page.capacity()).sum::<usize>()
+        let states = self.current_pages().map(|pages| pages.page.capacity()).sum::<usize>()
             + self.seen.as_ref().map_or(0, Vec::capacity);
-        let written = self.all_pages().map(|pages| pages.written.capacity()).sum::<usize>();
+        let written = self
+            .current_pages()
+            .chain(flatten(&self.later))
+            .map(|pages| pages.written.capacity())
+            .sum::<usize>();
         states * size_of::<(ShardName, State)>() + written * size_of::<ShardName>()
     }
 }
@@ -239,6 +255,10 @@ impl Transaction {
             .take_while(move |name| name.as_str().starts_with(prefix))
             .filter(move |name| covers(prefix, name.as_str()))
     }
+}
+
+fn flatten(pages: &VecDeque<(Pages, Option<Pages>)>) -> impl Iterator<Item = &Pages> {
+    pages.iter().flat_map(|(entries, markers)| std::iter::once(entries).chain(markers))
 }
 
 /// Where a listing continues after `last`. It skips the other tables that lie within the native table's range.

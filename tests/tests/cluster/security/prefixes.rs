@@ -1,9 +1,11 @@
 //! Users with several prefixes, and prefixes that look like patterns.
 
+use futures_util::SinkExt;
 use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch};
 use headwater_embedded::{Choice, OpenError, Replica};
 use headwater_protocol::Consistency::Strong;
 use headwater_tests::cluster::connect;
+use tokio_postgres::error::SqlState;
 
 use super::*;
 use crate::commits::support::{committed, options};
@@ -96,4 +98,40 @@ async fn a_prefix_that_looks_like_a_pattern_causes_a_warning() {
     let mut node = files.rw();
     node.start().await;
     node.logged("the shard prefix orders/* is matched literally; remove the wildcard").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sql_reaches_all_of_a_users_prefixes_and_nothing_else() {
+    let files = Files::new();
+    let (node, ann) = start(&files).await;
+    let session = sql(&node, "ann", &ann).await.unwrap();
+    let listed = async |filter: &str| {
+        let rows = session.query(&format!("SELECT shard FROM consensus {filter}"), &[]).await.unwrap();
+        Vec::from_iter(rows.iter().map(|row| row.get::<_, String>(0)))
+    };
+    assert_eq!(listed("").await, OWN);
+    assert_eq!(listed("WHERE shard LIKE '%/1'").await, ["b/1", "d/1"]);
+    assert_eq!(listed("WHERE shard > 'b/1'").await, OWN[1..]);
+    for statement in [
+        "SELECT shard FROM consensus WHERE shard LIKE 'c%'",
+        "SELECT shard FROM consensus WHERE shard IN ('b/1', 'c/1')",
+        "INSERT INTO consensus VALUES ('d/3', 0, ''), ('c/3', 0, '')",
+    ] {
+        let error = session.batch_execute(statement).await.unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE), "{statement}");
+    }
+    let mut copy = Box::pin(session.copy_in("COPY consensus FROM STDIN").await.unwrap());
+    copy.send(Bytes::from("b/3\t0\tx\nd/3\t0\tx\n")).await.unwrap();
+    assert_eq!(copy.as_mut().finish().await.unwrap(), 2);
+
+    // A change between the prefixes is no conflict.
+    session
+        .batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO consensus VALUES ('d/4', 0, '')")
+        .await
+        .unwrap();
+    assert_eq!(session.execute("DELETE FROM consensus WHERE shard LIKE '%'", &[]).await.unwrap(), 7);
+    append(&node, "c/1", 1).await;
+    session.batch_execute("COMMIT").await.unwrap();
+    let left = node.connect().await.shards("", "", 99, Strong, PATIENCE).await.unwrap();
+    assert_eq!(left.names, OTHERS.map(shard));
 }
