@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use headwater_protocol::Lsn;
+use headwater_protocol::text::rounded;
 use headwater_wal::{FileError, ReadError, checkpoint};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
@@ -111,7 +112,7 @@ impl Archiver {
         self.archive.write(|store| put_file(store, &path, &opened, &info)).await?;
         let mut health = self.health.lock();
         (health.consistent_at, health.verified) = (info.whole, None);
-        info!(from = %info.from.lsn, bytes = info.bytes, took = ?began.elapsed(), "checkpoint archived");
+        info!(from = %info.from.lsn, bytes = info.bytes, took = ?rounded(began.elapsed()), "checkpoint archived");
         Ok(())
     }
 }
