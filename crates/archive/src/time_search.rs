@@ -15,7 +15,7 @@ use self::crossing::{Crossing, Search};
 use crate::contents::{Checkpoint, Contents};
 use crate::{Archive, ArchiveError};
 
-/// How far the RW's clock may be ahead of the store's or this host's.
+/// How far the RW's clock may differ from the store's or this host's.
 pub(crate) const SKEW_MS_MAX: u64 = 60_000;
 /// Stores round upload times down to seconds.
 const ROUNDING_MS: u64 = 2000;
@@ -104,7 +104,7 @@ fn check_uploads(
     let last_upload = uploads(Lsn::new(crossing.lsn.get().saturating_sub(8))).min().unwrap_or(0);
     let what = if next_ms > now_ms() + SKEW_MS_MAX {
         format!("the next record is dated {}, in the future", format_time(next_ms))
-    } else if next_upload < time_ms.saturating_sub(ROUNDING_MS).max(next_ms.saturating_sub(SKEW_MS_MAX)) {
+    } else if next_upload < next_ms.saturating_sub(ROUNDING_MS) {
         format!("the next record is dated {}, after its upload", format_time(next_ms))
     } else if last_upload > time_ms.max(crossing.last_ms + 2 * SKEW_MS_MAX)
         && next_upload < next_ms + SKEW_MS_MAX
@@ -152,7 +152,7 @@ mod tests {
             ([4999, 5001], [5009, 5009], ""),
             ([1000, 9000], [99_000, 99_000], ""),
             ([4980, 5030], [4981, 4986], "after its upload"),
-            ([4999, 9000], [5009, 5009], "after its upload"),
+            ([4999, 5045], [5009, 5009], "after its upload"),
             ([4999, FUTURE], [4999, FUTURE], "in the future"),
             ([1500, 5200], [5100, 5210], "long before its upload"),
         ] {

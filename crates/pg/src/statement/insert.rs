@@ -86,7 +86,8 @@ fn check_conflict_target(target: &ConflictTarget, source: &Source) -> Result<(),
         }
         ConflictTarget::OnConstraint(name) => {
             let (name, table) = (simple_name(name)?, &source.called);
-            if name != primary_key_name(table) {
+            // Earlier releases did not shorten a long name.
+            if name != primary_key_name(table) && name != format!("{table}_pkey") {
                 let why = format!("constraint \"{name}\" for table \"{table}\" does not exist");
                 return Err(SqlError::new(sqlstate::NO_OBJECT, why));
             }
