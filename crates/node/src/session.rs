@@ -153,6 +153,7 @@ impl<S: Service> Session<S> {
         let mut stall_max = if self.stopping { SHUTDOWN_GRACE } else { STALL_MAX };
         let mut stall_at = Instant::now() + stall_max;
         let (mut quiet_at, mut leave_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
+        let mut was_busy = false;
         // In a set of its own, it is polled only once it is ready.
         let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
 
@@ -172,7 +173,8 @@ impl<S: Service> Session<S> {
             if has_more || holds_memory {
                 pace().await;
             }
-            if self.stopping && !self.is_idle() {
+            // The last request may have taken longer than the grace period, and its response is not sent yet.
+            if self.stopping && (std::mem::replace(&mut was_busy, !self.is_idle()) || was_busy) {
                 leave_at = Instant::now() + SHUTDOWN_GRACE;
             } else if self.stopping && Instant::now() >= leave_at {
                 // Checked here, because a client can keep the socket ready forever.

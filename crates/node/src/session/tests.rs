@@ -114,6 +114,30 @@ async fn no_client_keeps_a_node_from_stopping() {
 }
 
 #[tokio::test]
+async fn a_request_that_outlasts_the_grace_period_gets_its_response() {
+    struct StopsSlowly(Stop, Arc<Counters>);
+    impl Service for StopsSlowly {
+        fn handle(self: &Arc<Self>, _: Operation, _: Origin<'_>) -> Handled {
+            self.0.stop();
+            Handled::Later(
+                tokio::time::sleep(SHUTDOWN_GRACE * 3 / 2).map(|()| Reply::Status("{}".into())).boxed(),
+            )
+        }
+
+        fn attach(self: &Arc<Self>, _: Wire) {}
+
+        fn counters(&self) -> &Arc<Counters> {
+            &self.1
+        }
+    }
+    let ((mut client, node), stop) = (tokio::io::duplex(1 << 20), Stop::default());
+    let (reader, writer) = tokio::io::split(node);
+    tokio::spawn(serve_service(Arc::new(StopsSlowly(stop.clone(), Arc::default())), reader, writer, stop));
+    let response = ask(&mut client, &mut BytesMut::new(), Request::Order("{}".into())).await;
+    assert_eq!(response, Response::Status("{}".into()));
+}
+
+#[tokio::test]
 async fn a_watch_that_is_refused_is_answered_once_and_an_order_may_be_longer_than_an_entry() {
     let (mut client, node) = tokio::io::duplex(1 << 20);
     let (reader, writer) = tokio::io::split(node);
