@@ -31,6 +31,8 @@ pub(crate) const RESULT_BYTES: usize = 32 << 20;
 pub(crate) const SCAN_ROWS: u64 = 1_000;
 /// The memory of a batch, while the node has enough.
 const BATCH_BYTES: usize = 128 << 10;
+/// A portal starts with this many rows if they fit in a batch, so that a concurrent `DELETE` cannot fail a small result.
+const OPENING_ROWS: u64 = 256;
 
 /// A row's values; `None` is NULL.
 pub(crate) type Row = Vec<Option<Value>>;
@@ -39,6 +41,7 @@ pub(crate) type Row = Vec<Option<Value>>;
 pub(crate) struct Rows {
     ready: Queue<Ready>,
     rest: Option<Box<Stream>>,
+    is_streamed: bool,
 }
 
 /// Rows that are not read yet.
@@ -83,13 +86,13 @@ impl Item for Ready {
 impl Default for Rows {
     /// An empty result, to which no row may be added.
     fn default() -> Rows {
-        Rows { ready: Queue::new(Held::default()), rest: None }
+        Rows { ready: Queue::new(Held::default()), rest: None, is_streamed: false }
     }
 }
 
 impl Rows {
     pub(crate) fn new(account: &Account) -> Rows {
-        Rows { ready: Queue::new(Held::new(account)), rest: None }
+        Rows { ready: Queue::new(Held::new(account)), rest: None, is_streamed: false }
     }
 
     pub(crate) async fn listed(
@@ -127,14 +130,18 @@ impl Rows {
         let taken = stream.cursor.rows().min(stream.limit).min(rows_max);
         let is_complete = stream.cursor.reading.with_data && taken <= u64::from(SCAN_ENTRIES_MAX);
         let mut rows = Rows::new(&node.account);
-        rows.rest = Some(Box::new(stream));
+        (rows.rest, rows.is_streamed) = (Some(Box::new(stream)), true);
         rows.fill(node, rows_max, is_complete, pin).await?;
+        if rows_max < OPENING_ROWS {
+            rows.fill(node, OPENING_ROWS - rows_max, false, pin).await?;
+        }
         Ok(rows)
     }
 
-    /// The memory that it holds, which is already charged.
+    /// The memory that it holds, without a stream's batch. All of it is already charged.
     pub(crate) fn bytes(&self) -> usize {
-        self.ready.bytes() + self.rest.as_ref().map_or(0, |rest| rest.cursor.bytes())
+        let ready = if self.is_streamed { 0 } else { self.ready.bytes() };
+        ready + self.rest.as_ref().map_or(0, |rest| rest.cursor.bytes())
     }
 
     /// The next row. `wanted` is how many the caller will take, this one included.

@@ -59,3 +59,25 @@ async fn a_portal_has_the_rows_from_when_it_was_bound() {
         assert_eq!(sync(&mut sessions[0], pipeline.into_iter().flatten()).await, "0; 1");
     }
 }
+
+#[tokio::test]
+async fn reading_ahead_saves_a_small_result_and_does_not_limit_large_ones() {
+    let cluster = unrecorded(0).await;
+    let address = door(&cluster.rw).await;
+    let mut sessions = [Raw::connect(&address).await.unwrap(), Raw::connect(&address).await.unwrap()];
+    let fetch_one = |portal: &str| Message::Execute(Execute::new(Some(portal.into()), 1));
+    for seqno in 0..200 {
+        let large = "x".repeat(8 << 10);
+        play(&mut sessions, &format!("0: INSERT INTO consensus VALUES ('large', {seqno}, '{large}')")).await;
+    }
+    play(&mut sessions, "0: INSERT INTO consensus VALUES ('a', 0, 'x'), ('a', 1, 'y')\n0: BEGIN").await;
+    for portal in (0..60).map(|number| number.to_string()) {
+        sync(&mut sessions[0], bind(&portal, "SELECT data FROM consensus WHERE shard = 'large'")).await;
+        let row = sync(&mut sessions[0], [fetch_one(&portal)]).await;
+        assert!(row.starts_with(r"\\x7878"), "{portal}: {row}");
+    }
+    let small = bind("p", "SELECT data FROM consensus WHERE shard = 'a'");
+    sync(&mut sessions[0], small.into_iter().chain([fetch_one("p")])).await;
+    play(&mut sessions, "1: DELETE FROM consensus WHERE shard = 'a'").await;
+    assert_eq!(sync(&mut sessions[0], [execute("p")]).await, r"\\x79");
+}

@@ -22,9 +22,6 @@ use crate::session::{Prepared, Run, no_statement};
 use crate::statement::{Access, Control, Statement};
 use crate::value::{Format, Kind, Value};
 
-/// The rows that a portal reads when it is opened. A concurrent `DELETE` or `UPDATE` cannot make fetching them fail.
-const OPENING_ROWS: u64 = 256;
-
 /// A statement with its parameters, and how far it has run.
 pub(super) struct Portal {
     /// `None` for an empty statement.
@@ -128,12 +125,10 @@ impl Connection {
         let Some(Portal { prepared: Some(prepared), parameters, .. }) = self.portals.get(name) else {
             unreachable!("the portal has a query");
         };
-        let run =
-            Run { prepared, arguments: parameters, copied: &[], is_last: false, rows_max: OPENING_ROWS };
-        let opened = self.session.run(run).await.and_then(|outcome| {
+        let run = Run { prepared, arguments: parameters, copied: &[], is_last: false, rows_max: 1 };
+        let opened = self.session.run(run).await.map(|outcome| {
             let Outcome::Rows(rows, tag) = outcome else { unreachable!("a query returns rows") };
-            self.portals.hold(name, rows.bytes())?;
-            Ok(Progress::Returning(rows, tag))
+            Progress::Returning(rows, tag)
         });
         let progress = match opened {
             // PostgreSQL meets invalid data, conflicts and limits only when it reads rows.

@@ -109,6 +109,7 @@ impl Executor<'_> {
                     held.add(2 * size_of::<ShardName>() + ALLOCATION_BYTES + shard.as_str().len())?;
                     shards.insert(shard);
                 }
+                self.node.check_interrupts()?;
                 pace().await;
             }
         }
