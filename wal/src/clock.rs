@@ -1,9 +1,9 @@
 //! The times of records. They follow the wall clock, so that one wrong reading does not outlast its correction.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use headwater_protocol::status::ClockJump;
-use headwater_timestamp::lease_clock_us;
 use parking_lot::Mutex;
 
 use crate::record::now_ms;
@@ -21,10 +21,8 @@ impl RecordClock {
     /// Continues a log whose last record has the time `last_ms`.
     pub(crate) fn after(last_ms: u64) -> RecordClock {
         // The downtime is unknown, so only a clock that is behind the log counts as a jump.
-        let boot_ms = lease_clock_us() / 1000;
-        let previous = (last_ms > now_ms()).then_some((last_ms, boot_ms));
-        let clock =
-            RecordClock { last_ms: last_ms.into(), jumps: Mutex::new(Jumps { previous, last: None }) };
+        let previous = (last_ms > now_ms()).then_some((last_ms, 0));
+        let clock = RecordClock { last_ms: last_ms.into(), jumps: Mutex::new(Jumps::new(previous)) };
         clock.last_jump();
         clock
     }
@@ -50,7 +48,7 @@ impl RecordClock {
         jumps.read();
         let (by_ms, at_ms) = jumps.last?;
         let mut jump = ClockJump::default();
-        (jump.by_ms, jump.ms_ago) = (by_ms, lease_clock_us() / 1000 - at_ms);
+        (jump.by_ms, jump.ms_ago) = (by_ms, jumps.elapsed_ms() - at_ms);
         Some(jump)
     }
 }
@@ -59,33 +57,42 @@ fn record_time(last_ms: u64, now_ms: u64) -> u64 {
     if last_ms.saturating_sub(now_ms) > STEP_MS_MAX { now_ms } else { now_ms.max(last_ms) }
 }
 
-/// Compares the wall clock with the boot clock, which is slewed alike but never set.
-#[derive(Default)]
+/// Compares the wall clock with the monotonic clock, which is slewed alike but never set. It stops while the host
+/// is suspended, which thus counts as a jump forward.
 struct Jumps {
-    /// The previous readings of the wall clock and the boot clock.
+    began: Instant,
+    /// The previous readings of the wall clock and the monotonic clock.
     previous: Option<(u64, u64)>,
-    /// The size of the latest jump, and the boot clock when it was seen.
+    /// The size of the latest jump, and the monotonic clock when it was seen.
     last: Option<(i64, u64)>,
 }
 
 impl Jumps {
+    fn new(previous: Option<(u64, u64)>) -> Jumps {
+        Jumps { began: Instant::now(), previous, last: None }
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
     #[cold]
     fn read(&mut self) -> u64 {
-        let (before, wall, after) = (lease_clock_us() / 1000, now_ms(), lease_clock_us() / 1000);
+        let (before, wall, after) = (self.elapsed_ms(), now_ms(), self.elapsed_ms());
         if let Some(by_ms) = self.observe(before, wall, after) {
             tracing::warn!(by_ms, "the wall clock jumped; a restore to a time around the jump is ambiguous");
         }
         wall
     }
 
-    /// Takes in a wall clock reading between two of the boot clock, and returns the size of a jump.
+    /// Takes in a wall clock reading between two of the monotonic clock, and returns the size of a jump.
     fn observe(&mut self, before: u64, wall: u64, after: u64) -> Option<i64> {
         // A pause between the readings would look like a jump.
         if after - before > STEP_MS_MAX / 4 {
             return None;
         }
-        let (previous_wall, previous_boot) = self.previous.replace((wall, after))?;
-        let by_ms = wall.wrapping_sub(previous_wall).wrapping_sub(after - previous_boot).cast_signed();
+        let (previous_wall, previous_monotonic) = self.previous.replace((wall, after))?;
+        let by_ms = wall.wrapping_sub(previous_wall).wrapping_sub(after - previous_monotonic).cast_signed();
         (by_ms.unsigned_abs() > STEP_MS_MAX).then(|| self.last.insert((by_ms, after)).0)
     }
 }
@@ -101,7 +108,7 @@ mod tests {
 
     #[test]
     fn neither_idle_time_nor_a_pause_is_a_jump() {
-        let mut jumps = Jumps::default();
+        let mut jumps = Jumps::new(None);
         for (before, wall, after, expected) in [
             (0, 50_000, 0, None),
             (10_000, 60_000, 10_000, None),
