@@ -28,7 +28,7 @@ pub(crate) const SHORT: Duration = Duration::from_millis(150);
 pub(crate) async fn connect(nodes: &[&Node], deadline: Duration) -> Client {
     let nodes = nodes.iter().map(|node| node.address()).collect();
     let client = Client::connect(Options { nodes, deadline: LONG, ..Options::default() }).await;
-    client.unwrap().within(deadline)
+    client.unwrap().with_deadline(deadline)
 }
 
 /// Repeats an attempt that was out of time too early, as one by [`SHORT`] may be on a busy machine. Not for ever: then it is the client's

@@ -9,14 +9,6 @@ use crate::scripted::{
     LONG, Listener, Node, Reply, SHORT, committed, connect, entry, head, in_time, ro, ro_of, rw, seqno, shard,
 };
 
-impl Client {
-    /// The same client with another deadline.
-    pub(crate) fn within(&self, deadline: Duration) -> Client {
-        let options = Options { deadline, ..(*self.options).clone() };
-        Client { options: Arc::new(options), ..self.clone() }
-    }
-}
-
 fn is_timeout(error: &ClientError) -> bool {
     matches!(error, ClientError::Timeout { .. })
 }
@@ -98,7 +90,7 @@ async fn a_read_that_no_replica_serves_is_forwarded_as_strong_as_it_was() {
 
     let nodes = vec![main.address()];
     let options = Options { nodes, deadline: LONG, forward_to_rw: false, ..Options::default() };
-    let client = Client::connect(options).await.unwrap().within(SHORT);
+    let client = Client::connect(options).await.unwrap().with_deadline(SHORT);
     let read = async || client.head(&shard(), Consistency::Strong).await.unwrap_err();
     let error = in_time(is_timeout, read).await;
     assert!(matches!(error, ClientError::Refused(Error::ReplicaBehind { .. })), "{error}");
@@ -116,7 +108,7 @@ async fn out_of_time_is_not_out_of_nodes() {
         let main = Node::start(status, |_, _| Reply::Answer(Response::Error(Error::Stopping))).await;
         let nodes = vec![main.address()];
         let options = Options { nodes, deadline: LONG, forward_to_rw: false, ..Options::default() };
-        let client = Client::connect(options).await.unwrap().within(SHORT);
+        let client = Client::connect(options).await.unwrap().with_deadline(SHORT);
         late.hide();
         main.hide();
         [
@@ -172,7 +164,8 @@ async fn a_write_is_never_sent_again_once_it_may_have_happened() {
         .await;
         let client = connect(&[&main], LONG).await;
         // Only silence is ended by the deadline; that may be over before anything is sent.
-        let writer = if matches!(unknown(), Reply::Hang) { client.within(SHORT) } else { client.clone() };
+        let writer =
+            if matches!(unknown(), Reply::Hang) { client.with_deadline(SHORT) } else { client.clone() };
         let is_unsent = |error: &ClientError| error.kind() == ErrorKind::Determinate;
         let (name, data) = (shard(), Bytes::from("x"));
         let cas = async || writer.compare_and_set(&name, None, data.clone()).await.unwrap_err();
@@ -257,7 +250,7 @@ async fn of_two_that_call_themselves_rw_the_newer_is_believed() {
 async fn without_an_rw_writes_say_so_and_reads_go_on() {
     let replica = Node::start(ro(), |_, _| Reply::Answer(head(1, 8))).await;
     let client = connect(&[&replica], LONG).await;
-    let error = client.within(SHORT).truncate(&shard(), seqno(1)).await.unwrap_err();
+    let error = client.with_deadline(SHORT).truncate(&shard(), seqno(1)).await.unwrap_err();
     assert!(matches!(error, ClientError::NoRw { .. }), "{error}");
     assert!(error.to_string().contains(&replica.address()), "{error}");
     client.head(&shard(), Consistency::Eventual).await.unwrap();
@@ -383,7 +376,7 @@ async fn status_is_of_every_node_once_also_with_the_rw_down() {
     assert_eq!(answers[0].as_ref().unwrap().role, Role::Ro);
     assert!(matches!(answers[1], Err(ClientError::Unreachable { .. })));
     // It is known where the RW should be, so a write says that it is not there.
-    let error = client.within(SHORT).truncate(&shard(), seqno(1)).await.unwrap_err();
+    let error = client.with_deadline(SHORT).truncate(&shard(), seqno(1)).await.unwrap_err();
     assert!(matches!(&error, ClientError::Unreachable { address, .. } if *address == gone), "{error}");
 }
 
