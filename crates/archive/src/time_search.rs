@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::{Duration, UNIX_EPOCH};
 
-use headwater_protocol::{History, Lsn};
+use headwater_protocol::{History, LastRecord, Lsn};
+use headwater_wal::LogReader;
 
 use self::crossing::{Crossing, Search};
 use crate::contents::{Checkpoint, Contents};
@@ -37,12 +38,12 @@ impl Archive {
         let by_upload = uploads.flat_map(|(_, next)| [next.from, next.to]);
         let by_upload =
             BTreeSet::from_iter(by_upload.map(|lsn| checkpoints.partition_point(|base| base.from <= lsn)));
-        let mut had_time = false;
+        let (start_ms, mut had_time) = (self.start_time(contents, history).await.unwrap_or(0), false);
         for index in 0..=checkpoints.len() {
             let (earlier, next) = (&checkpoints[..index], checkpoints.get(index).copied());
             let (from_ms, to_ms) =
-                (earlier.last().map_or(0, |base| base.time_ms), next.map(|next| next.time_ms));
-            let has_time = from_ms <= time_ms && to_ms.is_none_or(|to_ms| time_ms < to_ms);
+                (earlier.last().map_or(start_ms, |base| base.time_ms), next.map(|next| next.time_ms));
+            let has_time = (index == 0 || from_ms <= time_ms) && to_ms.is_none_or(|to_ms| time_ms < to_ms);
             // The previous checkpoint may have been ahead, and none shows whether the times fall in the last interval.
             if std::mem::replace(&mut had_time, has_time)
                 || has_time
@@ -63,6 +64,14 @@ impl Archive {
         let crossing = search.finish(&mut doubts);
         doubts.extend(check_uploads(contents, history, &crossing, time_ms));
         Ok((crossing.lsn, doubts))
+    }
+
+    /// The time of the log's first record, if it can still be read.
+    async fn start_time(&self, contents: &Contents, history: &History) -> Option<u64> {
+        let first = contents.extents(history, Lsn::ZERO).next().filter(|first| first.from == Lsn::ZERO)?;
+        let mut reader = LogReader::new(history.clone(), LastRecord::default());
+        reader.push(&self.get_range(&first.object.path, 0..LogReader::EPOCH_START_BYTES as u64).await.ok()?);
+        Some(reader.next_record().ok()??.0.time_ms)
     }
 
     /// Reads the log from the last intact checkpoint in `earlier` up to `next`.

@@ -85,6 +85,10 @@ async fn a_checkpoint_with_a_wrong_time_misleads_neither_restore_nor_prune() {
         writer.client = cluster.rw.client(PATIENCE).await;
         let after = mark(&mut writer).await;
         archived(&cluster.rw, writer.end).await;
+        // As in a copy, the upload times give no hint.
+        for object in objects(&archive, ".log") {
+            fs::File::open(object).unwrap().set_modified(SystemTime::now()).unwrap();
+        }
         for (time, lsn) in [before, after] {
             assert_eq!(restore_to(&archive, &time).await.0, lsn, "{offset} {time}");
         }
