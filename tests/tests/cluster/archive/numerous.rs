@@ -27,7 +27,8 @@ async fn many_objects_take_no_memory_and_make_a_checkpoint_due() {
         fs::write(last.with_file_name(format!("{from:020}-00000008.log")), word).unwrap();
     }
     rw.logged("checkpoint archived").await;
-    assert!(peak_kib(&rw) < before + (16 << 10), "from {before} to {} KiB", peak_kib(&rw));
+    // The names alone have 27 MiB. The store buffers 3 MiB of them, on changing threads.
+    assert!(peak_kib(&rw) < before + (24 << 10), "from {before} to {} KiB", peak_kib(&rw));
     assert!(
         prune(&archive, &["--keep", "0s", "--dry-run"]).await.1["objects"].as_u64() >= Some(OBJECTS as u64)
     );
