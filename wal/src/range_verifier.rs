@@ -27,7 +27,7 @@ pub struct RangeVerifier {
 impl RangeVerifier {
     /// Returns the first corrupt record among those that overlap `words`, a result of [`Wal::read`] at `from`.
     ///
-    /// The rest of a record whose header was deleted, or is corrupt and precedes `from`, is not checked.
+    /// The rest of a record whose header was deleted, or is corrupt or unreadable and precedes `from`, is not checked.
     pub fn verify(&mut self, wal: &Wal, from: Lsn, words: &[u64]) -> Result<Option<Unverified>, ReadError> {
         let to = from.advance(size_of_val(words) as u64);
         let epoch = wal.history().epoch_at(from).ok_or(ReadError::OutOfRange { from, to })?;
@@ -40,7 +40,14 @@ impl RangeVerifier {
             if at <= from {
                 self.known[0] = (at, chain);
             }
-            let head = source.words(at, HEADER_WORDS)?.try_into().expect("it has that length");
+            let head = match source.words(at, HEADER_WORDS) {
+                Err(error) if at < from => {
+                    tracing::warn!(%error, %from, "cannot read earlier log; verifying from the next record on");
+                    (at, chain, source.window.1) = (from, None, Vec::new());
+                    continue;
+                }
+                words => words?.try_into().expect("it has that length"),
+            };
             let header = Header::decode(head, at, epoch.epoch).and_then(|header| match chain {
                 Some(chain) if !header.continues(chain) => Err(Flaw::Chain),
                 _ if header.lsn > end => Err(Flaw::PastEnd),

@@ -35,3 +35,19 @@ fn any_range_verifies_and_any_flipped_bit_names_its_record() {
     }
     assert!(flips > 100, "{flips} flips in headers");
 }
+
+#[test]
+fn an_unreadable_earlier_segment_does_not_stop_verification() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = Log::open(dir.path()).unwrap();
+    let mut ends = (0..).map(|n| log.append_and_flush(&change(n, 3000)));
+    let from = ends.find(|end| end.get() > SEGMENT_BYTES).unwrap();
+    let to = ends.next().unwrap();
+    std::fs::remove_file(dir.path().join(format!("{:020}.wal", 0))).unwrap();
+    let mut words = vec![0; to.since(from) as usize / 8];
+    log.wal.read(from, &mut words).unwrap();
+    let verify = |words: &[u64]| RangeVerifier::default().verify(&log.wal, from, words).unwrap();
+    assert_eq!(verify(&words), None);
+    words[HEADER_BYTES / 8] ^= 1;
+    assert_eq!(verify(&words).unwrap().at, from);
+}
