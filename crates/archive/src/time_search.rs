@@ -31,25 +31,18 @@ impl Archive {
     ) -> Result<(Lsn, Vec<String>), ArchiveError> {
         let checkpoints = Vec::from_iter(contents.checkpoints_of(history).rev());
         let (mut search, mut doubts) = (Search::new(time_ms), Vec::new());
-        let extents = || contents.extents(history, Lsn::ZERO);
-        let uploads = extents().zip(extents().skip(1));
-        let uploads = uploads
-            .filter(|(this, next)| (this.object.uploaded_ms..next.object.uploaded_ms).contains(&time_ms));
-        let by_upload = uploads.flat_map(|(_, next)| [next.from, next.to]);
-        let by_upload =
-            BTreeSet::from_iter(by_upload.map(|lsn| checkpoints.partition_point(|base| base.from <= lsn)));
+        let by_upload = intervals_uploaded_at(contents, history, &checkpoints, time_ms);
         let (start_ms, mut had_time) = (self.start_time(contents, history).await.unwrap_or(0), false);
         for index in 0..=checkpoints.len() {
             let (earlier, next) = (&checkpoints[..index], checkpoints.get(index).copied());
             let (from_ms, to_ms) =
                 (earlier.last().map_or(start_ms, |base| base.time_ms), next.map(|next| next.time_ms));
             let has_time = (index == 0 || from_ms <= time_ms) && to_ms.is_none_or(|to_ms| time_ms < to_ms);
-            // The previous checkpoint may have been ahead, and none shows whether the times fall in the last interval.
-            if std::mem::replace(&mut had_time, has_time)
-                || has_time
-                || by_upload.contains(&index)
-                || to_ms.is_none_or(|to_ms| to_ms < from_ms)
-            {
+            // The checkpoint that ends the interval with the time may have been ahead.
+            let follows_time = std::mem::replace(&mut had_time, has_time);
+            // No checkpoint shows whether the times fall in the last interval.
+            let may_fall = to_ms.is_none_or(|to_ms| to_ms < from_ms);
+            if has_time || follows_time || may_fall || by_upload.contains(&index) {
                 match self.search_interval(contents, history, earlier, next, &mut search).await {
                     Ok(()) => {}
                     // The restore reports corruption if it needs that log.
@@ -98,6 +91,22 @@ impl Archive {
         });
         read.await.map(drop)
     }
+}
+
+/// The intervals in which the upload times pass `time_ms`. Interval *n* ends at checkpoint *n*.
+fn intervals_uploaded_at(
+    contents: &Contents,
+    history: &History,
+    checkpoints: &[&Checkpoint],
+    time_ms: u64,
+) -> BTreeSet<usize> {
+    let extents = || contents.extents(history, Lsn::ZERO);
+    extents()
+        .zip(extents().skip(1))
+        .filter(|(this, next)| (this.object.uploaded_ms..next.object.uploaded_ms).contains(&time_ms))
+        .flat_map(|(_, next)| [next.from, next.to])
+        .map(|lsn| checkpoints.partition_point(|base| base.from <= lsn))
+        .collect()
 }
 
 /// Checks a crossing against the store's clock and this host's. In the records alone, a jump forward looks like idle time.

@@ -104,7 +104,7 @@ async fn who_comes_in_is_who_he_says_and_gets_what_he_may() {
     fs::write(&secret, "0123456789abcdef").unwrap();
     let users = BTreeMap::from([
         ("reader", User::new(Role::Reader, "", "sesame")),
-        ("writer", User::new(Role::Writer, "his/", "sesame")),
+        ("writer", User::new(Role::Writer, "team2/", "sesame")),
     ]);
     fs::write(&list, toml::to_string(&users).unwrap()).unwrap();
     let port = free_port();
@@ -127,22 +127,22 @@ async fn who_comes_in_is_who_he_says_and_gets_what_he_may() {
     }
     let (reader, writer) =
         (connect("reader", "sesame").await.unwrap(), connect("writer", "sesame").await.unwrap());
-    writer.execute("INSERT INTO consensus VALUES ('his/a', 0, '')", &[]).await.unwrap();
-    reader.query_one("SELECT * FROM consensus WHERE shard = 'his/a'", &[]).await.unwrap();
+    writer.execute("INSERT INTO consensus VALUES ('team2/a', 0, '')", &[]).await.unwrap();
+    reader.query_one("SELECT * FROM consensus WHERE shard = 'team2/a'", &[]).await.unwrap();
     // A marker belongs to its shard, and a whole table is what the user may access.
-    let markers = "INSERT INTO consensus VALUES ('his/b', -1, ''), ('his/b', 5, ''), ('his/a', 1, '')";
+    let markers = "INSERT INTO consensus VALUES ('team2/b', -1, ''), ('team2/b', 5, ''), ('team2/a', 1, '')";
     assert_eq!(writer.execute(markers, &[]).await.unwrap(), 3);
     assert_eq!(writer.query("SELECT * FROM consensus", &[]).await.unwrap().len(), 4);
     for (client, denied) in [
         (&reader, "DELETE FROM consensus"),
         (&writer, "DROP TABLE consensus"),
-        (&writer, "SELECT count(*) FROM consensus WHERE shard LIKE 'hers/%'"),
-        (&writer, "INSERT INTO consensus VALUES ('his/c', 0, ''), ('hers/a', -1, '')"),
-        (&reader, "INSERT INTO consensus VALUES ('his/a', 1, '')"),
-        (&writer, "INSERT INTO consensus VALUES ('hers/a', 0, '')"),
-        (&writer, "SELECT * FROM consensus WHERE shard = 'hers/a'"),
-        (&writer, "SELECT * FROM consensus WHERE shard IN ('his/a', 'hers/a')"),
-        (&reader, "DELETE FROM consensus WHERE shard = ANY('{his/a}')"),
+        (&writer, "SELECT count(*) FROM consensus WHERE shard LIKE 'team1/%'"),
+        (&writer, "INSERT INTO consensus VALUES ('team2/c', 0, ''), ('team1/a', -1, '')"),
+        (&reader, "INSERT INTO consensus VALUES ('team2/a', 1, '')"),
+        (&writer, "INSERT INTO consensus VALUES ('team1/a', 0, '')"),
+        (&writer, "SELECT * FROM consensus WHERE shard = 'team1/a'"),
+        (&writer, "SELECT * FROM consensus WHERE shard IN ('team2/a', 'team1/a')"),
+        (&reader, "DELETE FROM consensus WHERE shard = ANY('{team2/a}')"),
         (
             &writer,
             "CREATE TABLE t (shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))",

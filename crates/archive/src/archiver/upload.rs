@@ -104,7 +104,7 @@ impl Archiver {
         let (about, info) = checkpoint::inspect(file)?;
         // The open file stays readable if the node deletes it.
         let opened = Arc::new(File::open(file).map_err(FileError::of("open", file))?);
-        // The checkpoint is complete, so none of its records is later than the log's newest.
+        // The checkpoint is complete, so none of its records is later than the log's newest, unless the clock jumped.
         let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
         let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms };
         let Some(epoch) = about.history.current() else { return Ok(()) };
