@@ -1,7 +1,7 @@
 //! Member removal.
 
 use headwater_protocol::order::Order;
-use headwater_protocol::status::Role;
+use headwater_protocol::status::{NodeReport, Role};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Client, ClientError, ControlPlane, member_address};
@@ -13,14 +13,18 @@ impl Client {
     /// Refused while the node is attached, and until a commit quorum of other ROs has the complete log: it may hold writes that they lack.
     pub async fn forget(&self, node: &str) -> Result<(), ClientError> {
         let expires = self.expiry();
-        let statuses =
-            self.status().await.into_iter().filter_map(|(address, status)| Some((address, status.ok()?)));
-        let rw =
-            statuses.filter(|(_, status)| status.role == Role::Rw).max_by_key(|(_, status)| status.epoch);
-        let (address, status) = rw.ok_or_else(|| self.no_rw())?;
+        let (address, NodeReport { status, .. }) = self.rw_report().await?;
         let advertised = timeout_at(expires, member_address::advertised(node, &[status])).await;
         let node = advertised.ok().flatten().unwrap_or_else(|| node.to_owned());
         let left = expires.saturating_duration_since(Instant::now());
         self.command(&address, &Order::Forget { node }, left).await.map(drop)
+    }
+
+    /// The address and status of the RW with the latest epoch.
+    pub(crate) async fn rw_report(&self) -> Result<(String, NodeReport), ClientError> {
+        let reports =
+            self.reports().await.into_iter().filter_map(|(address, report)| Some((address, report.ok()?)));
+        let rw = reports.filter(|(_, report)| report.role == Role::Rw).max_by_key(|(_, report)| report.epoch);
+        rw.ok_or_else(|| self.no_rw())
     }
 }

@@ -22,6 +22,7 @@
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
 //! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
+//! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
 //!
 //! A write that may have committed is never retried. [`ClientError::kind`] identifies these errors.
 //! [`Client::append_once`] is the exception: it is safe to repeat.
@@ -45,6 +46,7 @@ mod producer;
 mod promotion;
 mod session;
 mod socket;
+mod upgrade_format;
 mod watch;
 
 #[cfg(test)]
@@ -66,4 +68,5 @@ pub use operation::{Cas, Head, Scan, Shards, Truncated};
 pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
 pub use producer::{Appended, RECEIPTS_KEPT};
 pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
+pub use upgrade_format::FormatUpgrade;
 pub use watch::Watch;

@@ -4,7 +4,7 @@ pub(crate) mod v2;
 
 use bytes::{Bytes, BytesMut};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX};
-use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::order::Obeyed;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::status::NodeReport;
@@ -182,7 +182,7 @@ pub(crate) fn status() -> Operation<NodeReport> {
     }
 }
 
-pub(crate) fn order(order: &Order) -> Operation<Obeyed> {
+pub(crate) fn order(order: &impl serde::Serialize) -> Operation<Obeyed> {
     let json = serde_json::to_vec(order).unwrap_or_default();
     Operation {
         request: Request::Order(json.into()),

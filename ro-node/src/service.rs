@@ -10,6 +10,7 @@ use headwater_node::{
     Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes,
     stream_entries,
 };
+use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
@@ -128,7 +129,7 @@ impl Ro {
         if self.satisfies(consistency) {
             // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).
             if state.positions.consistent().is_none()
-                && (state.log.format() > 1 || matches!(query, Lookup::Barrier(None)))
+                && (state.log.features().has_commits || matches!(query, Lookup::Barrier(None)))
             {
                 let whole = Lsn::new(state.positions.whole.load(Ordering::Acquire));
                 return self.at_least(query, whole, deadline);
@@ -175,6 +176,9 @@ impl Ro {
     fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
         let order = match serde_json::from_slice(json) {
             Ok(order) => order,
+            Err(_) if serde_json::from_slice::<AdminCommand>(json).is_ok() => {
+                return self.not_writable().into();
+            }
             Err(error) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
@@ -274,6 +278,7 @@ impl Ro {
         let mut report = NodeReport::from(status);
         report.read_lease = Some(lease);
         report.health = Some(health);
+        report.log_format = Some(state.log.format());
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
         let failover = report.failover.insert(state.failover_status());

@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use headwater_node::config::{ConfigError, Setting, Switch};
-use headwater_protocol::CommitMode;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
+use headwater_protocol::{CommitMode, formats};
 use headwater_settings::de;
 use headwater_timestamp::Layout;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,10 @@ fn default_read_lease_duration() -> Duration {
 
 fn default_embedded_max() -> u16 {
     64
+}
+
+fn default_log_format_max() -> u32 {
+    formats::NEWEST
 }
 
 /// The settings of the RW role.
@@ -52,6 +56,8 @@ pub struct Config {
     pub(crate) embedded_max: u16,
     #[serde(default, deserialize_with = "de::keyword")]
     pub(crate) embedded_read_leases: Switch,
+    #[serde(default = "default_log_format_max", deserialize_with = "de::number")]
+    pub(crate) log_format_max: u32,
 }
 
 /// What to do with a write that waits for more ROs than are attached.
@@ -144,6 +150,11 @@ impl Config {
             "on|off",
             "Whether embedded replicas may hold read leases; every commit then waits for those applications",
         ),
+        Setting(
+            "log_format_max",
+            "1|2|3",
+            "Newest format to which this node raises the stored log as the RW; lower it so that older releases can join a new cluster",
+        ),
     ];
 
     /// The segment size of a log that this node bootstraps.
@@ -204,6 +215,13 @@ impl Config {
                 self.read_lease_duration
             ));
         }
+        if !(formats::FIRST..=formats::NEWEST).contains(&self.log_format_max) {
+            return wrong(format!(
+                "log_format_max: must be 1 to {}, not {}",
+                formats::NEWEST,
+                self.log_format_max
+            ));
+        }
         self.layout().validate().map_err(|e| ConfigError(e.to_string()))
     }
 }
@@ -224,6 +242,7 @@ impl Default for Config {
             read_lease_duration: default_read_lease_duration(),
             embedded_max: default_embedded_max(),
             embedded_read_leases: Switch::Off,
+            log_format_max: default_log_format_max(),
         }
     }
 }

@@ -101,6 +101,7 @@ use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
 use crate::write::commit::{Commit, Rules};
+use crate::write::initial_format;
 use crate::write::writer::Writer;
 
 /// How long a process that stops may take to put the last of its log into the archive.
@@ -156,14 +157,19 @@ pub fn run(
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (standing.dir.clone(), standing.log.clone());
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
+    let needs_format = initial_format::prepare(&standing, config.log_format_max).map_err(OpenError::from)?;
     let (wal, appender, log_region) = open_wal(config, standing, options)?;
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
     let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max);
     let writer = Arc::new(writer.with_memory(host.memory().clone()));
+    writer.gate.limit(config.log_format_max);
     let commit = new_commit(config, &wal, &log, &writer, &table_region);
     let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;
+    if needs_format {
+        host.control().block_on(initial_format::write(&commit));
+    }
     let archive =
         archive.map(|archive| Arc::new(Archiver::new(archive, wal.clone(), host.common.archive_every)));
     // Not on the control thread: the archiver's work grows with the clients' writes.

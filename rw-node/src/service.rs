@@ -216,6 +216,7 @@ impl Rw {
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
         report.embedded = Some(self.commit.replicas.embedded.status(self.commit.visible().get(), holders));
+        report.log_format = Some(self.commit.log.format());
         report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();

@@ -4,6 +4,7 @@
 //! met, [`commit`] makes it visible and [`response`] acknowledges it.
 
 pub(crate) mod condition;
+pub(crate) mod initial_format;
 pub(crate) mod writer;
 mod stages;
 pub(crate) mod commit;

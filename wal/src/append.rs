@@ -6,7 +6,7 @@ use headwater_protocol::Lsn;
 use headwater_sync::atomic::Ordering;
 
 use crate::error::AppendError;
-use crate::record::{HEADER_BYTES, Prepared};
+use crate::record::{AnyKind, HEADER_BYTES, Prepared};
 use crate::wal::Wal;
 
 /// The log's single writer. The RW keeps it under its writer lock, which orders the log (W1).
@@ -43,9 +43,16 @@ impl Appender {
     /// After an [`AppendError`], nothing was appended. A record larger than the ring buffer always fails with
     /// [`AppendError::Overloaded`], so the caller must limit the entry size.
     pub fn append_quietly(&mut self, record: &Prepared) -> Result<Lsn, AppendError> {
+        // A cluster that is bootstrapped on a full disk still starts in its format.
+        let end = if record.kind() == AnyKind::Format { self.reserved_end() } else { self.wal.usable_end() };
         // The close record always finds room, so that the next RW can be told where the log will end.
-        let usable_end = self.wal.usable_end().get().saturating_sub(HEADER_BYTES as u64);
+        let usable_end = end.get().saturating_sub(HEADER_BYTES as u64);
         self.append_below(Lsn::new(usable_end), record)
+    }
+
+    /// The usable end, or on a full disk that of the current segment.
+    fn reserved_end(&self) -> Lsn {
+        self.wal.usable_end().max(self.wal.layout.boundary(self.wal.appended()))
     }
 
     fn append_below(&mut self, usable_end: Lsn, record: &Prepared) -> Result<Lsn, AppendError> {
@@ -87,8 +94,7 @@ impl Appender {
             }
         }
         // Also on a full disk it may fill the segment that it is in: nothing comes after it, and others have been told where the log ends.
-        let end = self.wal.usable_end().max(self.wal.layout.boundary(self.wal.appended()));
-        let closed = self.append_below(end, &Prepared::close());
+        let closed = self.append_below(self.reserved_end(), &Prepared::close());
         self.closed = true;
         self.wal.wake_flusher();
         closed

@@ -64,7 +64,7 @@ impl Budget<'_> {
             AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
                 drop_data(shard, *seqno, data)
             }
-            AnyRecord::V1(_) => {}
+            AnyRecord::V1(_) | AnyRecord::Format => {}
             AnyRecord::Commit(steps) => {
                 steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
             }
@@ -80,7 +80,7 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
                 entries_memory(1, data.len() as u64)
             }
-            AnyRecord::V1(_) => 0,
+            AnyRecord::V1(_) | AnyRecord::Format => 0,
             AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64)).sum()
@@ -124,9 +124,10 @@ impl DataDir {
         let mut fits = Ok(());
         let recovered = self.recover_as(cluster, origin.as_ref(), Ok, |batch| {
             log.prefetch(batch.iter().flat_map(|received| received.record.shards()));
-            replay_each(batch, |mut record, lsn| {
+            replay_each(batch, |mut record, lsn, time_ms| {
                 budget.drop_needless_data(&mut record);
-                record.replay(&log, lsn).map_err(|violation| violation.to_string())?;
+                let applier = log.record(lsn, Some(time_ms)).replaying();
+                record.apply_with(applier).map_err(|violation| violation.to_string())?;
                 fits = budget.check(log.memory_bytes(), self.path());
                 fits.as_ref().copied().map_err(ToString::to_string)
             })
@@ -148,7 +149,7 @@ impl DataDir {
                 AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
                     cuts.extend([(shard, cut.get())])
                 }
-                AnyRecord::V1(_) => {}
+                AnyRecord::V1(_) | AnyRecord::Format => {}
                 AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));

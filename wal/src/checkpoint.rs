@@ -14,7 +14,7 @@
 //! | byte | size | header |
 //! | --- | --- | --- |
 //! | 0 | 8 | magic: `HEADCKP` and a zero |
-//! | 8 | 4 | format version: 1, or 2 once the log has had an atomic commit |
+//! | 8 | 4 | format version: that of the log, 1 to 3 |
 //! | 12 | 4 | bytes of the cluster's name, 1 to 64 |
 //! | 16 | 16 | cluster id |
 //! | 32 | 8 | segment bytes of the log |
@@ -27,7 +27,9 @@
 //! | 88 | 8 | epochs in the history |
 //! | 96 | 8 | XXH3-64 of the history |
 //! | 104 | 64 | cluster's name, then zeros |
-//! | 168 | 3,920 | zeros |
+//! | 168 | 8 | format 3: the LSN of the format record |
+//! | 176 | 8 | format 3: 1 if the log has had an atomic commit, or 0 |
+//! | 184 | 3,904 | zeros |
 //! | 4,088 | 8 | XXH3-64 of the bytes before it |
 //!
 //! The history has 56 bytes per epoch, oldest first: the epoch, start, previous end, previous chain and lease
@@ -45,7 +47,7 @@
 //! | 24 | 4 | entries, 1 to 16,384; 0 for a tombstone (format 2) |
 //! | 28 | 2 | bytes of the shard's name; 0 in a run that continues the previous run's shard |
 //! | 30 | 2 | zeros |
-//! | 32 | ... | name; then for each entry u32 bytes of data, data |
+//! | 32 | ... | name; then for each entry its [metadata](headwater_protocol::PackedMeta) (format 3), u32 bytes of data, data |
 //!
 //! A shard's last run ends with its head. If a run starts past the end of the previous one, the shard was
 //! truncated in between: the earlier runs are discarded, and this run's first seqno is the shard's lowest.
@@ -149,4 +151,9 @@ pub fn set_aside(path: &Path, why: &OpenError) -> Result<(), FileError> {
 pub fn inspect(path: &Path) -> Result<(About, Info), OpenError> {
     let opened = layout::Opened::open(path)?;
     Ok((opened.about, opened.info))
+}
+
+/// The log format of a checkpoint.
+pub(crate) fn format(path: &Path) -> Result<u32, OpenError> {
+    Ok(layout::Opened::open(path)?.format.number())
 }

@@ -1,17 +1,18 @@
 //! Superseded public items. The product does not call them.
 //!
 //! The functions that return [`Record`] or [`RecordInfo`] read only log format 1. They fail at the first commit
-//! record, and do not consume it.
+//! record, and do not consume it. They present the format record as a close record, which changes no shard either, so
+//! that they can read a new cluster's log.
 
 use std::path::Path;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::replication::Members;
-use headwater_shard_log::Change;
+use headwater_shard_log::{Change, ShardLog, Violation};
 
 use crate::checkpoint::About;
-use crate::record::COMMIT_KIND;
+use crate::record::{AnyKind, COMMIT_KIND, Kind, Prepared};
 use crate::recover::walk_all;
 use crate::recovered::replay_each;
 use crate::{
@@ -37,12 +38,15 @@ fn later_format(file: &Path) -> OpenError {
 fn format_1_record(record: AnyRecord) -> Option<Record> {
     match record {
         AnyRecord::V1(record) => Some(record),
+        AnyRecord::Format => Some(Record::Close),
         AnyRecord::Commit(_) => None,
     }
 }
 
 fn format_1_info(info: AnyRecordInfo) -> Option<RecordInfo> {
     let RecordInfo { kind, start, end, epoch, flushed, time_ms, chain } = info;
+    // Every commit record is longer.
+    let kind = kind.or_else(|| (end.since(start) == Prepared::format().log_bytes()).then_some(Kind::Close));
     Some(RecordInfo { kind: kind?, start, end, epoch, flushed, time_ms, chain })
 }
 
@@ -69,6 +73,20 @@ pub fn check_v2(
     check_log(dir, visit)
 }
 
+impl AnyRecord {
+    #[deprecated(note = "use `apply_with`, which keeps the entries' LSN and time")]
+    #[doc(hidden)]
+    pub fn apply(self, log: &ShardLog, lsn: Lsn) -> Result<(), Violation> {
+        self.apply_with(log.record(lsn, None))
+    }
+
+    #[deprecated(note = "use `apply_with`, which keeps the entries' LSN and time")]
+    #[doc(hidden)]
+    pub fn replay(self, log: &ShardLog, lsn: Lsn) -> Result<(), Violation> {
+        self.apply_with(log.record(lsn, None).replaying())
+    }
+}
+
 impl DataDir {
     #[deprecated(note = "use `recover_log`")]
     #[doc(hidden)]
@@ -80,7 +98,7 @@ impl DataDir {
     ) -> Result<Option<Recovered>, OpenError> {
         let convert = |record| format_1_record(record).ok_or_else(|| later_format(self.path()));
         self.recover_as(cluster, origin, convert, |batch| {
-            replay_each(batch, |record, lsn| match record {
+            replay_each(batch, |record, lsn, _| match record {
                 Record::Change(change) => replay(change, lsn),
                 Record::EpochStart(..) | Record::Close => Ok(()),
             })
@@ -123,7 +141,7 @@ impl LogReader {
     #[deprecated(note = "use `next_record`")]
     #[doc(hidden)]
     pub fn read_record(&mut self) -> Result<Option<(RecordInfo, Record)>, Flaw> {
-        if self.next_header()?.is_some_and(|header| header.kind.is_none()) {
+        if self.next_header()?.is_some_and(|header| header.kind == AnyKind::Commit) {
             return Err(UNKNOWN_KIND);
         }
         Ok(self.next_record()?.and_then(|(info, record)| format_1_info(info).zip(format_1_record(record))))
@@ -141,7 +159,7 @@ impl Receiver {
     #[doc(hidden)]
     pub fn next(&mut self, tail: Lsn) -> Result<Option<Received>, Unverified> {
         let Some(header) = self.read_header(tail)? else { return Ok(None) };
-        if header.kind.is_none() {
+        if header.kind == AnyKind::Commit {
             return Err(Unverified { at: self.received(), what: UNKNOWN_KIND });
         }
         let record = self.read_body(&header, tail)?.and_then(|received| format_1_record(received.record));

@@ -24,13 +24,14 @@
 //! | 4 | close: the log was closed gracefully, and all before it was flushed | empty |
 //! | 5 | reserved for checkpoint marks | |
 //! | 6 | atomic commit (format 2) | see `record/commit.rs` |
+//! | 7 | format: later entries keep their LSN and time (format 3) | u64 3 |
 //!
 //! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
 //! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
 //! recovery how far the log was visible.
 //!
-//! The time serves point-in-time restore. It falls only if the clock jumps back, also across RWs.
-//! Consistency does not depend on it. Periodic time marks would be coarse, and times kept in memory would be
+//! The time serves point-in-time restore, and is the entries' commit time. It falls only if the clock jumps back,
+//! also across RWs. Consistency does not depend on it. Periodic time marks would be coarse, and times kept in memory would be
 //! lost with the RW.
 
 mod commit;
@@ -41,13 +42,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
-use headwater_protocol::{Epoch, EpochStart, Lsn, Seqno, ShardName};
+use headwater_protocol::{Epoch, EpochStart, Lsn, Seqno, ShardName, formats};
 use headwater_shard_log::{Change, Step};
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
-pub(crate) use any::COMMIT_KIND;
+pub(crate) use any::{AnyKind, COMMIT_KIND};
 pub use any::{AnyRecord, AnyRecordInfo};
 
 /// Bytes of the log's words: everything in it is a multiple of this.
@@ -117,23 +118,25 @@ impl Kind {
     }
 }
 
-/// Whether the body of a record of this kind, or of a commit, can have these lengths.
-fn allows(kind: Option<Kind>, body_bytes: usize, name_bytes: usize) -> bool {
+/// Whether the body of a record of this kind can have these lengths.
+fn allows(kind: AnyKind, body_bytes: usize, name_bytes: usize) -> bool {
     let named = (1..=SHARD_NAME_BYTES_MAX).contains(&name_bytes);
     match kind {
-        Some(Kind::Append) => named && (WORD_BYTES + name_bytes..=APPEND_BYTES_MAX).contains(&body_bytes),
-        Some(Kind::Truncate) => named && body_bytes == WORD_BYTES + name_bytes,
-        Some(Kind::EpochStart) => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
-        Some(Kind::Close) => name_bytes == 0 && body_bytes == 0,
-        None => name_bytes == 0 && (1..=BODY_BYTES_MAX).contains(&body_bytes),
+        AnyKind::V1(Kind::Append) => {
+            named && (WORD_BYTES + name_bytes..=APPEND_BYTES_MAX).contains(&body_bytes)
+        }
+        AnyKind::V1(Kind::Truncate) => named && body_bytes == WORD_BYTES + name_bytes,
+        AnyKind::V1(Kind::EpochStart) => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
+        AnyKind::V1(Kind::Close) => name_bytes == 0 && body_bytes == 0,
+        AnyKind::Format => name_bytes == 0 && body_bytes == WORD_BYTES,
+        AnyKind::Commit => name_bytes == 0 && (1..=BODY_BYTES_MAX).contains(&body_bytes),
     }
 }
 
 /// A record whose body is encoded and hashed, which is done before any lock is taken.
 #[derive(Debug)]
 pub struct Prepared {
-    /// `None` for a commit.
-    kind: Option<Kind>,
+    kind: AnyKind,
     name_bytes: usize,
     body_bytes: usize,
     body_hash: u64,
@@ -175,7 +178,7 @@ impl Prepared {
         let body_bytes = commit::bytes(steps);
         let mut body = vec![0; body_words(body_bytes)];
         commit::encode(steps, bytemuck::cast_slice_mut(&mut body));
-        Prepared::of(None, 0, body_bytes, body)
+        Prepared::of(AnyKind::Commit, 0, body_bytes, body)
     }
 
     pub(crate) fn epoch_start(start: &EpochStart, cluster_id: Uuid, ring_bytes: u64) -> Prepared {
@@ -192,11 +195,20 @@ impl Prepared {
             node_low,
             node_high,
         ];
-        Prepared::of(Some(Kind::EpochStart), 0, EPOCH_START_BYTES, body)
+        Prepared::of(AnyKind::V1(Kind::EpochStart), 0, EPOCH_START_BYTES, body)
+    }
+
+    /// Encodes the record that starts log format 3.
+    pub fn format() -> Prepared {
+        Prepared::of(AnyKind::Format, 0, WORD_BYTES, vec![formats::ENTRY_META.into()])
+    }
+
+    pub(crate) fn kind(&self) -> AnyKind {
+        self.kind
     }
 
     pub(crate) fn close() -> Prepared {
-        Prepared::of(Some(Kind::Close), 0, 0, Vec::new())
+        Prepared::of(AnyKind::V1(Kind::Close), 0, 0, Vec::new())
     }
 
     fn named(kind: Kind, seqno: Seqno, shard: &ShardName, data: &[u8]) -> Prepared {
@@ -211,10 +223,10 @@ impl Prepared {
             bytemuck::cast_slice_mut(&mut body[1..])[..name.len() + data.len()].split_at_mut(name.len());
         name_part.copy_from_slice(name);
         data_part.copy_from_slice(data);
-        Prepared::of(Some(kind), name.len(), body_bytes, body)
+        Prepared::of(AnyKind::V1(kind), name.len(), body_bytes, body)
     }
 
-    fn of(kind: Option<Kind>, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
+    fn of(kind: AnyKind, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
         debug_assert!(
             allows(kind, body_bytes, name_bytes),
             "{kind:?} of {body_bytes} bytes, name {name_bytes}"
@@ -265,8 +277,7 @@ fn chain_after(words: &[u64; HEADER_WORDS], previous_chain: u64) -> u64 {
 /// A record's header, decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
-    /// `None` for a commit.
-    pub(crate) kind: Option<Kind>,
+    pub(crate) kind: AnyKind,
     pub(crate) body_bytes: usize,
     pub(crate) name_bytes: usize,
     pub(crate) lsn: Lsn,
@@ -280,7 +291,7 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) fn encode(&self) -> [u64; HEADER_WORDS] {
         let mut words = [0; HEADER_WORDS];
-        let kind = self.kind.map_or(COMMIT_KIND, |kind| kind as u8);
+        let kind = self.kind.code();
         words[LENGTHS] = self.body_bytes as u64 | u64::from(kind) << 32 | (self.name_bytes as u64) << 48;
         words[LSN] = self.lsn.get();
         words[EPOCH] = self.epoch.get();
@@ -300,10 +311,7 @@ impl Header {
         let [b0, b1, b2, b3, kind, zero, n0, n1] = words[LENGTHS].to_le_bytes();
         let body_bytes = u32::from_le_bytes([b0, b1, b2, b3]) as usize;
         let name_bytes = usize::from(u16::from_le_bytes([n0, n1]));
-        let kind = match kind {
-            COMMIT_KIND => None,
-            code => Some(Kind::from_code(code).ok_or(Flaw::Kind(code))?),
-        };
+        let kind = AnyKind::from_code(kind).ok_or(Flaw::Kind(kind))?;
         if zero != 0 {
             return Err(Flaw::NotZero);
         }
@@ -362,14 +370,16 @@ impl Header {
     pub(crate) fn decode_body(&self, body: &[u64]) -> Result<AnyRecord, Flaw> {
         let bytes = &bytemuck::cast_slice(body)[..self.body_bytes];
         match self.kind {
-            Some(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
-            None => commit::decode(bytes).map(AnyRecord::Commit).ok_or(Flaw::Content),
+            AnyKind::V1(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
+            AnyKind::Commit => commit::decode(bytes).map(AnyRecord::Commit).ok_or(Flaw::Content),
+            AnyKind::Format if body == [u64::from(formats::ENTRY_META)] => Ok(AnyRecord::Format),
+            AnyKind::Format => Err(Flaw::Content),
         }
     }
 
     /// Like [`Header::any_record`], for a record of format 1.
     pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
-        let kind = self.kind.ok_or(Flaw::Kind(COMMIT_KIND))?;
+        let kind = self.kind.v1().ok_or(Flaw::Kind(self.kind.code()))?;
         self.decode_v1(kind, body, self.verify(body)?)
     }
 
@@ -415,7 +425,7 @@ impl Header {
 
     pub(crate) fn info(&self) -> AnyRecordInfo {
         RecordInfo {
-            kind: self.kind,
+            kind: self.kind.v1(),
             start: Lsn::new(self.lsn.get() - record_bytes(self.body_bytes)),
             end: self.lsn,
             epoch: self.epoch,

@@ -166,7 +166,7 @@ impl DataDir {
         origin: Option<&About>,
         replay: &mut dyn FnMut(AnyRecord, Lsn) -> Result<(), String>,
     ) -> Result<Option<Recovered<AnyRecord>>, OpenError> {
-        self.recover_as(cluster, origin, Ok, |batch| replay_each(batch, &mut *replay))
+        self.recover_as(cluster, origin, Ok, |batch| replay_each(batch, |record, lsn, _| replay(record, lsn)))
     }
 
     /// Calls `replay` with batches of committed records, and `replay` empties them.
@@ -221,12 +221,12 @@ impl DataDir {
     }
 }
 
-/// Replays a batch in order, up to the first error. The batch is empty afterwards in any case.
+/// Replays each record with its LSN and time, up to the first error. The batch is empty afterwards in any case.
 pub(crate) fn replay_each<R>(
     batch: &mut Vec<Received<R>>,
-    mut replay: impl FnMut(R, Lsn) -> Result<(), String>,
+    mut replay: impl FnMut(R, Lsn, u64) -> Result<(), String>,
 ) -> Result<(), OpenError> {
-    batch.drain(..).try_for_each(|Received { record, end: lsn, .. }| {
-        replay(record, lsn).map_err(|what| OpenError::Replay { lsn, what })
+    batch.drain(..).try_for_each(|Received { record, end: lsn, time_ms, .. }| {
+        replay(record, lsn, time_ms).map_err(|what| OpenError::Replay { lsn, what })
     })
 }

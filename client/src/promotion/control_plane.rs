@@ -46,7 +46,7 @@ impl ControlPlane for Client {
 
 impl Client {
     /// A new connection to a node that does not belong to another cluster.
-    async fn open_checked(
+    pub(crate) async fn open_checked(
         &self,
         address: &str,
         timeout: Duration,

@@ -164,7 +164,7 @@ impl Archive {
             if !target.includes(info.end, info.time_ms) {
                 return Ok(ControlFlow::Break(()));
             }
-            let replayed = record.replay(&state, info.end);
+            let replayed = record.apply_with(state.record(info.end, Some(info.time_ms)).replaying());
             replayed.map_err(|what| ArchiveError::Replay { lsn: info.end, what: what.to_string() })?;
             Ok(ControlFlow::Continue(()))
         };
@@ -192,6 +192,7 @@ fn bootstrap_cluster(
         (current.node, current.lease_ms) = (dir.node(), 0);
     }
     let about = About { cluster, cluster_id, segment_bytes, history, from };
+    dir.raise_format(replay.state.format())?;
     let written = checkpoint::write_alone(dir.path(), &about, &replay.state)?;
     info!(dir = %dir.path().display(), lsn = %from.lsn, "restored");
     let checkpoint::Info { shards, entries, data_bytes, .. } = written;

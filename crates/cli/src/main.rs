@@ -19,6 +19,7 @@ mod failure;
 mod output;
 mod promote;
 mod forget;
+mod upgrade_format;
 mod restore;
 mod archive;
 mod time;
@@ -144,6 +145,9 @@ enum Command {
     /// Remove a permanently lost member, so that quorums no longer include it
     #[command(after_long_help = help!("forget"))]
     Forget(forget::ForgetArgs),
+    /// Move an upgraded cluster to the newest log format; this cannot be undone
+    #[command(after_long_help = help!("upgrade-format"))]
+    UpgradeFormat,
     /// Restore an archive to an LSN or a point in time, or list its contents
     #[command(after_long_help = help!("restore", "epochs"))]
     Restore(restore::RestoreArgs),
@@ -219,6 +223,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Promote(args) => promote::promote(out, cluster, args).await,
         Command::Switchover(args) => promote::switchover(out, cluster, args).await,
         Command::Forget(args) => forget::run(out, cluster, args).await,
+        Command::UpgradeFormat => upgrade_format::run(out, cluster).await,
         Command::Archive(command) => archive::run(out, command).await,
         Command::Restore(args) => restore::run(out, args).await,
         Command::User(args) => user::run(out, args),

@@ -97,12 +97,13 @@ impl Report {
     }
 
     fn nodes(&self, out: Output) -> String {
-        let numbers = ["epoch", "shards", "entries", "data", "memory", "quota", "clients"];
+        let numbers = ["epoch", "format", "shards", "entries", "data", "memory", "quota", "clients"];
         let header = [
-            "node", "address", "role", "epoch", "uptime", "shards", "entries", "data", "memory", "quota",
-            "clients", "state",
+            "node", "address", "role", "epoch", "format", "uptime", "shards", "entries", "data", "memory",
+            "quota", "clients", "state",
         ];
-        let optional = ["uptime", "clients", "memory", "entries", "quota", "data", "shards", "epoch"];
+        let optional =
+            ["format", "uptime", "clients", "memory", "entries", "quota", "data", "shards", "epoch"];
         let mut table = out.table(header, &numbers).optional(&optional);
         for node in &self.nodes {
             match node {
@@ -115,6 +116,7 @@ impl Report {
                         Cell::new(address),
                         Cell::new(role(status.role)),
                         Cell::new(status.epoch),
+                        Cell::new(status.log_format.map_or_else(|| "-".into(), |format| format.to_string())),
                         Cell::new(humantime::format_duration(Duration::from_secs(status.uptime_s))),
                         Cell::new(units::count(status.shards)),
                         Cell::new(units::count(status.entries)),

@@ -177,6 +177,10 @@ fn dump_record(
             let (steps, texts): (Vec<Value>, Vec<String>) = steps.iter().map(describe_step).unzip();
             (json!({ "kind": "commit", "steps": steps }), format!("commit      {}", texts.join("; ")))
         }
+        AnyRecord::Format => (
+            json!({ "kind": "format", "format": record.format() }),
+            format!("format      {}", record.format()),
+        ),
         other => unreachable!("a record of format {} needs a description", other.format()),
     };
     let people = || {

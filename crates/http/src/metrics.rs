@@ -35,6 +35,9 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         text.node(status);
         text.health(status);
         text.log(status);
+        if let Some(format) = status.log_format {
+            text.gauge("headwater_log_format", "Format of the applied log.", f64::from(format));
+        }
         text.requests(status);
         text.replicas(status);
         if let Some(upstream) = &status.upstream {

@@ -34,9 +34,11 @@ pub(crate) fn decode(Frame { kind, id, body }: Frame) -> Result<(Message, u32), 
 pub(crate) fn message(request: v2::Request) -> Message {
     Message::Operation(match request {
         v2::Request::V1(request) => match request {
-            Request::Head { shard, consistency } => Operation::Read(Read::Head { shard }, consistency),
+            Request::Head { shard, consistency } => {
+                Operation::Read(Read::Head { shard, with_meta: false }, consistency)
+            }
             Request::Scan { shard, from, limit, bytes_max, consistency } => {
-                Operation::Read(Read::Scan { shard, from, limit, bytes_max }, consistency)
+                Operation::Read(Read::Scan { shard, from, limit, bytes_max, with_meta: false }, consistency)
             }
             Request::Shards { prefix, after, limit, consistency } => {
                 Operation::Read(Read::Names { prefix: prefix.into(), after, limit }, consistency)
@@ -60,7 +62,7 @@ pub(crate) fn message(request: v2::Request) -> Message {
             Operation::Read(Read::Heads { shards, with_data }, consistency)
         }
         v2::Request::Tail { shard, limit, bytes_max, consistency } => {
-            Operation::Read(Read::Tail { shard, limit, bytes_max }, consistency)
+            Operation::Read(Read::Tail { shard, limit, bytes_max, with_meta: false }, consistency)
         }
         v2::Request::List { prefix, after, limit, with_deleted, consistency } => {
             Operation::Read(Read::List { prefix: prefix.into(), after, limit, with_deleted }, consistency)
@@ -90,6 +92,7 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Status(json) => Response::Status(json),
         Reply::Acknowledged(json) => Response::Obeyed(json),
         Reply::Error(error) => Response::Error(error),
+        Reply::WithMeta(reply, _) => return response(*reply),
         Reply::Passed(_) => Response::Error(Error::InvalidArgument("a barrier has no response".into())),
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },

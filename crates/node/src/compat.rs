@@ -243,7 +243,9 @@ impl Query {
     pub fn answer(&self, log: &ShardLog, position: Lsn, served: Served) -> (Response, Option<Bounds>) {
         let lookup = match self.clone() {
             Query::Head(shard) => Lookup::Head(shard),
-            Query::Scan(shard, from, limit, bytes_max) => Lookup::Scan { shard, from, limit, bytes_max },
+            Query::Scan(shard, from, limit, bytes_max) => {
+                Lookup::Scan { shard, from, limit, bytes_max, with_meta: false }
+            }
             Query::Shards(prefix, after, limit) => Lookup::Names { prefix, after, limit },
         };
         let (reply, bounds) = lookup.execute(log, position, served);

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::text::Name;
-use headwater_protocol::{CommitMode, Consistency, Entry, Error, Lsn, Seqno, ShardInfo, ShardName};
+use headwater_protocol::{
+    CommitMode, Consistency, Entry, Error, Lsn, PackedMeta, Seqno, ShardInfo, ShardName,
+};
 use headwater_security::{Principal, Role};
 
 use crate::Prefix;
@@ -30,23 +32,28 @@ pub enum Operation {
 }
 
 /// A read. Limits above the protocol's are lowered to those.
+///
+/// `with_meta` requests a [`Reply::WithMeta`].
 #[derive(Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Read {
     Head {
         shard: ShardName,
+        with_meta: bool,
     },
     Scan {
         shard: ShardName,
         from: Seqno,
         limit: u32,
         bytes_max: u32,
+        with_meta: bool,
     },
     Tail {
         shard: ShardName,
         limit: u32,
         bytes_max: u32,
+        with_meta: bool,
     },
     Heads {
         shards: Vec<ShardName>,
@@ -131,6 +138,8 @@ pub enum Reply {
         lsn: Lsn,
     },
     WatchEnded,
+    /// A reply, and the metadata of each of its entries. A reply that is not wrapped has none.
+    WithMeta(Box<Reply>, Vec<PackedMeta>),
     /// The node's status, as JSON.
     Status(Bytes),
     /// The acknowledgement of a control command, as JSON.
@@ -164,7 +173,7 @@ impl Operation {
     pub fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
         match self {
             Operation::Read(
-                Read::Head { shard } | Read::Scan { shard, .. } | Read::Tail { shard, .. },
+                Read::Head { shard, .. } | Read::Scan { shard, .. } | Read::Tail { shard, .. },
                 _,
             )
             | Operation::Watch { shard, .. } => user.require(Role::Reader, shard.as_str()),
@@ -211,6 +220,16 @@ fn authorize_items<'a>(
 }
 
 impl Reply {
+    /// Adds the metadata of its entries, if any has some.
+    pub(crate) fn with_meta(self, metas: Vec<PackedMeta>) -> Reply {
+        if metas.iter().all(|meta| meta.is_none()) { self } else { Reply::WithMeta(Box::new(self), metas) }
+    }
+
+    /// Splits off the metadata. It is empty if no entry has any.
+    pub fn split_meta(self) -> (Reply, Vec<PackedMeta>) {
+        if let Reply::WithMeta(reply, metas) = self { (*reply, metas) } else { (self, Vec::new()) }
+    }
+
     /// The error, if this is one.
     pub fn error(&self) -> Option<&Error> {
         if let Reply::Error(error) = self { Some(error) } else { None }
@@ -225,6 +244,7 @@ impl Reply {
             | Reply::Names { reflects, .. }
             | Reply::List { reflects, .. }
             | Reply::Passed(reflects) => Some(*reflects),
+            Reply::WithMeta(reply, _) => reply.reflects(),
             _ => None,
         }
     }

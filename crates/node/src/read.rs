@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, Seqno, Served, ShardInfo, ShardName};
-use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
+use headwater_shard_log::{Bounds, Query, Scope, Shard, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
@@ -29,11 +29,13 @@ const INLINE_SHARDS_MAX: u32 = 1024;
 #[allow(missing_docs)]
 pub enum Lookup {
     Head(ShardName),
+    HeadWithMeta(ShardName),
     Scan {
         shard: ShardName,
         from: Seqno,
         limit: u32,
         bytes_max: u32,
+        with_meta: bool,
     },
     Names {
         prefix: String,
@@ -59,7 +61,7 @@ impl Query for Lookup {
     #[inline]
     fn scope(&self) -> Scope<'_> {
         match self {
-            Lookup::Head(shard) => Scope::Head(shard),
+            Lookup::Head(shard) | Lookup::HeadWithMeta(shard) => Scope::Head(shard),
             Lookup::Scan { shard, from, limit, .. } => Scope::Scan(shard, *from, *limit),
             Lookup::Barrier(shard) => shard.as_ref().map_or(Scope::All, Scope::Shard),
             Lookup::Names { .. } | Lookup::NamesBarrier => Scope::Names,
@@ -72,12 +74,23 @@ impl Query for Lookup {
                 let (entry, bounds) = log.head(shard.as_str()).unzip();
                 (Reply::Head { entry, reflects: log.reflects(bounds, position, served) }, bounds)
             }
-            Lookup::Scan { shard, from, limit, bytes_max } => {
-                let (entries, more, bounds) = match log.scan(shard.as_str(), *from, *limit, *bytes_max) {
-                    Some(scan) => (scan.entries, scan.more, Some(scan.bounds)),
-                    None => (Vec::new(), false, None),
+            Lookup::HeadWithMeta(shard) => {
+                let head =
+                    |shard: &Shard| ((shard.head_entry(), shard.bounds()), shard.meta(shard.bounds().head));
+                let (head, meta) = log.read(shard.as_str(), head).unzip();
+                let (entry, bounds) = head.unzip();
+                let reply = Reply::Head { entry, reflects: log.reflects(bounds, position, served) };
+                (reply.with_meta(Vec::from_iter(meta)), bounds)
+            }
+            Lookup::Scan { shard, from, limit, bytes_max, with_meta } => {
+                let scan = |shard: &Shard| {
+                    let scan = shard.scan(*from, *limit, *bytes_max);
+                    let metas = if *with_meta { shard.metas(&scan.entries).collect() } else { Vec::new() };
+                    (scan.entries, metas, scan.more, Some(scan.bounds))
                 };
-                (Reply::Scan { entries, more, reflects: log.reflects(bounds, position, served) }, bounds)
+                let (entries, metas, more, bounds) = log.read(shard.as_str(), scan).unwrap_or_default();
+                let reply = Reply::Scan { entries, more, reflects: log.reflects(bounds, position, served) };
+                (reply.with_meta(metas), bounds)
             }
             Lookup::Names { prefix, after, limit } => {
                 let (names, more) = log.shards(prefix, Some(after), *limit);
@@ -101,10 +114,13 @@ impl Read {
         serve: impl FnOnce(Lookup) -> Handled,
     ) -> Handled {
         let lookup = match self {
-            Read::Head { shard } => Lookup::Head(shard),
-            Read::Scan { shard, from, limit, bytes_max } if entries::is_short(log, &shard, from, limit) => {
+            Read::Head { shard, with_meta: false } => Lookup::Head(shard),
+            Read::Head { shard, with_meta: true } => Lookup::HeadWithMeta(shard),
+            Read::Scan { shard, from, limit, bytes_max, with_meta }
+                if entries::is_short(log, &shard, from, limit) =>
+            {
                 let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
-                Lookup::Scan { shard, from, limit, bytes_max }
+                Lookup::Scan { shard, from, limit, bytes_max, with_meta }
             }
             Read::Names { prefix, after, limit }
                 if prefix.parts().len() == 1
@@ -144,7 +160,7 @@ impl Read {
                 pace().await;
             }
             let reply = self.read(&log, barrier, &account).await.unwrap_or_else(Reply::Error);
-            let is_valid = loads == log.loads() || !(needs_one_lsn || log.format() > 1);
+            let is_valid = loads == log.loads() || !(needs_one_lsn || log.features().has_commits);
             if is_valid { reply } else { loading(barrier.lsn).into() }
         }
         .boxed();
@@ -157,13 +173,15 @@ impl Read {
     /// `log` must contain every record up to `barrier`.
     async fn read(self, log: &Arc<ShardLog>, barrier: Reflects, account: &Account) -> Result<Reply, Error> {
         let shards = match self {
-            Read::Scan { shard, from, limit, bytes_max } => {
-                return Range::new(shard, Start::From(from), limit, bytes_max)
+            Read::Scan { shard, from, limit, bytes_max, with_meta } => {
+                return Range::new(shard, Start::From(from), limit, bytes_max, with_meta)
                     .read(log, barrier, account)
                     .await;
             }
-            Read::Tail { shard, limit, bytes_max } => {
-                return Range::new(shard, Start::Head, limit, bytes_max).read(log, barrier, account).await;
+            Read::Tail { shard, limit, bytes_max, with_meta } => {
+                return Range::new(shard, Start::Head, limit, bytes_max, with_meta)
+                    .read(log, barrier, account)
+                    .await;
             }
             Read::Heads { ref shards, .. } => shards.len() as u32,
             Read::Names { ref prefix, ref after, limit }
@@ -216,8 +234,8 @@ impl Read {
                 let (shards, more) = prefix.page(limit.min(SHARDS_NAMES_MAX), list);
                 Reply::List { shards, more, reflects: snapshot.reflects(barrier.lsn, barrier.served) }
             }
-            Read::Tail { shard, limit, bytes_max } => {
-                Range::new(shard, Start::Head, limit, bytes_max).read_at_once(log, barrier)
+            Read::Tail { shard, limit, bytes_max, with_meta } => {
+                Range::new(shard, Start::Head, limit, bytes_max, with_meta).read_at_once(log, barrier)
             }
             Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),
         }

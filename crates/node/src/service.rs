@@ -97,9 +97,10 @@ pub(crate) fn unsupported() -> Error {
 #[inline]
 pub(crate) fn busy_log(log: Option<&Arc<ShardLog>>, operation: &Operation) -> Option<Arc<ShardLog>> {
     let blocks = |log: &ShardLog| match operation {
-        Operation::Read(Read::Head { shard } | Read::Scan { shard, .. } | Read::Tail { shard, .. }, _) => {
-            log.is_fenced(shard.as_str())
-        }
+        Operation::Read(
+            Read::Head { shard, .. } | Read::Scan { shard, .. } | Read::Tail { shard, .. },
+            _,
+        ) => log.is_fenced(shard.as_str()),
         Operation::Read(..) | Operation::Write(..) => true,
         // A watch waits in its stream.
         Operation::Watch { .. }

@@ -14,8 +14,12 @@ use uuid::Uuid;
 
 /// The log format that every version reads.
 pub const FIRST: u32 = 1;
-/// The newest log format that this program reads. Format 2 adds commit records and tombstones.
-pub const NEWEST: u32 = 2;
+/// The log format that adds commit records and tombstones.
+pub const COMMITS: u32 = 2;
+/// The log format in which entries keep their [`EntryMeta`](crate::EntryMeta).
+pub const ENTRY_META: u32 = 3;
+/// The newest log format that this program reads.
+pub const NEWEST: u32 = ENTRY_META;
 
 /// The newest log format that each node is known to read.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ pub mod limits;
 mod lsn;
 mod epoch;
 mod shard;
+mod entry_meta;
 mod error;
 mod consistency;
 mod commit_mode;
@@ -32,6 +33,7 @@ pub mod text;
 
 pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitMode, InvalidCommitMode};
 pub use consistency::{Consistency, InvalidConsistency, Served};
+pub use entry_meta::{EntryMeta, PackedMeta};
 pub use epoch::{Epoch, EpochStart, History, LastRecord};
 pub use error::{Error, ErrorKind};
 pub use lsn::Lsn;

@@ -197,7 +197,7 @@ impl Applier {
                     if let Some(table) = &self.table {
                         match &record.record {
                             AnyRecord::V1(Record::Change(change)) => table.stamp(change, record.end, log),
-                            AnyRecord::V1(Record::EpochStart(..) | Record::Close) => {}
+                            AnyRecord::V1(Record::EpochStart(..) | Record::Close) | AnyRecord::Format => {}
                             AnyRecord::Commit(steps) => table.stamp_commit(steps, record.end),
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
@@ -240,9 +240,11 @@ fn apply(
     whole: Lsn,
     selection: Option<&Selection>,
 ) -> Result<(), ApplyError> {
-    let Received { record, end: lsn, .. } = received;
+    let Received { record, end: lsn, time_ms, .. } = received;
+    // An embedded replica serves no metadata.
+    let applier = log.record(lsn, selection.is_none().then_some(time_ms));
     let apply =
-        |record: AnyRecord| if lsn <= whole { record.replay(log, lsn) } else { record.apply(log, lsn) };
+        |record: AnyRecord| record.apply_with(if lsn <= whole { applier.replaying() } else { applier });
     let applied = match selection {
         Some(selection) => apply_selected(selection, record, log, apply),
         None => apply(record),

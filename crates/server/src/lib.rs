@@ -401,7 +401,7 @@ fn keep_tail(
     let Recovered { identity, applied, tail, end, .. } = recovered;
     for received in tail {
         let lsn = received.end;
-        let applied = received.record.replay(&log, lsn);
+        let applied = received.record.apply_with(log.record(lsn, Some(received.time_ms)).replaying());
         applied.map_err(|violation| OpenError::Replay { lsn, what: violation.to_string() })?;
     }
     Ok(Standing { dir: dir.clone(), identity, log, end, published: applied.lsn })

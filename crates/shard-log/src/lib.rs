@@ -6,6 +6,7 @@
 //!
 //! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
 //!   replaces it with a [`Tombstone`].
+//! - From log format 3 on, each new entry keeps the LSN and time of its record.
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
@@ -16,6 +17,7 @@
 //! map, and three allocations: the name, the entry and the name index.
 
 mod change;
+mod format;
 mod step;
 mod shard;
 mod map;
@@ -28,11 +30,12 @@ mod query;
 pub mod copy;
 
 pub use change::Change;
-pub use log::{Applied, Pin, ShardLog, Snapshot};
-pub use memory::{entries_memory, shard_memory, shards_memory};
+pub use format::LogFormat;
+pub use log::{Applied, Pin, RecordApplier, ShardLog, Snapshot};
+pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
 pub use query::{Query, Scope};
-pub use shard::{Bounds, Entries, Scan, Violation};
+pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
 pub use watch::Watch;

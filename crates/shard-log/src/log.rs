@@ -2,28 +2,30 @@ mod busy;
 mod commit;
 mod pin;
 mod prefetch;
+mod record;
 mod snapshot;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
-use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
+use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName, formats};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
 use crate::map::{Map, hash_of};
-use crate::memory::{entries_memory, shard_memory, tombstone_memory};
+use crate::memory::{entries_memory, metas_memory, shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
-use crate::shard::{Bounds, Entries, Scan, Shard, Violation};
+use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
 use crate::watch::{Watch, Watches};
 use busy::Busy;
 pub use pin::Pin;
 use pin::{Pins, image};
+pub use record::RecordApplier;
 pub use snapshot::Snapshot;
 
 /// Maps among which the shards are spread, each with its own lock. Many, so that a long scan holds up few other
@@ -40,7 +42,7 @@ const FREED_HERE: usize = 50_000;
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
 /// - Locks are taken in the order `names`, `changed`, then `maps` by ascending index.
-/// - `shard_count`, `entries` and `data_bytes` count the contents of `maps`, except possibly a change in progress.
+/// - `shard_count`, `entries`, `data_bytes` and `metas` count the contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
 /// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
@@ -54,11 +56,13 @@ pub struct ShardLog {
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
     deleted: AtomicU64,
-    format: AtomicU32,
+    has_commits: AtomicBool,
+    meta_since: AtomicU64,
     loads: AtomicU64,
     shard_count: AtomicU64,
     entries: AtomicU64,
     data_bytes: AtomicU64,
+    metas: AtomicU64,
     /// The memory of the shards without their entries, and of the tombstones.
     names_memory: AtomicU64,
     watches: Arc<Watches>,
@@ -92,11 +96,13 @@ impl ShardLog {
             names: RwLock::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
-            format: AtomicU32::new(1),
+            has_commits: AtomicBool::new(false),
+            meta_since: AtomicU64::new(record::NEVER),
             loads: AtomicU64::new(0),
             shard_count: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             data_bytes: AtomicU64::new(0),
+            metas: AtomicU64::new(0),
             names_memory: AtomicU64::new(0),
             watches: Arc::default(),
             pins: Pins::default(),
@@ -104,7 +110,8 @@ impl ShardLog {
         }
     }
 
-    /// Applies one change whose record ends at `lsn`. Call it from one thread, in log order.
+    /// Applies one change whose record ends at `lsn`. Call it from one thread, in log order. The entry keeps no
+    /// metadata; that needs [`ShardLog::record`].
     ///
     /// An append's data is stored without a copy. It should have its own allocation, because a slice keeps
     /// its whole buffer in memory.
@@ -114,25 +121,19 @@ impl ShardLog {
     /// any seqno, so that an imported log keeps its numbering.
     #[inline]
     pub fn apply(&self, change: Change, lsn: Lsn) -> Result<Applied, Violation> {
-        match change {
-            Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn),
-            Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn),
-        }
+        self.apply_change(change, lsn, PackedMeta::NONE)
     }
 
     /// Like [`ShardLog::apply`], for a state loaded from a checkpoint, whose shards are at different LSNs.
     /// Skips a change at or below its shard's LSN, and then returns `None`.
     pub fn replay(&self, change: Change, lsn: Lsn) -> Result<Option<Applied>, Violation> {
-        let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
-        if self.has_reached(shard.as_str(), lsn) {
-            return Ok(None);
-        }
-        self.apply(change, lsn).map(Some)
+        self.record(lsn, None).replaying().change(change)
     }
 
-    /// Announces that the shards of a checkpoint with this format will be installed.
+    /// Announces that the shards of a checkpoint will be installed. `format` is 1 unless its log has had an atomic
+    /// commit.
     pub fn begin_load(&self, format: u32) {
-        self.format.fetch_max(format, Ordering::SeqCst);
+        self.has_commits.fetch_or(format >= formats::COMMITS, Ordering::SeqCst);
         self.loads.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -141,19 +142,18 @@ impl ShardLog {
         self.loads.load(Ordering::SeqCst)
     }
 
-    /// The oldest log format that can describe this state's history: 1 until the first atomic commit, then 2.
-    /// It rises before that commit becomes visible.
-    pub fn format(&self) -> u32 {
-        self.format.load(Ordering::SeqCst)
-    }
-
     /// Installs a whole shard as of its change at `lsn`, with entries starting at `lo`. The data is stored as
     /// by [`ShardLog::apply`]. Returns false and does nothing if the shard exists with that LSN or a later
     /// one. Call it from the applying thread.
     ///
     /// Panics if there are no entries, or if they exceed the largest seqno.
     pub fn install(&self, name: ShardName, lo: Seqno, lsn: Lsn, entries: VecDeque<Bytes>) -> bool {
-        let shard = Shard::of(lo, lsn, entries);
+        self.install_shard(name, Shard::of(lo, lsn, entries, VecDeque::new()))
+    }
+
+    /// Like [`ShardLog::install`], for a shard whose entries may have metadata.
+    pub fn install_shard(&self, name: ShardName, shard: Shard) -> bool {
+        let lsn = shard.bounds().lsn;
         if self.has_reached(name.as_str(), lsn) {
             return false;
         }
@@ -171,7 +171,7 @@ impl ShardLog {
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change, names));
-        self.uncount(replaced.as_ref().map_or((0, 0), Shard::size));
+        self.uncount(replaced.as_ref().map(Shard::size).unwrap_or_default());
         if watched {
             self.watches.wake(&name);
         }
@@ -284,7 +284,9 @@ impl ShardLog {
     /// The memory of all entries, shards and tombstones, including their overhead. It takes no lock.
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
-        entries_memory(self.entries(), self.data_bytes()) + self.names_memory.load(Ordering::Relaxed)
+        entries_memory(self.entries(), self.data_bytes())
+            + metas_memory(self.metas.load(Ordering::Relaxed))
+            + self.names_memory.load(Ordering::Relaxed)
     }
 
     /// Subscribes to changes of one shard, which need not exist yet. A reader that subscribes before it reads
@@ -336,14 +338,29 @@ impl ShardLog {
             .fold(shards, u64::wrapping_add)
     }
 
-    fn append(&self, name: ShardName, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<Applied, Violation> {
-        let bytes = data.len() as u64;
+    #[inline]
+    fn apply_change(&self, change: Change, lsn: Lsn, meta: PackedMeta) -> Result<Applied, Violation> {
+        match change {
+            Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn, meta),
+            Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn),
+        }
+    }
+
+    fn append(
+        &self,
+        name: ShardName,
+        seqno: Seqno,
+        data: Bytes,
+        lsn: Lsn,
+        meta: PackedMeta,
+    ) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
             self.pins.save(&name, 1, || image(&name, Some(shard), None));
-            if let Err(head) = shard.append(seqno, data, lsn) {
-                return Err(Violation::NotNext { shard: name, seqno, head });
+            match shard.append(seqno, data, lsn, meta) {
+                Ok(size) => self.count(size),
+                Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
             }
             change.applied(lsn);
             let watched = self.watches.note(&name);
@@ -351,9 +368,8 @@ impl ShardLog {
             watched
         } else {
             drop((map, change));
-            self.create(&name, Shard::new(seqno, data, lsn), hash)?
+            self.create(&name, Shard::new(seqno, data, lsn, meta, Lsn::ZERO), hash)?
         };
-        self.count((1, bytes));
         if watched {
             self.watches.wake(&name);
         }
@@ -369,6 +385,7 @@ impl ShardLog {
             return Err(Violation::NotNext { shard: name.clone(), seqno, head });
         }
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
+        self.count(shard.size());
         self.insert(name, shard, hash, &mut map, &mut names);
         self.pins.save(name, 1, || None);
         change.applied(lsn);
@@ -397,13 +414,12 @@ impl ShardLog {
             return Err(Violation::NeverWritten { shard: name });
         };
         self.pins.save(&name, 1, || image(&name, Some(shard), None));
-        let before = shard.older_bytes();
-        let removed: VecDeque<Bytes> = match shard.truncate(cut, lsn) {
+        let (removed, size) = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
         let count = removed.len();
-        self.uncount((count as u64, before - shard.older_bytes()));
+        self.uncount(size);
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));
@@ -420,18 +436,22 @@ impl ShardLog {
         last.or_else(|| Some(self.tombstone(name)?.lsn)).is_some_and(|last| last >= lsn)
     }
 
-    fn count(&self, (entries, bytes): (u64, u64)) {
+    #[inline]
+    fn count(&self, Size { entries, data_bytes, metas }: Size) {
         self.entries.fetch_add(entries, Ordering::Relaxed);
-        self.data_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.data_bytes.fetch_add(data_bytes, Ordering::Relaxed);
+        self.metas.fetch_add(metas, Ordering::Relaxed);
     }
 
-    fn uncount(&self, (entries, bytes): (u64, u64)) {
+    #[inline]
+    fn uncount(&self, Size { entries, data_bytes, metas }: Size) {
         self.entries.fetch_sub(entries, Ordering::Relaxed);
-        self.data_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.data_bytes.fetch_sub(data_bytes, Ordering::Relaxed);
+        self.metas.fetch_sub(metas, Ordering::Relaxed);
     }
 
-    /// Lets `read` see a shard at one instant; none if it was never written.
-    fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
+    /// Like [`ShardLog::visit`], with the whole shard.
+    pub fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name);
         let mut map = self.map(hash).read();
         if map.is_fenced(hash) {

@@ -101,7 +101,8 @@ mod tests {
             |map: &Map, n| map.get(hash_of(name(n).as_str()), name(n).as_str()).map(|s| s.bounds().lo.get());
         for n in 0..10_000 {
             assert_eq!(found(&map, n), None);
-            let shard = Shard::new(Seqno::new(n).unwrap(), Bytes::new(), Lsn::ZERO);
+            let shard =
+                Shard::new(Seqno::new(n).unwrap(), Bytes::new(), Lsn::ZERO, Default::default(), Lsn::ZERO);
             map.insert(hash_of(name(n).as_str()), name(n), shard);
         }
         assert!((0..10_000).all(|n| found(&map, n) == Some(n)));

@@ -7,7 +7,10 @@ use headwater_protocol::ShardName;
 /// A slot in a queue that has just grown (48), the allocation's header and padding (32), and the reference count
 /// that the first read allocates (32).
 const ENTRY_BYTES: u64 = 112;
-/// A slot in a map that has just grown, the name's index entry and allocation, and the queue's header.
+/// A slot in the queue of metadata that has just grown.
+const META_BYTES: u64 = 24;
+/// A slot in a map that has just grown, the name's index entry and allocation, and the queues' header, less the
+/// slots that the head does not use.
 const SHARD_BYTES: u64 = 320;
 /// An index entry, and the name's allocation.
 const TOMBSTONE_BYTES: u64 = 112;
@@ -16,6 +19,12 @@ const TOMBSTONE_BYTES: u64 = 112;
 #[inline]
 pub const fn entries_memory(entries: u64, data_bytes: u64) -> u64 {
     entries.saturating_mul(ENTRY_BYTES).saturating_add(data_bytes)
+}
+
+/// The additional memory of `entries` entries that have an LSN and a time.
+#[inline]
+pub const fn metas_memory(entries: u64) -> u64 {
+    entries.saturating_mul(META_BYTES)
 }
 
 /// The memory of a shard, without its entries.

@@ -2,11 +2,12 @@ mod older;
 
 use std::collections::{VecDeque, vec_deque};
 use std::iter::Chain;
+use std::mem::replace;
 use std::option;
 
 use bytes::Bytes;
 use headwater_protocol::text::Name;
-use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
+use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName};
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -69,66 +70,153 @@ pub enum Violation {
     },
 }
 
+/// A live shard's state at an earlier LSN.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Earlier {
+    /// It had never been written.
+    Unwritten,
+    /// It had been deleted at this LSN.
+    Deleted(Lsn),
+    /// It had these bounds, and still has all of those entries.
+    Live(Bounds),
+}
+
+/// The contents of a shard, as its log counts them.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Size {
+    pub(crate) entries: u64,
+    pub(crate) data_bytes: u64,
+    /// The entries that have a slot for metadata.
+    pub(crate) metas: u64,
+}
+
+impl Size {
+    #[inline]
+    fn minus(self, other: Size) -> Size {
+        Size {
+            entries: self.entries - other.entries,
+            data_bytes: self.data_bytes - other.data_bytes,
+            metas: self.metas - other.metas,
+        }
+    }
+}
+
 /// One shard that was written.
 ///
 /// - Its seqnos are the interval `[lo, head]`: `older[i]` is the entry at `lo + i`, and `newest` the one at `head`.
 /// - `head` is at most [`Seqno::MAX`].
-/// - `lo`, `head` and `lsn` never fall.
+/// - `lo`, `head` and `horizon` never fall.
+/// - Every change after `horizon` appended an entry with metadata. The shard's LSN and its states since then
+///   therefore follow from its entries (R8).
 ///
-/// There may be millions of these with one entry each: it has no field that can be had from another, and allocates
-/// nothing for a single entry.
-pub(crate) struct Shard {
+/// There may be millions of these with one entry each: it has no redundant field, and allocates nothing for a single
+/// entry.
+pub struct Shard {
     lo: Seqno,
-    lsn: Lsn,
+    horizon: Lsn,
     newest: Bytes,
+    newest_meta: PackedMeta,
     older: Older,
 }
 
 impl Shard {
-    /// A shard whose first write is at `seqno`.
-    pub(crate) fn new(seqno: Seqno, data: Bytes, lsn: Lsn) -> Shard {
-        Shard { lo: seqno, lsn, newest: data, older: Older::default() }
+    /// A shard whose first write is at `seqno`. `deleted` is the LSN of the tombstone that it replaces, or 0.
+    pub(crate) fn new(seqno: Seqno, data: Bytes, lsn: Lsn, meta: PackedMeta, deleted: Lsn) -> Shard {
+        let horizon = if meta.is_none() { lsn } else { deleted };
+        Shard { lo: seqno, horizon, newest: data, newest_meta: meta, older: Older::default() }
     }
 
-    /// A shard whose entries are these, from `lo` on. Panics if there are none, or if they pass the largest seqno.
-    pub(crate) fn of(lo: Seqno, lsn: Lsn, mut entries: VecDeque<Bytes>) -> Shard {
+    /// A shard as of its change at `lsn`, with `entries` from `lo` on. `metas` belongs to the last of them.
+    ///
+    /// Panics if there are no entries, fewer than `metas`, or if they exceed the largest seqno.
+    pub fn of(lo: Seqno, lsn: Lsn, mut entries: VecDeque<Bytes>, mut metas: VecDeque<PackedMeta>) -> Shard {
         let newest = entries.pop_back().expect("a shard has at least one entry");
-        let older = Older::of(entries);
+        let newest_meta = metas.pop_back().unwrap_or_default();
+        let older = Older::of(entries, metas);
         assert!(
             older.len() as u64 <= Seqno::MAX.get() - lo.get(),
             "{} entries starting at {lo} exceed the largest seqno",
             older.len() + 1
         );
-        Shard { lo, lsn, newest, older }
+        Shard { lo, horizon: lsn, newest, newest_meta, older }
     }
 
-    /// Adds the entry at `seqno`, or says what the head is.
+    /// Adds the entry at `seqno` and returns its size. The error is the head.
     #[inline(always)]
-    pub(crate) fn append(&mut self, seqno: Seqno, data: Bytes, lsn: Lsn) -> Result<(), Seqno> {
+    pub(crate) fn append(
+        &mut self,
+        seqno: Seqno,
+        data: Bytes,
+        lsn: Lsn,
+        meta: PackedMeta,
+    ) -> Result<Size, Seqno> {
         let head = self.head();
         if head.next() != Some(seqno) {
             return Err(head);
         }
-        self.older.push(std::mem::replace(&mut self.newest, data));
-        self.changed(lsn);
-        Ok(())
+        debug_assert!(lsn >= self.lsn(), "a change at LSN {lsn} after one at {}", self.lsn());
+        let metas = u64::from(!meta.is_none() || self.has_metas());
+        let size = Size { entries: 1, data_bytes: data.len() as u64, metas };
+        if meta.is_none() {
+            self.horizon = lsn;
+        }
+        self.older.push(replace(&mut self.newest, data), replace(&mut self.newest_meta, meta));
+        Ok(size)
     }
 
-    /// Takes out the entries below `cut`, or says what the head is. The caller drops them when it holds no lock.
+    /// Takes out the entries below `cut`, for the caller to drop without a lock. The error is the head.
     #[inline(always)]
-    pub(crate) fn truncate(&mut self, cut: Seqno, lsn: Lsn) -> Result<VecDeque<Bytes>, Seqno> {
-        let head = self.head();
+    pub(crate) fn truncate(&mut self, cut: Seqno, lsn: Lsn) -> Result<(VecDeque<Bytes>, Size), Seqno> {
+        let (head, before) = (self.head(), self.size());
         if cut > head {
             return Err(head);
         }
+        debug_assert!(lsn >= self.lsn(), "a change at LSN {lsn} after one at {}", self.lsn());
         let removed = self.older.remove(self.index(cut));
-        self.lo = self.lo.max(cut);
-        self.changed(lsn);
-        Ok(removed)
+        (self.lo, self.horizon) = (self.lo.max(cut), lsn);
+        Ok((removed, before.minus(self.size())))
     }
 
-    pub(crate) fn bounds(&self) -> Bounds {
-        Bounds { lo: self.lo, head: self.head(), lsn: self.lsn }
+    /// Its bounds.
+    #[inline]
+    pub fn bounds(&self) -> Bounds {
+        Bounds { lo: self.lo, head: self.head(), lsn: self.lsn() }
+    }
+
+    /// Its state at `lsn`. `None` if that is unknown: it has since lost entries, gained one without metadata, or was
+    /// loaded in a later state (R8).
+    pub fn at(&self, lsn: Lsn) -> Option<Earlier> {
+        if lsn < self.horizon {
+            return None;
+        }
+        let later = self.older.count_after(lsn) + usize::from(self.newest_meta.lsn() > lsn);
+        Some(match self.older.len().checked_sub(later).map(|index| self.seqno(index)) {
+            Some(head) => {
+                Earlier::Live(Bounds { lo: self.lo, head, lsn: self.horizon.max(self.meta(head).lsn()) })
+            }
+            None if self.horizon == Lsn::ZERO => Earlier::Unwritten,
+            // A truncate would have left an entry.
+            None => Earlier::Deleted(self.horizon),
+        })
+    }
+
+    /// The metadata of the entry `seqno`, which must be within the bounds.
+    #[inline]
+    pub fn meta(&self, seqno: Seqno) -> PackedMeta {
+        debug_assert!((self.lo..=self.head()).contains(&seqno));
+        let index = self.index(seqno);
+        if index < self.older.len() { self.older.meta(index) } else { self.newest_meta }
+    }
+
+    /// The metadata of these entries of the shard.
+    pub fn metas(&self, entries: &[Entry]) -> impl Iterator<Item = PackedMeta> {
+        entries.iter().map(|entry| self.meta(entry.seqno))
+    }
+
+    /// The seqno below which its entries take no memory for metadata.
+    pub fn meta_start(&self) -> u64 {
+        self.head().get() + 1 - self.size().metas
     }
 
     /// Drops the head, and returns the other entries.
@@ -151,25 +239,31 @@ impl Shard {
         &self.newest
     }
 
-    pub(crate) fn head_entry(&self) -> Entry {
+    /// The entry with the largest seqno.
+    #[inline]
+    pub fn head_entry(&self) -> Entry {
         Entry { seqno: self.head(), data: self.newest.clone() }
     }
 
     /// The data of the entries from `from` on, or from `lo` on if that is later.
-    pub(crate) fn entries_from(&self, from: Seqno) -> Entries<'_> {
+    pub fn entries_from(&self, from: Seqno) -> Entries<'_> {
         let first = self.index(from);
         let newest = (first <= self.older.len()).then_some(&self.newest);
         self.older.from(first).chain(newest)
     }
 
-    /// Entries, and bytes of data in them.
-    pub(crate) fn size(&self) -> (u64, u64) {
-        (self.len() as u64, self.older.bytes() + self.newest.len() as u64)
+    #[inline]
+    pub(crate) fn size(&self) -> Size {
+        Size {
+            entries: self.len() as u64,
+            data_bytes: self.older.bytes() + self.newest.len() as u64,
+            metas: self.older.metas() as u64 + u64::from(self.has_metas()),
+        }
     }
 
     /// At most `limit` entries from `from` on, and no more than `bytes_max` bytes of data unless the first alone
     /// has more.
-    pub(crate) fn scan(&self, from: Seqno, limit: u32, bytes_max: u32) -> Scan {
+    pub fn scan(&self, from: Seqno, limit: u32, bytes_max: u32) -> Scan {
         let first = self.index(from);
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -184,8 +278,8 @@ impl Shard {
         Scan { entries, more, bounds: self.bounds() }
     }
 
-    /// A digest of the shard named `name`: its name, `lo`, and every entry's bytes. Each part's length goes before
-    /// it, so that no two states run into the same bytes; the entries' seqnos follow from `lo` and their order.
+    /// A digest of the shard named `name`: its name, `lo`, and every entry's bytes and metadata. Each part's length
+    /// goes before it, so that no two states run into the same bytes; the entries' seqnos follow from `lo` and their order.
     pub(crate) fn digest(&self, name: &str) -> u64 {
         let mut digest = Xxh3::new();
         let mut part = |bytes: &[u8]| {
@@ -195,6 +289,8 @@ impl Shard {
         part(name.as_bytes());
         part(&self.lo.get().to_le_bytes());
         self.entries_from(self.lo).for_each(|data| part(data));
+        let metas = (0..self.len()).map(|index| self.meta(self.seqno(index)));
+        metas.skip_while(|meta| meta.is_none()).for_each(|meta| digest.update(&meta.to_bytes()));
         digest.digest()
     }
 
@@ -217,9 +313,12 @@ impl Shard {
         usize::try_from(below).map_or(self.len(), |below| below.min(self.len()))
     }
 
-    fn changed(&mut self, lsn: Lsn) {
-        debug_assert!(lsn >= self.lsn, "a change at LSN {lsn} after one at {}", self.lsn);
-        self.lsn = lsn;
+    fn lsn(&self) -> Lsn {
+        self.horizon.max(self.newest_meta.lsn())
+    }
+
+    fn has_metas(&self) -> bool {
+        !self.newest_meta.is_none() || self.older.metas() > 0
     }
 }
 
@@ -227,14 +326,17 @@ impl Shard {
 mod tests {
     use super::*;
 
+    const LSN: Lsn = Lsn::new(8);
+
     fn seqno(n: u64) -> Seqno {
         Seqno::new(n).unwrap()
     }
 
     fn filled(n: u64) -> Shard {
-        let mut shard = Shard::new(Seqno::ZERO, Bytes::new(), Lsn::ZERO);
+        let meta = headwater_protocol::EntryMeta::new(LSN, 0, 0).into();
+        let mut shard = Shard::new(Seqno::ZERO, Bytes::new(), LSN, meta, Lsn::ZERO);
         for i in 1..n {
-            shard.append(seqno(i), Bytes::new(), Lsn::ZERO).unwrap();
+            shard.append(seqno(i), Bytes::new(), LSN, meta).unwrap();
         }
         shard
     }
@@ -243,8 +345,8 @@ mod tests {
     fn stays_small() {
         assert!(size_of::<Shard>() <= 80);
         let mut one = filled(2);
-        one.truncate(seqno(1), Lsn::ZERO).unwrap();
-        let loaded = Shard::of(Seqno::ZERO, Lsn::ZERO, VecDeque::from([Bytes::new()]));
+        one.truncate(seqno(1), LSN).unwrap();
+        let loaded = Shard::of(Seqno::ZERO, Lsn::ZERO, VecDeque::from([Bytes::new()]), VecDeque::new());
         for one in [filled(1), one, loaded] {
             assert_eq!(one.older.capacity(), 0);
         }
@@ -261,7 +363,7 @@ mod tests {
     #[test]
     fn big_truncates_release_memory() {
         let mut shard = filled(10_000);
-        let removed = shard.truncate(seqno(9_998), Lsn::ZERO).unwrap();
+        let removed = shard.truncate(seqno(9_998), LSN).unwrap().0;
         assert_eq!(removed.len(), 9_998);
         assert!(shard.older.capacity() < 16, "{}", shard.older.capacity());
     }
@@ -270,7 +372,7 @@ mod tests {
     fn many_small_truncates_release_memory_too() {
         let mut shard = filled(10_000);
         for cut in 1..=9_998 {
-            assert_eq!(shard.truncate(seqno(cut), Lsn::ZERO).unwrap().len(), 1);
+            assert_eq!(shard.truncate(seqno(cut), LSN).unwrap().0.len(), 1);
         }
         assert!(shard.older.capacity() < 16, "{}", shard.older.capacity());
     }
@@ -278,8 +380,8 @@ mod tests {
     #[test]
     fn digest_tells_where_an_entry_ends() {
         let digest = |first: &'static [u8], second: &'static [u8]| {
-            let mut shard = Shard::new(Seqno::ZERO, first.into(), Lsn::ZERO);
-            shard.append(seqno(1), second.into(), Lsn::ZERO).unwrap();
+            let mut shard = Shard::new(Seqno::ZERO, first.into(), LSN, PackedMeta::NONE, Lsn::ZERO);
+            shard.append(seqno(1), second.into(), LSN, PackedMeta::NONE).unwrap();
             shard.digest("s")
         };
         assert_ne!(digest(b"ab", b"c"), digest(b"a", b"bc"));

@@ -1,4 +1,4 @@
-//! Keeps records of log format 2 apart from nodes that cannot read them.
+//! Keeps records of a log format apart from nodes that cannot read them.
 //!
 //! Whichever comes first excludes the other: an old node blocks the first such record, and that record bars old
 //! nodes for good. One lock decides, so a handshake cannot race with the write.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use headwater_protocol::Error;
-use headwater_protocol::formats::NEWEST;
+use headwater_protocol::formats::{COMMITS, NEWEST};
 use headwater_protocol::replication::{Hello, Member};
 use headwater_wal::DataDir;
 use parking_lot::Mutex;
@@ -15,22 +15,24 @@ use tracing::info;
 /// The number of nodes that an error names.
 const NAMED_MAX: usize = 4;
 
-/// Decides whether the RW may append a record of the newest format, and whether it may serve an old RO.
+/// Decides whether the RW may append a record of a later format, and whether it may serve an old RO.
 pub(crate) struct FormatGate {
     dir: Arc<DataDir>,
     state: Mutex<State>,
 }
 
 struct State {
-    /// The log may have a record of the newest format. No [`OldReader`] exists then.
-    is_raised: bool,
-    /// Members that are not known to read the newest format.
-    old_members: Vec<Member>,
-    /// One per [`OldReader`].
-    old_readers: Vec<Arc<Hello>>,
+    /// The log has no record of a later format, and every [`OldReader`] reads this one.
+    format: u32,
+    /// The setting `log_format_max`.
+    format_max: u32,
+    /// Each member, and the newest format that it is known to read.
+    members: Vec<(Member, u32)>,
+    /// One per [`OldReader`], with its newest format.
+    old_readers: Vec<(Arc<Hello>, u32)>,
 }
 
-/// An old RO's permission to receive the log or a checkpoint. The gate stays closed while it exists.
+/// An old RO's permission to receive the log or a checkpoint. Later formats are barred while it exists.
 pub(crate) struct OldReader {
     gate: Arc<FormatGate>,
     hello: Arc<Hello>,
@@ -40,35 +42,43 @@ impl FormatGate {
     /// `log_format` must cover the whole log, including its uncommitted tail.
     pub(crate) fn new(dir: Arc<DataDir>, log_format: u32) -> Arc<FormatGate> {
         let state =
-            State { is_raised: log_format >= NEWEST, old_members: Vec::new(), old_readers: Vec::new() };
+            State { format: log_format, format_max: NEWEST, members: Vec::new(), old_readers: Vec::new() };
         Arc::new(FormatGate { dir, state: Mutex::new(state) })
     }
 
-    /// Permits records of the newest format from now on, or names the nodes that prevent it.
-    /// The first success writes to the disk.
-    pub(crate) fn open(&self) -> Result<(), Error> {
+    /// Keeps the format from rising above `format_max`.
+    pub(crate) fn limit(&self, format_max: u32) {
+        self.state.lock().format_max = format_max;
+    }
+
+    /// Permits records of `format` from now on, or names what prevents it. The first success writes to the disk.
+    pub(crate) fn open(&self, format: u32) -> Result<(), Error> {
         let mut state = self.state.lock();
-        if !state.is_raised
-            && let Some(obstacles) = state.obstacles()
+        if state.format < format
+            && let Some(obstacles) = state.obstacles(format)
         {
-            return Err(Error::upgrade_needed(obstacles));
+            return Err(match format {
+                COMMITS => Error::upgrade_needed(obstacles),
+                _ => Error::InvalidArgument(format!("cannot use log format {format}: {obstacles}")),
+            });
         }
-        self.dir.raise_format(NEWEST).map_err(|error| {
+        self.dir.raise_format(format).map_err(|error| {
             if error.source.kind() == std::io::ErrorKind::StorageFull {
                 Error::DiskFull
             } else {
                 Error::Overloaded(format!("cannot raise the log format: {error}"))
             }
         })?;
-        if !std::mem::replace(&mut state.is_raised, true) {
-            info!(format = NEWEST, "log format raised");
+        if state.format < format {
+            state.format = format;
+            info!(format, "log format raised");
         }
         Ok(())
     }
 
-    /// Replaces the list of members that are not known to read the newest format.
-    pub(crate) fn set_old_members(&self, members: Vec<Member>) {
-        self.state.lock().old_members = members;
+    /// Replaces the members, and the newest format that each is known to read.
+    pub(crate) fn set_members(&self, members: Vec<(Member, u32)>) {
+        self.state.lock().members = members;
     }
 
     /// Admits an RO that reads up to `format`, or returns the message that refuses it.
@@ -77,30 +87,35 @@ impl FormatGate {
             return Ok(None);
         }
         let mut state = self.state.lock();
-        if state.is_raised {
+        if format < state.format {
             return Err(format!(
-                "the cluster's log has format {NEWEST}, but {} reads only format {format}; upgrade it",
-                hello.name
+                "the cluster's log has format {}, but {} reads only format {format}; upgrade it",
+                state.format, hello.name
             ));
         }
         let hello = Arc::new(hello.clone());
-        state.old_readers.push(hello.clone());
+        state.old_readers.push((hello.clone(), format));
         Ok(Some(OldReader { gate: self.clone(), hello }))
     }
 }
 
 impl State {
-    /// Names the nodes that keep the gate closed, with the remedy for each.
-    fn obstacles(&self) -> Option<String> {
-        let members = self.old_members.iter().map(|Member { name, address, .. }| {
+    /// Names the setting or the nodes that bar `format`, with the remedy for each.
+    fn obstacles(&self, format: u32) -> Option<String> {
+        if format > self.format_max {
+            return Some(format!("the RW has log_format_max = {} (raise it and restart)", self.format_max));
+        }
+        let members = older(&self.members, format).map(|Member { name, address, .. }| {
             format!(
                 "member {name} at {address} is not known to read it (upgrade and start it, or run `headwater forget {name}`)"
             )
         });
         let mut obstacles: Vec<String> = members.collect();
-        for Hello { node, name, address, .. } in self.old_readers.iter().map(Arc::as_ref) {
+        for Hello { node, name, address, .. } in older(&self.old_readers, format).map(Arc::as_ref) {
             let obstacle = format!("RO {name} at {address} cannot read it (upgrade or stop it)");
-            if self.old_members.iter().all(|member| member.node != *node) && !obstacles.contains(&obstacle) {
+            if older(&self.members, format).all(|member| member.node != *node)
+                && !obstacles.contains(&obstacle)
+            {
                 obstacles.push(obstacle);
             }
         }
@@ -113,9 +128,14 @@ impl State {
     }
 }
 
+/// The nodes that cannot read `format`.
+fn older<T>(nodes: &[(T, u32)], format: u32) -> impl Iterator<Item = &T> {
+    nodes.iter().filter(move |(_, newest)| *newest < format).map(|(node, _)| node)
+}
+
 impl Drop for OldReader {
     fn drop(&mut self) {
-        self.gate.state.lock().old_readers.retain(|hello| !Arc::ptr_eq(hello, &self.hello));
+        self.gate.state.lock().old_readers.retain(|(hello, _)| !Arc::ptr_eq(hello, &self.hello));
     }
 }
 
@@ -154,7 +174,7 @@ mod tests {
             let (gate, start) = (FormatGate::new(dir.clone(), FIRST), Barrier::new(2));
             let (admitted, opened) = std::thread::scope(|scope| {
                 let admitted = scope.spawn(|| (start.wait(), gate.admit(&hello("old"), FIRST)).1);
-                let opened = (start.wait(), gate.open()).1;
+                let opened = (start.wait(), gate.open(NEWEST)).1;
                 (admitted.join().unwrap(), opened)
             });
             assert_ne!(admitted.is_ok(), opened.is_ok());
@@ -166,13 +186,42 @@ mod tests {
         let (_files, dir) = data_dir();
         let gate = FormatGate::new(dir.clone(), FIRST);
         let mut readers: Vec<_> = (0..6).map(|n| gate.admit(&hello(&format!("old{n}")), FIRST)).collect();
-        let error = gate.open().unwrap_err().to_string();
+        let error = gate.open(NEWEST).unwrap_err().to_string();
         assert!(error.contains("RO old3 at host:1") && error.ends_with("and 2 more"), "{error}");
         readers.drain(..5).for_each(drop);
-        assert!(gate.open().unwrap_err().to_string().contains("RO old5 at"));
+        assert!(gate.open(NEWEST).unwrap_err().to_string().contains("RO old5 at"));
         assert_eq!(dir.format(), FIRST);
         readers.clear();
-        assert_eq!((gate.open(), dir.format()), (Ok(()), NEWEST));
+        assert_eq!((gate.open(NEWEST), dir.format()), (Ok(()), NEWEST));
+    }
+
+    #[test]
+    fn a_node_that_reads_format_2_bars_only_format_3() {
+        let (_files, dir) = data_dir();
+        let gate = FormatGate::new(dir.clone(), FIRST);
+        let Hello { node, name, address, .. } = hello("down");
+        gate.set_members(vec![(Member { node, name, address, counts: true }, COMMITS)]);
+        assert_eq!(gate.open(COMMITS), Ok(()));
+        let reader = gate.admit(&hello("up"), COMMITS).unwrap();
+        let error = gate.open(NEWEST).unwrap_err().to_string();
+        assert!(error.contains("format 3: member down") && error.contains("RO up"), "{error}");
+        assert_eq!(dir.format(), COMMITS);
+        drop(reader);
+        gate.set_members(Vec::new());
+        assert_eq!(gate.open(NEWEST), Ok(()));
+        assert!(gate.admit(&hello("up"), COMMITS).is_err());
+    }
+
+    #[test]
+    fn the_limit_bars_only_formats_that_the_log_lacks() {
+        for log_format in FIRST..=NEWEST {
+            let (_files, dir) = data_dir();
+            let gate = FormatGate::new(dir, log_format);
+            gate.limit(FIRST);
+            for format in [COMMITS, NEWEST] {
+                assert_eq!(gate.open(format).is_ok(), format <= log_format);
+            }
+        }
     }
 
     #[test]
@@ -181,7 +230,7 @@ mod tests {
         let gate = FormatGate::new(dir, NEWEST);
         assert!(gate.admit(&hello("old"), FIRST).is_err());
         let Hello { node, name, address, .. } = hello("unknown");
-        gate.set_old_members(vec![Member { node, name, address, counts: true }]);
-        assert_eq!(gate.open(), Ok(()));
+        gate.set_members(vec![(Member { node, name, address, counts: true }, FIRST)]);
+        assert_eq!(gate.open(NEWEST), Ok(()));
     }
 }

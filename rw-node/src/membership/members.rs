@@ -251,8 +251,8 @@ impl Members {
         };
         self.dir.set_members_with_formats(&stored)?;
         let WithFormats { value: list, formats, .. } = stored;
-        let is_old = |member: &&Member| formats.of(member.node) < NEWEST;
-        self.gate.set_old_members(list.nodes.iter().filter(is_old).cloned().collect());
+        self.gate
+            .set_members(list.nodes.iter().map(|member| (member.clone(), formats.of(member.node))).collect());
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
         self.replicas.count(counted(&list, self.dir.node()).collect());

@@ -7,29 +7,33 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use headwater_failover::serving::may_step_down;
 use headwater_node::{Handled, Reply};
-use headwater_protocol::order::{Obeyed, Order, Pledge};
-use headwater_protocol::{Epoch, Error, LastRecord};
+use headwater_protocol::order::{AdminCommand, Obeyed, Order, Pledge};
+use headwater_protocol::{Epoch, Error, LastRecord, formats};
 use headwater_wal::{DataDir, FileError, HEADER_BYTES};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::Rw;
+use crate::write::writer::Writer;
 
 /// A close record has no body.
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
 
 impl Rw {
     pub(super) fn order(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
-        let order = match serde_json::from_slice(json) {
-            Ok(order) => order,
-            Err(error) => {
+        let execution = match (serde_json::from_slice(json), serde_json::from_slice(json)) {
+            (Ok(order), _) => self.clone().execute(order, deadline).boxed(),
+            (_, Ok(AdminCommand::UpgradeFormat { format })) => {
+                self.clone().upgrade_format(format, deadline).boxed()
+            }
+            (Err(error), _) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
                 ))));
             }
         };
         // On its own task: a step-down must complete even if its client disconnects.
-        let executed = tokio::spawn(self.clone().execute(order, deadline)).map(|result| match result {
+        let executed = tokio::spawn(execution).map(|result| match result {
             Ok(Ok(received)) => {
                 Reply::Acknowledged(serde_json::to_vec(&Obeyed { received }).unwrap_or_default().into())
             }
@@ -54,6 +58,25 @@ impl Rw {
             }
         }
         Ok(self.commit.last())
+    }
+
+    /// Commits the format record in the default commit mode.
+    async fn upgrade_format(self: Arc<Self>, format: u32, deadline: Instant) -> Result<LastRecord, Error> {
+        if format != formats::ENTRY_META {
+            let why = format!("this RW upgrades only to log format {}, not {format}", formats::ENTRY_META);
+            return Err(Error::InvalidArgument(why));
+        }
+        // C2: this takes the writer lock, and writes the node file.
+        let rw = self.clone();
+        let decided = tokio::task::spawn_blocking(move || {
+            let handled = rw.decide(None, deadline, Writer::upgrade_format);
+            rw.wal.wake_flusher();
+            handled
+        });
+        match decided.await.map_err(|error| Error::Unknown(error.to_string()))?.reply().await {
+            Reply::Error(error) => Err(error),
+            _ => Ok(self.commit.last()),
+        }
     }
 
     /// Promises `attempt`, commits the pending writes until `deadline` and ends the role. Returns the log's end.

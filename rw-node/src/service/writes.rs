@@ -133,7 +133,7 @@ impl Rw {
         decide()
     }
 
-    fn decide(
+    pub(super) fn decide(
         &self,
         mode: Option<CommitMode>,
         deadline: Instant,

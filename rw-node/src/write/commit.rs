@@ -260,7 +260,7 @@ impl Commit {
         let last = batch.last().map(|record| record.last);
         let mut visible = Vec::with_capacity(batch.len());
         for record in batch {
-            if let Err(violation) = record.write.apply(&self.log, record.lsn, &mut visible) {
+            if let Err(violation) = record.write.apply(&self.log, record.last, &mut visible) {
                 error!(
                     target: LOG_TARGET, %violation, lsn = %record.lsn,
                     "cannot apply a committed record; exiting. This is a bug in Headwater"

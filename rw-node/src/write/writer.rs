@@ -3,6 +3,7 @@
 //! A decision may depend on uncommitted records. [`commit`](crate::write::commit) determines when it can be returned.
 
 mod atomic;
+mod format;
 mod plan;
 mod prefixes;
 mod quota;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_node::Reply;
 use headwater_node::memory::Memory;
-use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
+use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName, formats};
 use headwater_shard_log::{Change, ShardLog, Step, Violation};
 use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
@@ -42,6 +43,8 @@ pub(crate) enum Write {
     One(Change, Seqno),
     /// A format 2 record.
     Commit(Vec<Step>),
+    /// The start of format 3.
+    Format,
 }
 
 impl Write {
@@ -57,6 +60,7 @@ impl Write {
             Write::Commit(steps) => {
                 steps.iter().for_each(|step| table.stamp_range(step.shard.as_str(), step.touched(), lsn));
             }
+            Write::Format => {}
         }
     }
 
@@ -64,19 +68,24 @@ impl Write {
     pub(crate) fn apply(
         self,
         log: &ShardLog,
-        lsn: Lsn,
+        LastRecord { lsn, time_ms, .. }: LastRecord,
         visible: &mut Vec<(ShardName, Lsn)>,
     ) -> Result<(), Violation> {
+        let applier = log.record(lsn, Some(time_ms));
         match self {
             Write::One(change, _) => {
                 let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
                 visible.push((shard.clone(), lsn));
-                log.apply(change, lsn).map(drop)
+                applier.change(change).map(drop)
             }
             Write::Commit(steps) => {
                 let runs = steps.chunk_by(|a, b| a.shard == b.shard);
                 visible.extend(runs.map(|run| (run[0].shard.clone(), lsn)));
-                log.apply_commit(steps, lsn)
+                applier.commit(steps)
+            }
+            Write::Format => {
+                applier.start_meta();
+                Ok(())
             }
         }
     }
@@ -168,6 +177,8 @@ struct State {
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
     added: quota::Added,
+    /// The LSN of the format record, committed or not.
+    meta_since: Option<Lsn>,
     /// The node stands down.
     refuses: bool,
 }
@@ -185,6 +196,7 @@ impl Writer {
             tentative: HashMap::new(),
             in_flight: VecDeque::new(),
             added: Default::default(),
+            meta_since: log.features().meta_since,
             refuses: false,
         };
         Writer {
@@ -394,9 +406,11 @@ impl State {
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
             return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));
         }
-        if matches!(write, Write::Commit(_)) {
-            // After the other checks, because it cannot be undone.
-            writer.gate.open()?;
+        // After the other checks, because it cannot be undone.
+        match write {
+            Write::One(..) => {}
+            Write::Commit(_) => writer.gate.open(formats::COMMITS)?,
+            Write::Format => writer.gate.open(formats::ENTRY_META)?,
         }
         writer.awaited.note(&condition, end);
         let start = wal.appended();

@@ -40,13 +40,16 @@ pub(crate) fn run(mut input: &[u8]) {
         if let AnyRecord::Commit(steps) = &record {
             assert_eq!(Prepared::commit(steps).log_bytes(), info.end.since(info.start));
         }
-        if record.clone().apply(&applied, info.end).is_err() {
+        if record.clone().apply_with(applied.record(info.end, Some(info.time_ms))).is_err() {
             // A node discards the state.
             return;
         }
         // Replaying what a checkpoint already has changes nothing.
         for _ in 0..2 {
-            record.clone().replay(&replayed, info.end).expect("a record that applies also replays");
+            record
+                .clone()
+                .apply_with(replayed.record(info.end, Some(info.time_ms)).replaying())
+                .expect("a record that applies also replays");
         }
     }
     assert_eq!(applied.digest(), replayed.digest());

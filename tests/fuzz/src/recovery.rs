@@ -54,7 +54,7 @@ pub(crate) fn recover(dir: &DataDir, origin: Option<&About>) -> Option<Recovered
     let log = ShardLog::new();
     let cluster = origin.map_or("fuzz", |origin| &origin.cluster);
     let recovered = dir.recover_log(cluster, origin, &mut |record, lsn| {
-        record.replay(&log, lsn).map_err(|violation| violation.to_string())
+        record.apply_with(log.record(lsn, Some(0)).replaying()).map_err(|violation| violation.to_string())
     });
     recovered.ok().flatten()
 }

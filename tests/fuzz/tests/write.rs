@@ -31,12 +31,12 @@ fn reign(path: &Path, first: u64) {
     let dir = Arc::new(DataDir::open(path).unwrap());
     let log = ShardLog::new();
     let recovered = dir.recover_log("fuzz", None, &mut |record, lsn| {
-        record.apply(&log, lsn).map_err(|violation| violation.to_string())
+        record.apply_with(log.record(lsn, None)).map_err(|violation| violation.to_string())
     });
     let (identity, end) = match recovered.unwrap() {
         Some(recovered) => {
             for received in recovered.tail {
-                received.record.apply(&log, received.end).unwrap();
+                received.record.apply_with(log.record(received.end, None)).unwrap();
             }
             checkpoint::write_alone(path, &recovered.identity.clone().about(recovered.end), &log).unwrap();
             (recovered.identity, recovered.end)

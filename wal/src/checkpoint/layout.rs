@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
-use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn, formats};
+use headwater_shard_log::LogFormat;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -15,8 +16,7 @@ use crate::record::WORD_BYTES;
 use crate::segment::{BLOCK_BYTES as HEADER_BYTES, valid_segment_bytes};
 
 const MAGIC: [u8; 8] = *b"HEADCKP\0";
-/// The newest format. Format 2 adds tombstones, and marks a log that has had atomic commits.
-const VERSION: u32 = 2;
+const VERSION: u32 = formats::NEWEST;
 
 const VERSION_AT: usize = MAGIC.len();
 const NAME_BYTES_AT: usize = VERSION_AT + size_of::<u32>();
@@ -27,9 +27,10 @@ const CREATED_AT: usize = FROM_AT + 5 * WORD_BYTES;
 const EPOCHS_AT: usize = CREATED_AT + WORD_BYTES;
 const HISTORY_HASH_AT: usize = EPOCHS_AT + WORD_BYTES;
 const NAME_AT: usize = HISTORY_HASH_AT + WORD_BYTES;
-const ZEROS_AT: usize = NAME_AT + CLUSTER_NAME_BYTES_MAX;
+const META_SINCE_AT: usize = NAME_AT + CLUSTER_NAME_BYTES_MAX;
+const HAS_COMMITS_AT: usize = META_SINCE_AT + WORD_BYTES;
 const CHECKSUM_AT: usize = HEADER_BYTES - WORD_BYTES;
-const _: () = assert!(NAME_AT == 104 && ZEROS_AT == 168 && CHECKSUM_AT == 4088);
+const _: () = assert!(NAME_AT == 104 && META_SINCE_AT == 168 && CHECKSUM_AT == 4088);
 
 /// Bytes of an epoch in the history.
 const EPOCH_BYTES: usize = 7 * WORD_BYTES;
@@ -60,7 +61,7 @@ pub(super) fn flawed(path: &Path, offset: u64, what: CheckpointFlaw) -> OpenErro
 
 /// Header and history as they go into a file, and the header's checksum, with which the blocks' begin. Panics if
 /// the cluster's name is no name.
-pub(super) fn encode_head(about: &About, created: u64, version: u32) -> (Vec<u8>, u64) {
+pub(super) fn encode_head(about: &About, created: u64, format: LogFormat) -> (Vec<u8>, u64) {
     assert!(
         (1..=CLUSTER_NAME_BYTES_MAX).contains(&about.cluster.len()),
         "invalid cluster name {:?}",
@@ -70,7 +71,7 @@ pub(super) fn encode_head(about: &About, created: u64, version: u32) -> (Vec<u8>
     let mut head = vec![0; HEADER_BYTES];
     let mut put = |at: usize, bytes: &[u8]| head[at..at + bytes.len()].copy_from_slice(bytes);
     put(0, &MAGIC);
-    put(VERSION_AT, &version.to_le_bytes());
+    put(VERSION_AT, &format.number().to_le_bytes());
     put(NAME_BYTES_AT, &(about.cluster.len() as u32).to_le_bytes());
     put(CLUSTER_ID_AT, about.cluster_id.as_bytes());
     put(SEGMENT_BYTES_AT, &about.segment_bytes.to_le_bytes());
@@ -80,6 +81,9 @@ pub(super) fn encode_head(about: &About, created: u64, version: u32) -> (Vec<u8>
     put(EPOCHS_AT, &(about.history.0.len() as u64).to_le_bytes());
     put(HISTORY_HASH_AT, &xxh3_64(&history).to_le_bytes());
     put(NAME_AT, about.cluster.as_bytes());
+    if let Some(since) = format.meta_since {
+        put(META_SINCE_AT, &words([since.get(), format.has_commits.into()]));
+    }
     let checksum = xxh3_64(&head[..CHECKSUM_AT]);
     head[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
     head.extend(history);
@@ -138,7 +142,7 @@ impl RunHeader {
 /// A checkpoint file whose header, history, trailer and length hold.
 pub(super) struct Opened {
     pub(super) file: File,
-    pub(super) version: u32,
+    pub(super) format: LogFormat,
     pub(super) about: About,
     pub(super) info: Info,
     /// The header's checksum.
@@ -189,10 +193,10 @@ impl Opened {
                 .ok_or_else(|| bad(EPOCHS_AT as u64, CheckpointFlaw::Content("invalid history length")))?;
         let mut history = vec![0; history_bytes as usize];
         read(&mut history, history_at)?;
-        let Header { version, from, created, checksum, .. } = header;
+        let Header { format, from, created, checksum, .. } = header;
         let about = header.with_history(&history, path)?;
         let whole = Lsn::new(field(2));
-        if !from.lsn.is_possible() || !whole.is_possible() {
+        if !from.lsn.is_possible() || !whole.is_possible() || format.meta_since > Some(whole) {
             return Err(bad(
                 FROM_AT as u64,
                 CheckpointFlaw::Content("invalid start LSN or consistency point"),
@@ -200,7 +204,7 @@ impl Opened {
         }
         Ok(Opened {
             file,
-            version,
+            format,
             about,
             info: Info {
                 path: path.to_owned(),
@@ -242,7 +246,7 @@ fn decode_epoch(bytes: &[u8]) -> EpochStart {
 
 /// The header block, decoded.
 struct Header {
-    version: u32,
+    format: LogFormat,
     cluster: String,
     cluster_id: Uuid,
     segment_bytes: u64,
@@ -286,7 +290,14 @@ impl Header {
             }
             _ => return Err(bad(0, CheckpointFlaw::Checksum)),
         }
-        let name = block[NAME_AT..ZEROS_AT].get(..half(block, NAME_BYTES_AT) as usize);
+        let mut format = LogFormat::default();
+        (format.meta_since, format.has_commits) =
+            match (Lsn::new(word(block, META_SINCE_AT)), word(block, HAS_COMMITS_AT)) {
+                _ if version < formats::ENTRY_META => (None, version == formats::COMMITS),
+                (since, flag @ 0..=1) if since.is_possible() => (Some(since), flag == 1),
+                _ => return Err(bad(META_SINCE_AT, CheckpointFlaw::Content("invalid log format"))),
+            };
+        let name = block[NAME_AT..META_SINCE_AT].get(..half(block, NAME_BYTES_AT) as usize);
         let cluster = name.and_then(|name| std::str::from_utf8(name).ok()).filter(|name| !name.is_empty());
         let cluster =
             cluster.ok_or_else(|| bad(NAME_AT, CheckpointFlaw::Content("invalid cluster name")))?.to_owned();
@@ -296,7 +307,7 @@ impl Header {
         }
         let cluster_id = block[CLUSTER_ID_AT..SEGMENT_BYTES_AT].first_chunk().copied();
         Ok(Header {
-            version,
+            format,
             cluster,
             cluster_id: Uuid::from_bytes(cluster_id.expect("the cluster id has 16 bytes")),
             segment_bytes,

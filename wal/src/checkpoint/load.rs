@@ -5,8 +5,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
-use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::{ShardLog, entries_memory};
+use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName, formats};
+use headwater_shard_log::{ShardLog, entries_memory, metas_memory};
 
 use super::blocks::Blocks;
 use super::layout::{Opened, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed};
@@ -41,7 +41,10 @@ fn install_all(
     budget: &Budget<'_>,
 ) -> Result<(), OpenError> {
     let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
-    log.begin_load(opened.version);
+    log.begin_load(if opened.format.has_commits { formats::COMMITS } else { formats::FIRST });
+    if let Some(since) = opened.format.meta_since {
+        log.record(since, None).start_meta();
+    }
     while !blocks.at_end() {
         let shard = Shard::read(&mut blocks, opened, budget, log.memory_bytes())?;
         if shard.entries.is_empty() {
@@ -51,7 +54,8 @@ fn install_all(
         shards += 1;
         entries += shard.entries.len() as u64;
         data_bytes += shard.data_bytes;
-        log.install(shard.name, shard.lo, shard.lsn, shard.entries);
+        let Shard { name, lo, lsn, entries, metas, .. } = shard;
+        log.install_shard(name, headwater_shard_log::Shard::of(lo, lsn, entries, metas));
     }
     let (info, path) = (&opened.info, &opened.info.path);
     if blocks.chain() != opened.chain {
@@ -84,6 +88,8 @@ struct Shard {
     lo: Seqno,
     lsn: Lsn,
     entries: VecDeque<Bytes>,
+    /// Starts at the first entry that has metadata.
+    metas: VecDeque<PackedMeta>,
     data_bytes: u64,
 }
 
@@ -110,9 +116,10 @@ impl Shard {
             lo: Seqno::ZERO,
             lsn: header.lsn,
             entries: VecDeque::with_capacity(header.entries as usize),
+            metas: VecDeque::new(),
             data_bytes: 0,
         };
-        if header.entries == 0 && header.first == header.head && opened.version >= 2 {
+        if header.entries == 0 && header.first == header.head && opened.format.has_commits {
             return Ok(Shard { lo: head, ..shard });
         }
         let mut run = header;
@@ -129,13 +136,18 @@ impl Shard {
             }
             if run.first > earliest || shard.entries.is_empty() {
                 shard.entries.clear();
+                shard.metas.clear();
                 (shard.lo, shard.data_bytes, loaded) = (first, 0, 0);
             }
             for seqno in run.first..run.first + u64::from(run.entries) {
+                if let Some(since) = opened.format.meta_since {
+                    shard.read_meta(blocks, since)?;
+                }
                 let data = blocks.entry()?;
                 shard.data_bytes += data.len() as u64;
                 let data = if budget.needs(&shard.name, seqno) { data } else { Bytes::new() };
-                loaded += entries_memory(1, data.len() as u64);
+                loaded +=
+                    entries_memory(1, data.len() as u64) + metas_memory((!shard.metas.is_empty()).into());
                 budget.check(used + loaded, &opened.info.path)?;
                 shard.entries.push_back(data);
             }
@@ -148,6 +160,24 @@ impl Shard {
                 return Err(blocks.malformed("a run does not continue its shard"));
             }
         }
+    }
+
+    /// Reads the next entry's metadata. `since` is the LSN of the format record.
+    #[inline]
+    fn read_meta(&mut self, blocks: &mut Blocks<'_>, since: Lsn) -> Result<(), OpenError> {
+        let bytes = blocks.take(PackedMeta::BYTES)?.first_chunk().expect("take returns the requested length");
+        let lowest = self.metas.back().map_or(Lsn::ZERO, |meta| meta.lsn()).max(since.advance(8));
+        let meta = PackedMeta::from_bytes(*bytes)
+            .filter(|meta| meta.is_none() || (lowest..=self.lsn).contains(&meta.lsn()))
+            .ok_or_else(|| blocks.malformed("invalid entry LSN"))?;
+        if self.metas.is_empty() {
+            if meta.is_none() {
+                return Ok(());
+            }
+            self.metas.reserve_exact(self.entries.capacity() - self.entries.len());
+        }
+        self.metas.push_back(meta);
+        Ok(())
     }
 
     fn read_header(blocks: &mut Blocks<'_>) -> Result<RunHeader, OpenError> {

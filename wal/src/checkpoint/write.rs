@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::{Bounds, Entries, ShardLog, Tombstone};
+use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
+use headwater_shard_log::{Bounds, Shard, ShardLog, Tombstone};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::layout::{
@@ -111,7 +111,7 @@ fn create(
     stop: &AtomicBool,
     pause: u32,
 ) -> Result<Info, Halt> {
-    let (created, format) = (now_ms(), log.format());
+    let (created, format) = (now_ms(), log.features());
     let (head, header_checksum) = encode_head(about, created, format);
     let file = File::create(unnamed).map_err(FileError::of("create", unnamed))?;
     file.write_all_at(&head, 0).map_err(FileError::of("write", unnamed))?;
@@ -125,11 +125,12 @@ fn create(
         block: Vec::with_capacity(BLOCK_BYTES),
         chain: header_checksum,
     };
-    let mut shards =
-        Shards { log, blocks, run: Run::default(), shards: 0, entries: 0, data_bytes: 0, newest: Lsn::ZERO };
+    let run = Run { has_meta: format.meta_since.is_some(), ..Run::default() };
+    let newest = format.meta_since.unwrap_or_default();
+    let mut shards = Shards { log, blocks, run, shards: 0, entries: 0, data_bytes: 0, newest };
     shards.write_all()?;
-    // A format 1 checkpoint holds no effect of an atomic commit. The format rises only once.
-    if log.format() != format {
+    // A checkpoint holds no effect of a feature that its header lacks. This repeats twice at most.
+    if log.features() != format {
         return create(unnamed, path, about, log, whole, stop, pause);
     }
     // Whoever says what was applied may say so later than it is seen here.
@@ -155,7 +156,7 @@ struct Shards<'a> {
     shards: u64,
     entries: u64,
     data_bytes: u64,
-    /// The largest LSN that was seen in a shard.
+    /// The largest LSN that was seen in a shard, or that of the format record.
     newest: Lsn,
 }
 
@@ -185,14 +186,16 @@ impl Shards<'_> {
     /// truncation too, finds nothing to remove.
     fn write(&mut self, name: &ShardName) -> Result<(), Halt> {
         let run = &mut self.run;
-        let mut first_run = |bounds: Bounds, mut left: Entries<'_>| {
-            run.take(bounds.lo, bounds.head, &mut left);
+        let mut first_run = |shard: &Shard| {
+            let bounds = shard.bounds();
+            run.take_from(shard, bounds.lo, bounds.head);
+            let has_more = u64::from(run.entries) <= bounds.head.get() - bounds.lo.get();
             // With it there is something to write even when everything else is truncated meanwhile.
-            (bounds, left.next_back().cloned())
+            (bounds, has_more.then(|| (shard.head_entry().data, shard.meta(bounds.head))))
         };
         // The shard can be recreated between the two lookups.
         let (Bounds { head, lsn, .. }, last) = loop {
-            if let Some(found) = self.log.visit(name.as_str(), Seqno::ZERO, &mut first_run) {
+            if let Some(found) = self.log.read(name.as_str(), &mut first_run) {
                 break found;
             }
             if let Some(tombstone) = self.log.tombstone(name.as_str()) {
@@ -221,14 +224,15 @@ impl Shards<'_> {
             let end = first.get() + u64::from(in_run);
             let Some(next) = Seqno::new(end).ok().filter(|next| *next <= head) else { break };
             let run = &mut self.run;
-            let next_run = |bounds: Bounds, mut left: Entries<'_>| {
-                run.take(next.max(bounds.lo), head, &mut left);
+            let next_run = |shard: &Shard| {
+                let bounds = shard.bounds();
+                run.take_from(shard, next.max(bounds.lo), head);
                 bounds.lsn
             };
-            let seen = self.log.visit(name.as_str(), next, next_run);
+            let seen = self.log.read(name.as_str(), next_run);
             self.newest = self.newest.max(seen.unwrap_or_else(|| self.log.deleted()));
             if seen.is_none() || self.run.entries == 0 {
-                self.run.take(head, head, &mut last.iter());
+                self.run.take(head, head, last.iter().map(|(data, meta)| (data, *meta)));
             }
             if self.run.first != next {
                 (entries, data_bytes) = (0, 0);
@@ -257,24 +261,47 @@ impl Shards<'_> {
 /// Some entries of a shard, in order, as they go into the file.
 #[derive(Default)]
 struct Run {
+    has_meta: bool,
     first: Seqno,
     entries: u32,
     data_bytes: u64,
-    /// Length and data of each; of the last only the length, if its data is `shared`.
+    /// The encoded entries, without the last one's data if that is `shared`.
     copied: Vec<u8>,
     /// Shared with the log.
     shared: Bytes,
 }
 
 impl Run {
+    fn take_from(&mut self, shard: &Shard, first: Seqno, head: Seqno) {
+        let seqnos = std::iter::successors(Some(first), |seqno| seqno.next());
+        self.take(
+            first,
+            head,
+            shard.entries_from(first).zip(seqnos).map(|(data, seqno)| (data, shard.meta(seqno))),
+        );
+    }
+
     /// Takes entries from `first` on, up to `head` at most and no more than may be copied at a time.
-    fn take<'a>(&mut self, first: Seqno, head: Seqno, data: &mut impl Iterator<Item = &'a Bytes>) {
+    fn take<'a>(
+        &mut self,
+        first: Seqno,
+        head: Seqno,
+        mut entries: impl Iterator<Item = (&'a Bytes, PackedMeta)>,
+    ) {
         let entries_max = (head.get() + 1).saturating_sub(first.get());
-        *self = Run { first, copied: std::mem::take(&mut self.copied), ..Run::default() };
+        *self = Run {
+            has_meta: self.has_meta,
+            first,
+            copied: std::mem::take(&mut self.copied),
+            ..Run::default()
+        };
         self.copied.clear();
         while u64::from(self.entries) < entries_max && self.copied.len() < RUN_BYTES && self.shared.is_empty()
         {
-            let Some(data) = data.next() else { break };
+            let Some((data, meta)) = entries.next() else { break };
+            if self.has_meta {
+                self.copied.extend(meta.to_bytes());
+            }
             self.entries += 1;
             self.data_bytes += data.len() as u64;
             self.copied.extend((data.len() as u32).to_le_bytes());

@@ -23,6 +23,8 @@ impl DataDir {
     pub fn adopt(&self, file: &Path, about: &About) -> Result<(), OpenError> {
         let staged = self.path.join(checkpoint::file_name(about.from.lsn)).with_extension(ADOPTING);
         if !staged.exists() {
+            // An older release must stop at the node file: it would treat the checkpoint as corrupt.
+            self.raise_format(checkpoint::format(file)?)?;
             fs::rename(file, &staged).map_err(FileError::of("rename a file to", &staged))?;
         }
         Ok(self.complete_adoption()?)

@@ -1,14 +1,45 @@
-//! The records of log format 2, which adds atomic commits to those of format 1.
+//! The records of all log formats.
 //!
 //! [`Record`] and [`Kind`] are exhaustive, so they describe only format 1.
 
-use headwater_protocol::Lsn;
-use headwater_shard_log::{Change, ShardLog, Step, Violation};
+use headwater_protocol::formats;
+use headwater_shard_log::{Change, RecordApplier, Step, Violation};
 
 use super::{Kind, Record, RecordInfo};
 
 /// The kind of a commit record in the log.
 pub(crate) const COMMIT_KIND: u8 = 6;
+const FORMAT_KIND: u8 = 7;
+
+/// The kind of a record of any format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AnyKind {
+    V1(Kind),
+    Commit,
+    Format,
+}
+
+impl AnyKind {
+    pub(super) fn from_code(code: u8) -> Option<AnyKind> {
+        match code {
+            COMMIT_KIND => Some(AnyKind::Commit),
+            FORMAT_KIND => Some(AnyKind::Format),
+            code => Kind::from_code(code).map(AnyKind::V1),
+        }
+    }
+
+    pub(super) fn code(self) -> u8 {
+        match self {
+            AnyKind::V1(kind) => kind as u8,
+            AnyKind::Commit => COMMIT_KIND,
+            AnyKind::Format => FORMAT_KIND,
+        }
+    }
+
+    pub(super) fn v1(self) -> Option<Kind> {
+        if let AnyKind::V1(kind) = self { Some(kind) } else { None }
+    }
+}
 
 /// A record of any format, read back and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,30 +49,31 @@ pub enum AnyRecord {
     V1(Record),
     /// An atomic commit.
     Commit(Vec<Step>),
+    /// Starts log format 3: the entries of all later records keep their LSN and time (W11).
+    Format,
 }
 
 impl AnyRecord {
     /// The oldest log format that has this record.
     pub fn format(&self) -> u32 {
-        if matches!(self, AnyRecord::V1(_)) { 1 } else { 2 }
-    }
-
-    /// Applies the record, which ends at `lsn`, as [`ShardLog::apply`] does.
-    #[inline]
-    pub fn apply(self, log: &ShardLog, lsn: Lsn) -> Result<(), Violation> {
         match self {
-            AnyRecord::V1(Record::Change(change)) => log.apply(change, lsn).map(drop),
-            AnyRecord::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
-            AnyRecord::Commit(steps) => log.apply_commit(steps, lsn),
+            AnyRecord::V1(_) => formats::FIRST,
+            AnyRecord::Commit(_) => formats::COMMITS,
+            AnyRecord::Format => formats::ENTRY_META,
         }
     }
 
-    /// Applies the record, which ends at `lsn`, as [`ShardLog::replay`] does.
-    pub fn replay(self, log: &ShardLog, lsn: Lsn) -> Result<(), Violation> {
+    /// Applies the record to the log of `applier`.
+    #[inline]
+    pub fn apply_with(self, applier: RecordApplier<'_>) -> Result<(), Violation> {
         match self {
-            AnyRecord::V1(Record::Change(change)) => log.replay(change, lsn).map(drop),
+            AnyRecord::V1(Record::Change(change)) => applier.change(change).map(drop),
             AnyRecord::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
-            AnyRecord::Commit(steps) => log.replay_commit(steps, lsn),
+            AnyRecord::Commit(steps) => applier.commit(steps),
+            AnyRecord::Format => {
+                applier.start_meta();
+                Ok(())
+            }
         }
     }
 
@@ -51,7 +83,7 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
                 (Some(shard), &[][..])
             }
-            AnyRecord::V1(Record::EpochStart(..) | Record::Close) => (None, &[][..]),
+            AnyRecord::V1(Record::EpochStart(..) | Record::Close) | AnyRecord::Format => (None, &[][..]),
             AnyRecord::Commit(steps) => (None, &steps[..]),
         };
         one.into_iter().chain(steps.iter().map(|step| &step.shard)).map(|shard| shard.as_str())

@@ -13,14 +13,14 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
     };
     Ok(v2::Request::V1(match operation {
         Operation::Read(read, consistency) => match read {
-            Read::Head { shard } => Request::Head { shard, consistency },
-            Read::Scan { shard, from, limit, bytes_max } => {
+            Read::Head { shard, .. } => Request::Head { shard, consistency },
+            Read::Scan { shard, from, limit, bytes_max, .. } => {
                 Request::Scan { shard, from, limit, bytes_max, consistency }
             }
             Read::Names { prefix, after, limit } => {
                 Request::Shards { prefix: one(prefix)?, after, limit, consistency }
             }
-            Read::Tail { shard, limit, bytes_max } => {
+            Read::Tail { shard, limit, bytes_max, .. } => {
                 return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }
             Read::Heads { shards, with_data } => {

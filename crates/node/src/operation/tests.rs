@@ -23,7 +23,7 @@ fn each_role_includes_those_before_it() {
     for (role, permitted) in [(Role::Reader, 3), (Role::Writer, 5), (Role::Admin, 6)] {
         let operations = [
             Operation::Status,
-            read(Read::Head { shard: name("a/1") }),
+            read(Read::Head { shard: name("a/1"), with_meta: false }),
             commit(Commit::new().if_head(&name("a/1"), None)),
             commit(Commit::new().append(&name("a/1"), "x")),
             Operation::Write(Write::Truncate { shard: name("a/1"), cut: Seqno::ZERO }, None),
@@ -46,10 +46,10 @@ fn every_name_and_prefix_must_be_accessible() {
         commit(append.if_head(&other(), None)),
         Operation::Write(Write::CompareAndSet { shard: other(), expected: None, data: data() }, None),
         Operation::Write(Write::Begin { shard: other(), seqno: Seqno::ZERO, data: data() }, None),
-        read(Read::Head { shard: name("a") }),
+        read(Read::Head { shard: name("a"), with_meta: false }),
         read(Read::Heads { shards: vec![own.clone(), other()], with_data: false }),
-        read(Read::Scan { shard: other(), from: Seqno::ZERO, limit: 1, bytes_max: 1 }),
-        read(Read::Tail { shard: other(), limit: 1, bytes_max: 1 }),
+        read(Read::Scan { shard: other(), from: Seqno::ZERO, limit: 1, bytes_max: 1, with_meta: false }),
+        read(Read::Tail { shard: other(), limit: 1, bytes_max: 1, with_meta: false }),
         read(Read::Names { prefix: "b".into(), after: String::new(), limit: 1 }),
         Operation::Watch { shard: other(), from: Seqno::ZERO },
         Operation::WatchPrefix { prefix: "b".into() },

@@ -5,8 +5,8 @@
 
 use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Entry, Error, Seqno, ShardName};
-use headwater_shard_log::{Bounds, Entries, ShardLog};
+use headwater_protocol::{Entry, Error, PackedMeta, Seqno, ShardName};
+use headwater_shard_log::{Bounds, Shard, ShardLog};
 
 use crate::memory::Account;
 use crate::{Reply, pace};
@@ -37,6 +37,7 @@ pub(super) struct Range {
     start: Start,
     limit: usize,
     bytes_max: usize,
+    with_meta: bool,
 }
 
 /// What a read has collected of the shard at one instant.
@@ -45,15 +46,16 @@ struct Progress {
     /// The seqnos that are still to be read, if the limits allow.
     left: std::ops::Range<u64>,
     entries: Vec<Entry>,
+    metas: Vec<PackedMeta>,
     bytes: usize,
     is_complete: bool,
 }
 
 impl Range {
-    pub(super) fn new(shard: ShardName, start: Start, limit: u32, bytes_max: u32) -> Range {
+    pub(super) fn new(shard: ShardName, start: Start, limit: u32, bytes_max: u32, with_meta: bool) -> Range {
         let (limit, bytes_max) =
             (limit.min(SCAN_ENTRIES_MAX) as usize, bytes_max.min(SCAN_BYTES_MAX) as usize);
-        Range { shard, start, limit, bytes_max }
+        Range { shard, start, limit, bytes_max, with_meta }
     }
 
     /// `log` must contain every record of the shard up to `barrier`.
@@ -79,28 +81,35 @@ impl Range {
     }
 
     fn reply(&self, progress: Option<Progress>, log: &ShardLog, barrier: Reflects) -> Reply {
-        let (mut entries, more, lsn) = match progress {
-            Some(Progress { entries, left, bounds, .. }) => (entries, !left.is_empty(), bounds.lsn),
-            None => (Vec::new(), false, log.deleted()),
+        let (mut entries, mut metas, more, lsn) = match progress {
+            Some(Progress { entries, metas, left, bounds, .. }) => {
+                (entries, metas, !left.is_empty(), bounds.lsn)
+            }
+            None => (Vec::new(), Vec::new(), false, log.deleted()),
         };
         if matches!(self.start, Start::Head) {
             entries.reverse();
+            metas.reverse();
         }
         Reply::Scan { entries, more, reflects: Reflects { lsn: barrier.lsn.max(lsn), ..barrier } }
+            .with_meta(metas)
     }
 
     async fn in_slices(&self, log: &ShardLog, account: &Account) -> Result<Option<Progress>, Error> {
         log.ready_for(Some(&self.shard)).await;
         let Some(mut progress) = self.begin(log, 0) else { return Ok(None) };
         let (mut charge, count) = (account.charge(), self.wanted(&progress));
-        charge.raise_to((count * size_of::<Entry>()) as u64)?;
+        let metas = if self.with_meta { count } else { 0 };
+        let slots = count * size_of::<Entry>() + metas * size_of::<PackedMeta>();
+        charge.raise_to(slots as u64)?;
+        progress.metas.reserve_exact(metas);
         progress.entries.reserve_exact(count);
         while !progress.is_complete {
-            charge.raise_to((count * size_of::<Entry>() + progress.bytes) as u64)?;
+            charge.raise_to((slots + progress.bytes) as u64)?;
             pace().await;
             log.ready_for(Some(&self.shard)).await;
-            let slice = |now, all: Entries<'_>| self.advance(&mut progress, now, all, SLICE_ENTRIES);
-            if log.visit(self.shard.as_str(), Seqno::ZERO, slice) != Some(true) {
+            let slice = |shard: &Shard| self.advance(&mut progress, shard, SLICE_ENTRIES);
+            if log.read(self.shard.as_str(), slice) != Some(true) {
                 drop(progress);
                 return Ok(self.begin(log, usize::MAX));
             }
@@ -110,11 +119,19 @@ impl Range {
 
     /// Reads up to `count` entries of the shard as it is now. `None` if it has no entries.
     fn begin(&self, log: &ShardLog, count: usize) -> Option<Progress> {
-        log.visit(self.shard.as_str(), Seqno::ZERO, |bounds, all| {
+        log.read(self.shard.as_str(), |shard| {
+            let bounds = shard.bounds();
             let first = if let Start::From(from) = self.start { from.max(bounds.lo) } else { bounds.lo };
             let left = first.get()..bounds.head.get() + 1;
-            let mut progress = Progress { bounds, left, entries: Vec::new(), bytes: 0, is_complete: false };
-            self.advance(&mut progress, bounds, all, count);
+            let mut progress = Progress {
+                bounds,
+                left,
+                entries: Vec::new(),
+                metas: Vec::new(),
+                bytes: 0,
+                is_complete: false,
+            };
+            self.advance(&mut progress, shard, count);
             progress
         })
     }
@@ -123,9 +140,10 @@ impl Range {
         progress.left.clone().take(self.limit).size_hint().0
     }
 
-    /// Reads up to `count` further entries from `all`, the shard's entries `now`. False if the next one is gone.
-    fn advance(&self, progress: &mut Progress, now: Bounds, mut all: Entries<'_>, count: usize) -> bool {
-        let Progress { left, entries, bytes, is_complete, .. } = progress;
+    /// Reads up to `count` further entries. False if the next one is gone.
+    fn advance(&self, progress: &mut Progress, shard: &Shard, count: usize) -> bool {
+        let (now, mut all) = (shard.bounds(), shard.entries_from(Seqno::ZERO));
+        let Progress { left, entries, metas, bytes, is_complete, .. } = progress;
         let (mut lo, mut end) = (now.lo.get(), now.head.get() + 1);
         for _ in 0..count.min(self.limit - entries.len()) {
             let mut rest = left.clone();
@@ -148,6 +166,9 @@ impl Range {
             }
             (*left, *bytes) = (rest, *bytes + data.len());
             entries.push(Entry { seqno, data: data.clone() });
+            if self.with_meta {
+                metas.push(shard.meta(seqno));
+            }
         }
         *is_complete = left.is_empty() || entries.len() == self.limit;
         true

@@ -81,8 +81,8 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     let resume = paused_commit(service.0.clone());
     let read = |read| Operation::Read(read, Consistency::Strong);
     let mut waiting = [
-        read(Read::Head { shard: shard(0) }),
-        read(Read::Tail { shard: shard(299), limit: 1, bytes_max: 1 }),
+        read(Read::Head { shard: shard(0), with_meta: false }),
+        read(Read::Tail { shard: shard(299), limit: 1, bytes_max: 1, with_meta: false }),
         read(Read::Heads { shards: vec![shard(0)], with_data: false }),
         read(Read::Names { prefix: "299".into(), after: String::new(), limit: 1 }),
         Operation::Watch { shard: shard(0), from: Seqno::ZERO },
@@ -99,7 +99,8 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     let mut native = ask(&mut client, &mut responses, head).boxed();
     assert!((&mut native).now_or_never().is_none() && (&mut session).now_or_never().is_none());
 
-    let other = current.call_now(read(Read::Head { shard: shard(300) }), TIMEOUT).now_or_never();
+    let other =
+        current.call_now(read(Read::Head { shard: shard(300), with_meta: false }), TIMEOUT).now_or_never();
     assert!(matches!(other, Some(Reply::Head { entry: Some(_), .. })), "{other:?}");
     let other =
         current.call_now(Operation::Watch { shard: shard(300), from: Seqno::ZERO }, TIMEOUT).now_or_never();

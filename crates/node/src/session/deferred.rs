@@ -160,8 +160,10 @@ fn lookup(read: PeekedRead<'_>) -> Option<Lookup> {
         return None;
     };
     match read {
-        Read::Head { shard } => Some(Lookup::Head(shard)),
-        Read::Scan { shard, from, limit, bytes_max } => Some(Lookup::Scan { shard, from, limit, bytes_max }),
+        Read::Head { shard, .. } => Some(Lookup::Head(shard)),
+        Read::Scan { shard, from, limit, bytes_max, with_meta } => {
+            Some(Lookup::Scan { shard, from, limit, bytes_max, with_meta })
+        }
         _ => None,
     }
 }

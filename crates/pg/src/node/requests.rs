@@ -63,7 +63,10 @@ impl Node {
         shard: &ShardName,
         consistency: Consistency,
     ) -> Result<Option<Entry>, SqlError> {
-        match self.ask(Operation::Read(Read::Head { shard: shard.clone() }, consistency)).await? {
+        match self
+            .ask(Operation::Read(Read::Head { shard: shard.clone(), with_meta: false }, consistency))
+            .await?
+        {
             Reply::Head { entry, reflects } => {
                 self.is_rw = reflects.served == Served::Rw;
                 Ok(entry)
@@ -82,7 +85,10 @@ impl Node {
     ) -> Result<(Vec<Entry>, bool), SqlError> {
         let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
         match self
-            .ask(Operation::Read(Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX }, consistency))
+            .ask(Operation::Read(
+                Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, with_meta: false },
+                consistency,
+            ))
             .await?
         {
             Reply::Scan { entries, more, .. } => Ok((entries, more)),

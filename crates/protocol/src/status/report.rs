@@ -37,6 +37,9 @@ pub struct NodeReport {
     /// On the RW: its embedded replicas.
     #[serde(default)]
     pub embedded: Option<EmbeddedStatus>,
+    /// The format of the log that it has applied.
+    #[serde(default)]
+    pub log_format: Option<u32>,
 }
 
 impl From<NodeStatus> for NodeReport {
@@ -50,6 +53,7 @@ impl From<NodeStatus> for NodeReport {
             health: None,
             memory: None,
             embedded: None,
+            log_format: None,
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
-use super::{ShardLog, free, image};
+use super::{RecordApplier, ShardLog, free, image};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -16,12 +16,31 @@ use crate::step::{Step, StepKind};
 /// A commit with more steps does not keep the maps locked, because that would delay the reads of all shards (C3).
 const LOCKED_STEPS_MAX: usize = 256;
 
+impl RecordApplier<'_> {
+    /// Applies the steps of a commit, as [`ShardLog::apply_commit`] describes.
+    pub fn commit(self, mut steps: Vec<Step>) -> Result<(), Violation> {
+        // W11: a step keeps its number if replay skips earlier ones.
+        let (mut metas, mut number) = (Vec::with_capacity(steps.len()), 0u16);
+        steps.retain(|step| {
+            let applies = !self.skips(step.shard.as_str());
+            metas.extend(applies.then(|| self.meta(number)));
+            number = number.saturating_add(1);
+            applies
+        });
+        self.log.apply_steps(steps, metas, self.lsn)
+    }
+}
+
 impl ShardLog {
     /// Applies the steps of a commit whose record ends at `lsn`, in order. Call it like [`ShardLog::apply`].
     ///
     /// After an error some steps may have been applied. The log is corrupt, and the state must be discarded.
     pub fn apply_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
-        self.format.fetch_max(2, Ordering::SeqCst);
+        self.record(lsn, None).commit(steps)
+    }
+
+    fn apply_steps(&self, steps: Vec<Step>, metas: Vec<PackedMeta>, lsn: Lsn) -> Result<(), Violation> {
+        self.has_commits.store(true, Ordering::SeqCst);
         let hashes: Vec<u64> = steps.iter().map(|step| hash_of(step.shard.as_str())).collect();
         let mut indexes: Vec<usize> = hashes.iter().map(|hash| self.index(*hash)).collect();
         indexes.sort_unstable();
@@ -33,7 +52,7 @@ impl ShardLog {
         let notes = self.watches.plan_notes(&steps);
         let busy = busy.or_else(|| (notes.count() > LOCKED_STEPS_MAX).then(|| self.busy.begin()));
         notes.write();
-        let mut apply = |step: Step, hash: u64, map: &mut Map| {
+        let mut apply = |(step, meta): (Step, PackedMeta), hash: u64, map: &mut Map| {
             if self.watches.any() && watched.last() != Some(&step.shard) {
                 watched.push(step.shard.clone());
             }
@@ -41,9 +60,9 @@ impl ShardLog {
             self.pins
                 .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
             change.applied(lsn);
-            self.apply_step(step, lsn, hash, map, &mut names).map(|entries| removed.extend(entries))
+            self.apply_step(step, lsn, meta, hash, map, &mut names).map(|entries| removed.extend(entries))
         };
-        let mut steps = steps.into_iter().zip(hashes.iter().copied());
+        let mut steps = steps.into_iter().zip(metas).zip(hashes.iter().copied());
         // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
         // one change therefore finds all the others.
         if count <= LOCKED_STEPS_MAX {
@@ -72,9 +91,8 @@ impl ShardLog {
 
     /// Like [`ShardLog::apply_commit`], for a state loaded from a checkpoint. Skips the steps of the shards
     /// that are already at `lsn` or later.
-    pub fn replay_commit(&self, mut steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
-        steps.retain(|step| !self.has_reached(step.shard.as_str(), lsn));
-        self.apply_commit(steps, lsn)
+    pub fn replay_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
+        self.record(lsn, None).replaying().commit(steps)
     }
 
     /// Installs a checkpoint's tombstone, unless the shard is already at `lsn` or later. Call it from the
@@ -99,34 +117,33 @@ impl ShardLog {
         &self,
         step: Step,
         lsn: Lsn,
+        meta: PackedMeta,
         hash: u64,
         map: &mut Map,
         names: &mut Names,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
         let Step { kind, shard: name, first: seqno, last, data } = step;
-        let bytes = data.len() as u64;
         match (kind, map.get_mut(hash, name.as_str())) {
             (StepKind::Append, Some(shard)) => {
-                shard.append(seqno, data, lsn).map_err(|head| Violation::NotNext {
-                    shard: name,
-                    seqno,
-                    head,
-                })?;
+                let appended = shard.append(seqno, data, lsn, meta);
+                self.count(appended.map_err(|head| Violation::NotNext { shard: name, seqno, head })?);
             }
             (StepKind::Recreate, Some(shard)) => {
                 return Err(Violation::NotNext { shard: name, seqno, head: shard.bounds().head });
             }
             (StepKind::Append | StepKind::Recreate, None) => {
-                match (kind, names.deleted.get(&name)) {
-                    (StepKind::Append, None) => {}
-                    (StepKind::Recreate, Some(tombstone)) if seqno > tombstone.head => {}
+                let deleted = match (kind, names.deleted.get(&name)) {
+                    (StepKind::Append, None) => Lsn::ZERO,
+                    (StepKind::Recreate, Some(tombstone)) if seqno > tombstone.head => tombstone.lsn,
                     (_, Some(&Tombstone { head, .. })) => {
                         return Err(Violation::NotNext { shard: name, seqno, head });
                     }
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
-                }
+                };
+                let shard = Shard::new(seqno, data, lsn, meta, deleted);
+                self.count(shard.size());
                 self.remove_tombstone(&name, names);
-                self.insert(&name, Shard::new(seqno, data, lsn), hash, map, names);
+                self.insert(&name, shard, hash, map, names);
             }
             (StepKind::Truncate | StepKind::Delete, None) => {
                 return Err(Violation::NeverWritten { shard: name });
@@ -139,16 +156,14 @@ impl ShardLog {
                         Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
                     }
                     Some(cut) if kind == StepKind::Truncate => {
-                        let before = shard.older_bytes();
-                        let removed = shard.truncate(cut, lsn).map_err(|_| misfit())?;
-                        self.uncount((removed.len() as u64, before - shard.older_bytes()));
+                        let (removed, size) = shard.truncate(cut, lsn).map_err(|_| misfit())?;
+                        self.uncount(size);
                         Ok(Some(removed))
                     }
                     _ => Err(misfit()),
                 };
             }
         }
-        self.count((1, bytes));
         Ok(None)
     }
 

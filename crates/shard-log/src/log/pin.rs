@@ -147,7 +147,7 @@ pub(super) fn image(
         return deleted.map(|tombstone| ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn));
     };
     let bounds = shard.bounds();
-    let mut info = ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.size().1);
+    let mut info = ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.size().data_bytes);
     info.head_data = Some(shard.head_data()).filter(|data| data.len() <= HEAD_BYTES_MAX).cloned();
     Some(info)
 }

@@ -3,15 +3,18 @@
 use std::collections::{VecDeque, vec_deque};
 
 use bytes::Bytes;
+use headwater_protocol::{Lsn, PackedMeta};
 
 /// A queue of entries with their total size. Many shards have only a head, so an empty one takes a single word.
 #[derive(Default)]
 pub(super) struct Older(Option<Box<Queue>>);
 
-/// Invariant: `bytes` is the total size of `entries`.
+/// - `bytes` is the total size of `entries`.
+/// - `metas` belongs to the last entries, so those from before log format 3 take no more memory.
 #[derive(Default)]
 struct Queue {
     entries: VecDeque<Bytes>,
+    metas: VecDeque<PackedMeta>,
     bytes: u64,
 }
 
@@ -22,14 +25,24 @@ fn total(entries: &VecDeque<Bytes>) -> u64 {
 
 /// The default growth (four, then doubling) wastes too much with a few entries in each of many shards.
 #[cold]
-fn grow(entries: &mut VecDeque<Bytes>) {
-    entries.reserve_exact(1 + entries.len() / 2);
+fn grow<T>(queue: &mut VecDeque<T>) {
+    queue.reserve_exact(1 + queue.len() / 2);
+}
+
+#[inline(always)]
+fn push<T>(queue: &mut VecDeque<T>, item: T) {
+    if queue.len() == queue.capacity() {
+        grow(queue);
+    }
+    queue.push_back(item);
 }
 
 impl Older {
-    pub(super) fn of(mut entries: VecDeque<Bytes>) -> Older {
+    pub(super) fn of(mut entries: VecDeque<Bytes>, mut metas: VecDeque<PackedMeta>) -> Older {
+        assert!(metas.len() <= entries.len(), "there is metadata without an entry");
+        metas.shrink_to_fit();
         entries.shrink_to_fit();
-        Older((!entries.is_empty()).then(|| Box::new(Queue { bytes: total(&entries), entries })))
+        Older((!entries.is_empty()).then(|| Box::new(Queue { bytes: total(&entries), entries, metas })))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -42,7 +55,7 @@ impl Older {
 
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
-        self.0.as_ref().map_or(0, |queue| queue.entries.capacity())
+        self.0.as_ref().map_or(0, |queue| queue.entries.capacity().max(queue.metas.capacity()))
     }
 
     #[inline]
@@ -55,20 +68,37 @@ impl Older {
         self.0.as_ref().map(|queue| queue.entries.range(first.min(queue.entries.len())..)).unwrap_or_default()
     }
 
+    pub(super) fn metas(&self) -> usize {
+        self.0.as_ref().map_or(0, |queue| queue.metas.len())
+    }
+
+    /// The metadata of the entry at `index`, which must exist.
+    #[inline]
+    pub(super) fn meta(&self, index: usize) -> PackedMeta {
+        let place = (index + self.metas()).checked_sub(self.len());
+        self.0.as_ref().zip(place).map_or(PackedMeta::NONE, |(queue, place)| queue.metas[place])
+    }
+
+    /// The number of entries that were appended after `lsn`. All of those must have metadata.
+    pub(super) fn count_after(&self, lsn: Lsn) -> usize {
+        self.metas()
+            - self.0.as_ref().map_or(0, |queue| queue.metas.partition_point(|meta| meta.lsn() <= lsn))
+    }
+
     #[inline(always)]
-    pub(super) fn push(&mut self, data: Bytes) {
-        let Queue { entries, bytes } = &mut **self.0.get_or_insert_default();
-        if entries.len() == entries.capacity() {
-            grow(entries);
-        }
+    pub(super) fn push(&mut self, data: Bytes, meta: PackedMeta) {
+        let Queue { entries, metas, bytes } = &mut **self.0.get_or_insert_default();
         *bytes += data.len() as u64;
-        entries.push_back(data);
+        push(entries, data);
+        if !meta.is_none() || !metas.is_empty() {
+            push(metas, meta);
+        }
     }
 
     /// Takes out the first `count` entries.
     #[inline(always)]
     pub(super) fn remove(&mut self, count: usize) -> VecDeque<Bytes> {
-        let Some(Queue { entries, bytes }) =
+        let Some(Queue { entries, metas, bytes }) =
             self.0.as_deref_mut().filter(|queue| count < queue.entries.len())
         else {
             return self.0.take().map(|queue| queue.entries).unwrap_or_default();
@@ -80,6 +110,10 @@ impl Older {
         } else {
             entries.drain(..count).collect()
         };
+        metas.drain(..metas.len().saturating_sub(entries.len()));
+        if metas.len() * 4 < metas.capacity() {
+            metas.shrink_to_fit();
+        }
         *bytes -= total(&removed);
         removed
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use headwater_node::memory::{Demand, Memory};
 use headwater_protocol::Error;
 use headwater_protocol::status::MemoryStatus;
-use headwater_shard_log::{Change, ShardLog, Step, entries_memory, shard_memory};
+use headwater_shard_log::{Change, Shard, ShardLog, Step, entries_memory, metas_memory, shard_memory};
 
 use super::{State, Write, Writer};
 
@@ -44,14 +44,15 @@ impl State {
     #[inline]
     pub(super) fn admit(&self, write: &Write, writer: &Writer) -> Result<u64, Error> {
         let added = match write {
-            Write::One(Change::Truncate { .. }, _) => return Ok(0),
+            Write::One(Change::Truncate { .. }, _) | Write::Format => return Ok(0),
             Write::One(Change::Append { shard, seqno, data }, lo) => {
-                entries_memory(1, data.len() as u64) + if lo == seqno { shard_memory(shard) } else { 0 }
+                self.entry_overhead() + data.len() as u64 + if lo == seqno { shard_memory(shard) } else { 0 }
             }
             // Counting every shard as new saves the lookups.
             Write::Commit(steps) => {
                 let runs = steps.chunk_by(|a, b| a.shard == b.shard);
-                added_entries(steps) + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
+                added_entries(steps, self.entry_overhead())
+                    + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
             }
         };
         if writer.memory.has_room(writer.log.memory_bytes(), self.added.uncommitted(), added) {
@@ -60,34 +61,42 @@ impl State {
         self.admit_near_quota(write, added, writer)
     }
 
+    /// The memory of a new entry without its data.
+    #[inline]
+    fn entry_overhead(&self) -> u64 {
+        entries_memory(1, 0) + metas_memory(self.meta_since.is_some().into())
+    }
+
     #[cold]
     fn admit_near_quota(&self, write: &Write, added: u64, writer: &Writer) -> Result<u64, Error> {
         let log = &writer.log;
         let demand = match write {
-            Write::One(..) => Demand::new(added, 0),
+            Write::One(..) | Write::Format => Demand::new(added, 0),
             Write::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 let shards: HashSet<_> = adding.map(|step| &step.shard).collect();
                 let new =
                     shards.into_iter().filter(|shard| self.interval(log, shard).is_none_or(|s| s.deleted));
-                let added = added_entries(steps) + new.map(shard_memory).sum::<u64>();
-                Demand::new(added, freed(steps, log, added))
+                let added = added_entries(steps, self.entry_overhead()) + new.map(shard_memory).sum::<u64>();
+                Demand::new(added, freed(steps, self.entry_overhead(), log, added))
             }
         };
         writer.memory.admit(log.memory_bytes(), self.added.uncommitted(), demand).map(|()| demand.added)
     }
 }
 
-fn added_entries(steps: &[Step]) -> u64 {
-    steps.iter().filter(|step| step.kind.adds()).map(|step| entries_memory(1, step.data.len() as u64)).sum()
+fn added_entries(steps: &[Step], overhead: u64) -> u64 {
+    steps.iter().filter(|step| step.kind.adds()).map(|step| overhead + step.data.len() as u64).sum()
 }
 
 /// A lower bound on the memory that the steps free. Counting stops at `enough`, which bounds the time under the lock.
-fn freed(steps: &[Step], log: &ShardLog, enough: u64) -> u64 {
+fn freed(steps: &[Step], overhead: u64, log: &ShardLog, enough: u64) -> u64 {
     let mut freed = 0u64;
     for step in steps.iter().filter(|step| !step.kind.adds()) {
         let count = step.last.get() - step.first.get() + 1;
-        freed = freed.saturating_add(entries_memory(count, 0));
+        let meta_start = log.read(step.shard.as_str(), Shard::meta_start).unwrap_or(0);
+        let older = meta_start.saturating_sub(step.first.get()).min(count);
+        freed = freed.saturating_add(entries_memory(older, (count - older).saturating_mul(overhead)));
         if freed >= enough {
             break;
         }

@@ -37,7 +37,7 @@ impl Unflushed {
     fn make_visible(&self) {
         let mut visible = Vec::new();
         for record in self.writer.take(self.wal.appended(), |_| true).0 {
-            record.write.apply(&self.log, record.lsn, &mut visible).unwrap();
+            record.write.apply(&self.log, record.last, &mut visible).unwrap();
         }
         self.writer.made_visible(&visible);
     }

@@ -45,7 +45,7 @@ async fn slices_add_up_to_one_read() {
         (Start::Head, 5, 0, 10_099..10_100, true),
         (Start::Head, 0, 0, 0..0, true),
     ] {
-        let reply = Range::new(shard(), start, limit, bytes_max).read(&log, BARRIER, &account).await;
+        let reply = Range::new(shard(), start, limit, bytes_max, false).read(&log, BARRIER, &account).await;
         let Ok(Reply::Scan { entries, more, .. }) = reply else { panic!("{reply:?}") };
         assert_eq!((seqnos(&entries), more), (Vec::from_iter(expected), has_more), "{limit} {bytes_max}");
     }
@@ -59,13 +59,13 @@ fn later_appends_are_left_out_and_a_truncate_is_noticed() {
         (Start::Head, 0, true),
         (Start::Head, 1, false),
     ] {
-        let (log, range) = (ShardLog::new(), Range::new(shard(), start, u32::MAX, u32::MAX));
+        let (log, range) = (ShardLog::new(), Range::new(shard(), start, u32::MAX, u32::MAX, false));
         append(&log, 0..10);
         let mut progress = range.begin(&log, 0).unwrap();
-        log.visit("s", Seqno::ZERO, |now, all| range.advance(&mut progress, now, all, 4));
+        log.read("s", |now| range.advance(&mut progress, now, 4));
         append(&log, 10..20);
         log.apply(Change::Truncate { shard: shard(), cut: seqno(cut) }, Lsn::new(99)).unwrap();
-        let rest = log.visit("s", Seqno::ZERO, |now, all| range.advance(&mut progress, now, all, 99));
+        let rest = log.read("s", |now| range.advance(&mut progress, now, 99));
         assert_eq!(rest, Some(is_intact), "{cut}");
         if is_intact {
             progress.entries.sort_by_key(|entry| entry.seqno);
@@ -79,7 +79,7 @@ async fn a_read_of_few_bytes_needs_no_memory_for_its_limit_on_entries() {
     let (log, plan) = (ShardLog::new(), crate::memory::Plan { buffers: 64 << 10, ..Default::default() });
     append(&log, 0..10_000);
     let account = Memory::new(plan).account().unwrap();
-    let reply = Range::new(shard(), Start::Head, u32::MAX, 16).read(&log, BARRIER, &account).await;
+    let reply = Range::new(shard(), Start::Head, u32::MAX, 16, false).read(&log, BARRIER, &account).await;
     let Ok(Reply::Scan { entries, more: true, .. }) = reply else { panic!("{reply:?}") };
     assert_eq!(seqnos(&entries), [9998, 9999]);
 }

@@ -183,6 +183,7 @@ fn head(shard: &str) -> Lookup {
 
 fn scan(shard: &str, from: u64, limit: u32) -> Lookup {
     Lookup::Scan {
+        with_meta: false,
         shard: ShardName::new(shard).unwrap(),
         from: Seqno::new(from).unwrap(),
         limit,

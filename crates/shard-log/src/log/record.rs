@@ -1,0 +1,76 @@
+//! Applies the changes of one record, and decides whether its entries keep their LSN and time.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use headwater_protocol::{EntryMeta, Lsn, PackedMeta};
+
+use super::{Applied, ShardLog};
+use crate::{Change, LogFormat, Violation};
+
+/// The value of `ShardLog::meta_since` before log format 3.
+pub(super) const NEVER: u64 = u64::MAX;
+
+/// Applies one record. Use it from one thread, in log order.
+#[derive(Clone, Copy)]
+#[must_use]
+pub struct RecordApplier<'a> {
+    pub(super) log: &'a ShardLog,
+    pub(super) lsn: Lsn,
+    /// `None` if its entries keep no metadata.
+    time_ms: Option<u64>,
+    is_replay: bool,
+}
+
+impl ShardLog {
+    /// Prepares to apply the record that ends at `lsn`. Without its time, its entries keep no metadata.
+    #[inline]
+    pub fn record(&self, lsn: Lsn, time_ms: Option<u64>) -> RecordApplier<'_> {
+        // W11: the LSN decides. After a checkpoint in format 3, replay can still meet earlier records.
+        let time_ms = time_ms.filter(|_| lsn.get() > self.meta_since.load(SeqCst));
+        RecordApplier { log: self, lsn, time_ms, is_replay: false }
+    }
+
+    /// The features that the log has used. Each is set before its first effect becomes visible.
+    pub fn features(&self) -> LogFormat {
+        let meta_since = Some(self.meta_since.load(SeqCst)).filter(|lsn| *lsn != NEVER).map(Lsn::new);
+        LogFormat { has_commits: self.has_commits.load(SeqCst), meta_since }
+    }
+
+    /// The oldest log format that can describe this state's history.
+    pub fn format(&self) -> u32 {
+        self.features().number()
+    }
+}
+
+impl RecordApplier<'_> {
+    /// Skips the changes that a shard already has, as a state from a checkpoint requires.
+    #[inline]
+    pub fn replaying(self) -> Self {
+        RecordApplier { is_replay: true, ..self }
+    }
+
+    /// Applies a change as [`ShardLog::apply`] describes. Returns `None` if replay skips it.
+    #[inline]
+    pub fn change(self, change: Change) -> Result<Option<Applied>, Violation> {
+        let (Change::Append { shard, .. } | Change::Truncate { shard, .. }) = &change;
+        if self.skips(shard.as_str()) {
+            return Ok(None);
+        }
+        self.log.apply_change(change, self.lsn, self.meta(0)).map(Some)
+    }
+
+    /// Starts log format 3: the entries of all later records keep their metadata.
+    pub fn start_meta(self) {
+        self.log.meta_since.fetch_min(self.lsn.get(), SeqCst);
+    }
+
+    #[inline]
+    pub(super) fn skips(self, shard: &str) -> bool {
+        self.is_replay && self.log.has_reached(shard, self.lsn)
+    }
+
+    #[inline]
+    pub(super) fn meta(self, step: u16) -> PackedMeta {
+        self.time_ms.map_or(PackedMeta::NONE, |time_ms| EntryMeta::new(self.lsn, step, time_ms).into())
+    }
+}

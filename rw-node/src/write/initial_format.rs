@@ -1,0 +1,39 @@
+//! Starts a new cluster in the newest log format.
+
+use headwater_protocol::{CommitMode, Lsn, formats};
+use headwater_wal::{FileError, Standing};
+use tracing::warn;
+
+use crate::write::commit::Commit;
+use crate::write::condition::CommitCondition;
+
+/// Whether the epoch must begin with the format record. Call it before the epoch starts.
+///
+/// A bootstrap first raises the format in the node file. If it is interrupted between its two records, the next start
+/// can therefore tell the empty log from that of an older cluster.
+pub(crate) fn prepare(Standing { dir, log, end, .. }: &Standing, format_max: u32) -> Result<bool, FileError> {
+    if log.format() > format_max {
+        warn!(
+            format = log.format(),
+            format_max, "the log already exceeds log_format_max, and keeps its format"
+        );
+    }
+    if format_max < formats::ENTRY_META || log.format() >= formats::ENTRY_META {
+        return Ok(false);
+    }
+    if end.lsn == Lsn::ZERO {
+        dir.raise_format(formats::ENTRY_META)?;
+    }
+    Ok(dir.format() >= formats::ENTRY_META && log.last_name().is_none())
+}
+
+/// Logs the format record before any client or RO connects. Like the first epoch's start, it waits for no RO.
+pub(crate) async fn write(commit: &Commit) {
+    let decided = commit.writer.upgrade_format(CommitCondition { mode: CommitMode::Local, fallback: None });
+    commit.wal.wake_flusher();
+    if let Some(error) = decided.reply.error() {
+        warn!(%error, "cannot raise the log format; run `headwater upgrade-format`");
+    } else if commit.is_confirmed() {
+        commit.visible().reached(decided.after).await;
+    }
+}
