@@ -49,8 +49,8 @@ fn apply(c: &mut Criterion) {
                 (append(name.clone(), number, DATA_BYTES), Change::Truncate { shard: name, cut })
             },
             |(append, truncate)| {
-                log.apply(append, Lsn::new(8)).expect("the seqno follows the head");
-                log.apply(truncate, Lsn::new(8)).expect("below the head");
+                benches::apply(&log, append);
+                benches::apply(&log, truncate);
             },
             criterion::BatchSize::LargeInput,
         );

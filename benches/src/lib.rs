@@ -67,12 +67,20 @@ pub fn append(shard: ShardName, number: u64, data_bytes: usize) -> Change {
     Change::Append { shard, seqno: seqno(number), data: vec![7; data_bytes].into() }
 }
 
+/// Applies a change as a node does in the newest log format.
+#[inline]
+pub fn apply(log: &ShardLog, change: Change) {
+    let applied = log.record(Lsn::new(8), std::hint::black_box(Some(1))).change(change);
+    applied.expect("the change fits the shard");
+}
+
 /// A state of `shards` shards, each with `entries` entries of `data_bytes` bytes.
 pub fn filled(shards: usize, entries: u64, data_bytes: usize) -> ShardLog {
     let log = ShardLog::new();
+    log.record(Lsn::ZERO, None).start_meta();
     for number in 0..entries {
         for n in 0..shards {
-            log.apply(append(shard(n), number, data_bytes), Lsn::new(8)).expect("the seqno follows the head");
+            apply(&log, append(shard(n), number, data_bytes));
         }
     }
     log

@@ -144,7 +144,7 @@ fn applied(log: ShardLog, changes: impl Iterator<Item = Change>) -> Operation {
     let mut changes = changes.take(ALL).collect::<Vec<_>>().into_iter();
     Box::new(move || {
         let change = changes.next().expect("there are enough");
-        black_box(log.apply(change, Lsn::new(8)).expect("it fits"));
+        benches::apply(&log, change);
     })
 }
 
@@ -159,7 +159,7 @@ fn append_applied() -> Operation {
 }
 
 fn first_write_applied() -> Operation {
-    applied(ShardLog::new(), (0..).map(|n| append(shard(n), 0, DATA_BYTES)))
+    applied(filled(0, 0, 0), (0..).map(|n| append(shard(n), 0, DATA_BYTES)))
 }
 
 fn truncate_applied() -> Operation {

@@ -16,12 +16,15 @@ fn main() -> std::io::Result<()> {
     let [shards, entries, data_bytes] = given.try_into().unwrap_or([1_000_000, 1, 16]);
     let before = resident_bytes()?;
     let log = ShardLog::new();
+    log.record(Lsn::ZERO, None).start_meta();
     let start = Instant::now();
     for i in 0..shards * entries {
         let (n, seqno) = (i % shards, Seqno::new(i / shards).expect("not so many"));
         let shard = ShardName::new(&format!("tenant-{:04}/table-{n:07}", n % 1000)).expect("a short name");
         let data = Bytes::from(vec![0; data_bytes as usize]);
-        log.apply(Change::Append { shard, seqno, data }, Lsn::new((i + 1) * 64)).expect("one past the head");
+        log.record(Lsn::new((i + 1) * 64), Some(i))
+            .change(Change::Append { shard, seqno, data })
+            .expect("one past the head");
     }
     let elapsed = start.elapsed();
     let bytes = resident_bytes()? - before;

@@ -1,4 +1,4 @@
-//! Commit records (kind 6) with valid checksums and arbitrary bodies, and the state that they produce.
+//! Commit and format records with valid checksums and arbitrary bodies, and the state that they produce.
 
 use headwater_protocol::{History, LastRecord};
 use headwater_shard_log::ShardLog;
@@ -8,8 +8,9 @@ use crate::state::check_state;
 use crate::written::{BLOCK_BYTES, FILES, LOG, seal_records};
 
 const COMMIT_KIND: u64 = 6;
+const FORMAT_KIND: u64 = 7;
 
-/// The input is a sequence of bodies, each after a byte with its length.
+/// The input is a sequence of bodies, each after a byte with its length. One of 8 bytes is that of a format record.
 pub(crate) fn run(mut input: &[u8]) {
     let epoch_start = LOG.records[0].0;
     let mut log = FILES[0][BLOCK_BYTES..][..epoch_start.end.get() as usize].to_vec();
@@ -17,7 +18,8 @@ pub(crate) fn run(mut input: &[u8]) {
         let body;
         (body, input) = rest.split_at(rest.len().min(usize::from(*length)));
         let end = log.len() + HEADER_BYTES + body.len().next_multiple_of(8);
-        let lengths = body.len() as u64 | COMMIT_KIND << 32;
+        let kind = if body.len() == 8 { FORMAT_KIND } else { COMMIT_KIND };
+        let lengths = body.len() as u64 | kind << 32;
         let header = [lengths, end as u64, epoch_start.epoch.get(), 0, epoch_start.time_ms, 0, 0];
         log.extend(header.iter().flat_map(|word| word.to_le_bytes()));
         log.extend(body);

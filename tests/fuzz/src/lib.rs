@@ -10,10 +10,10 @@
 //! | `attach` | an arbitrary RW, to which an RO attaches |
 //! | `link` | access to regions over tcp |
 //! | `records` | the shipped log |
-//! | `commits` | commit records of log format 2 |
+//! | `commits` | commit and format records |
 //! | `recovery` | segment files |
 //! | `checkpoint` | checkpoint files |
-//! | `tombstones` | checkpoints of format 2 |
+//! | `tombstones` | checkpoints' runs, in each format |
 //! | `config` | a configuration file and flags |
 //!
 //! A [`Target`] is a function of bytes. `scripts/fuzz` runs it under libFuzzer. `cargo test` replays
@@ -21,8 +21,8 @@
 //! `FUZZ_MUTATIONS` sets that number, and `FUZZ_TARGET` selects one target. `tests/rw.rs` sends mutated RO
 //! and client sessions to a running RW.
 //!
-//! Not covered: `headwater import`, whose round trip has a property test. The decoders of protocol 2 and log
-//! format 2 have been tested with the seeded mutations only, not with libFuzzer.
+//! Not covered: `headwater import`, whose round trip has a property test. The decoders of protocols and log
+//! formats 2 and 3 have been tested with the seeded mutations only, not with libFuzzer.
 
 mod attach;
 mod checkpoint;

@@ -1,4 +1,4 @@
-//! Checkpoints of format 2 with valid checksums and arbitrary runs.
+//! Checkpoints of each format with valid checksums and arbitrary runs.
 
 use std::fs;
 
@@ -9,6 +9,8 @@ use crate::state::check_state;
 use crate::written::{BLOCK_BYTES, FILES, NAMES, seal_checkpoint};
 
 const VERSION_AT: usize = 8;
+const META_SINCE_AT: usize = 168;
+const HAS_COMMITS_AT: usize = 176;
 /// The header, and a history of one epoch.
 const HEAD_BYTES: usize = BLOCK_BYTES + 56;
 const TRAILER_BYTES: usize = 64;
@@ -26,19 +28,23 @@ pub(crate) fn run(input: &[u8]) {
     let dir = tempfile::tempdir().expect("a directory can be created");
     let mut load = |version: u8| {
         file[VERSION_AT] = version;
+        if version == 3 {
+            (file[META_SINCE_AT], file[HAS_COMMITS_AT]) = (128, 1);
+        }
         seal_checkpoint(&mut file);
         let (path, log) = (dir.path().join(NAMES[2]), ShardLog::new());
         fs::write(&path, &file).expect("the file can be written");
         checkpoint::load(&path, &log).ok().map(|_| log)
     };
-    let (first, second) = (load(1), load(2));
+    let (first, second, third) = (load(1), load(2), load(3));
     if let Some(first) = first {
         assert_eq!((first.format(), first.tombstones()), (1, 0));
         assert_eq!(Some(first.digest()), second.as_ref().map(ShardLog::digest), "format 2 extends format 1");
     }
-    assert!(second.is_some() || !input.is_empty(), "the runs are not reached");
-    if let Some(log) = second {
-        assert_eq!(log.format(), 2);
+    assert!(second.is_some() && third.is_some() || !input.is_empty(), "the runs are not reached");
+    for (format, log) in [(2, second), (3, third)] {
+        let Some(log) = log else { continue };
+        assert_eq!(log.format(), format);
         check_state(&log);
     }
 }

@@ -33,6 +33,7 @@ fn clusters_keep_their_promises() {
     for fault in ["one-way-cut", "slow-disk", "full-disk", "killed-between-file-operations", "etcd-frozen"] {
         assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
     }
+    assert!(report["faults"]["format-upgrade"].as_u64() > Some(0), "no seed upgraded its format: {said}");
     for (name, count) in report["atomic"].as_object().unwrap() {
         assert_eq!(count.as_u64() > Some(0), name != "unsettled", "atomic workload, {name}: {said}");
     }

@@ -101,7 +101,7 @@ fn flaw(path: &Path) -> (u64, CheckpointFlaw) {
 
 fn expect_equal(log: &ShardLog, expected: &ShardLog) {
     assert_eq!(log.digest(), expected.digest());
-    let sizes = |log: &ShardLog| (log.len(), log.entries(), log.data_bytes());
+    let sizes = |log: &ShardLog| (log.len(), log.entries(), log.data_bytes(), log.memory_bytes());
     assert_eq!(sizes(log), sizes(expected));
     let names = log.shards("", None, u32::MAX).0;
     assert_eq!(names, expected.shards("", None, u32::MAX).0);

@@ -52,6 +52,27 @@ fn recover_and_check_read_format_1() {
 }
 
 #[test]
+fn format_1_readers_pass_the_format_record_of_a_new_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = Log::open(dir.path()).unwrap();
+    log.appender.append(&Prepared::format()).unwrap();
+    let end = log.append_and_flush(&change(1, 10));
+    drop(log);
+
+    let (mut kinds, state) = (Vec::new(), headwater_shard_log::ShardLog::new());
+    check(dir.path(), &mut |_, _, info, _| kinds.push(info.kind)).unwrap();
+    assert_eq!(kinds, [Kind::EpochStart, Kind::Close, Kind::Append]);
+    check_v2(dir.path(), |_, _, info, record| {
+        record.clone().apply(&state, info.end).unwrap();
+        record.clone().replay(&state, info.end).unwrap();
+    })
+    .unwrap();
+    assert_eq!((state.format(), state.entries()), (3, 1));
+    let recovered = DataDir::open(dir.path()).unwrap().recover("test", None, &mut |_, _| Ok(()));
+    assert_eq!(recovered.unwrap().unwrap().end.lsn, end);
+}
+
+#[test]
 fn only_recover_v2_and_check_v2_read_a_commit_record() {
     let dir = tempfile::tempdir().unwrap();
     drop(log_with_commit(dir.path()));

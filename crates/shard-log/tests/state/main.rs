@@ -7,3 +7,4 @@ mod commits;
 mod concurrent;
 mod contract;
 mod freeing;
+mod meta;

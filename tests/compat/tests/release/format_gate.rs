@@ -1,4 +1,4 @@
-//! A record of log format 2 and a node that cannot read it exclude each other. The old RO is scripted.
+//! A record of a later log format and a node that cannot read it exclude each other. The old RO is scripted.
 
 use std::fs;
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::client_protocol_2::{call, commit, shard};
 use crate::replication::{Peer, SCRIPTED_LINK, attach, message};
-use crate::support::{cli, closed_address, succeed};
+use crate::support::{FORMAT_2, cli, closed_address, succeed};
 
 /// The hello of a 0.1.0 RO named `old`.
 fn hello(address: &str, keeps_log: bool) -> Value {
@@ -68,7 +68,7 @@ fn opens_with_the_release(node: &Node) -> bool {
 
 #[tokio::test]
 async fn an_old_member_blocks_format_2_until_it_is_removed() {
-    let mut cluster = Cluster::start(&[], &[]).await;
+    let mut cluster = Cluster::start(&[FORMAT_2], &[]).await;
     let (_reserved, address) = closed_address();
     let old = hello(&address, true);
     drop(welcomed(&cluster.rw, &old));
@@ -117,7 +117,7 @@ async fn an_old_ro_without_a_log_blocks_format_2_while_it_is_attached() {
 
 #[tokio::test]
 async fn a_downgraded_member_counts_as_old_again_after_a_switchover() {
-    let mut cluster = Cluster::start_of_equals(&[("commit", "flushed 1")], &["tcp", "shm"]).await;
+    let mut cluster = Cluster::start_of_equals(&[FORMAT_2, ("commit", "flushed 1")], &["tcp", "shm"]).await;
     let mut downgraded = hello(cluster.ros[1].address(), true);
     (downgraded["node"], downgraded["name"]) = (json!(cluster.ros[1].status().await.node), json!("ro1"));
     cluster.ros[1].kill();
@@ -136,7 +136,7 @@ async fn a_downgraded_member_counts_as_old_again_after_a_switchover() {
 
 #[tokio::test]
 async fn new_nodes_need_no_absent_member_after_a_restart() {
-    let mut cluster = Cluster::start(&[], &["tcp"]).await;
+    let mut cluster = Cluster::start(&[FORMAT_2], &["tcp"]).await;
     cluster.ros[0].kill();
     cluster.rw.kill();
     cluster.rw.start().await;
@@ -146,7 +146,7 @@ async fn new_nodes_need_no_absent_member_after_a_restart() {
 
 #[tokio::test]
 async fn new_nodes_need_no_dead_rw_after_a_failover() {
-    let mut cluster = Cluster::start_of_equals(&[("commit", "flushed 1")], &["shm", "tcp"]).await;
+    let mut cluster = Cluster::start_of_equals(&[FORMAT_2, ("commit", "flushed 1")], &["shm", "tcp"]).await;
     let client = cluster.client().await;
     cluster.rw.kill();
     let next = promote(&client, &Promotion::default()).await;
@@ -161,7 +161,7 @@ async fn new_nodes_need_no_dead_rw_after_a_failover() {
 
 #[tokio::test]
 async fn an_uncommitted_record_bars_old_ros_after_a_restart_and_a_promotion() {
-    let mut cluster = Cluster::start(&[("commit", "flushed 2")], &["tcp", "tcp"]).await;
+    let mut cluster = Cluster::start(&[FORMAT_2, ("commit", "flushed 2")], &["tcp", "tcp"]).await;
     let (_reserved, address) = closed_address();
     let old = hello(&address, true);
     let before = cluster.rw.status().await.positions.visible;
@@ -188,10 +188,37 @@ async fn an_uncommitted_record_bars_old_ros_after_a_restart_and_a_promotion() {
 
 #[tokio::test]
 async fn a_rejected_write_does_not_raise_the_format() {
-    let cluster = Cluster::start(&[("commit", "flushed 1"), ("in-flight-max", "1")], &["tcp"]).await;
+    let cluster =
+        Cluster::start(&[FORMAT_2, ("commit", "flushed 1"), ("in-flight-max", "1")], &["tcp"]).await;
     cluster.ros[0].pause();
     let pending = Request::Commit { commit: Commit::new().append(&shard("a"), "0"), mode: None };
     assert!(matches!(call(&cluster.rw, 200, pending).error(), Some(Error::Unknown(_))));
     assert!(matches!(commit(&cluster.rw, two_appends()), Err(Error::Overloaded(_))));
     assert!(opens_with_the_release(&cluster.rw));
+}
+
+#[tokio::test]
+async fn a_member_of_release_f1d3f16_blocks_only_format_3() {
+    let mut cluster = Cluster::start(&[FORMAT_2], &[]).await;
+    let (_reserved, address) = closed_address();
+    let mut old = hello(&address, true);
+    old["formats"] = json!({ old["node"].as_str().unwrap(): 2 });
+    drop(welcomed(&cluster.rw, &old));
+    cluster.rw.unset(FORMAT_2.0);
+    cluster.crash_rw().await;
+    commit(&cluster.rw, two_appends()).unwrap();
+    let client = cluster.rw.client(PATIENCE).await;
+    let error = client.upgrade_format().await.unwrap_err().to_string();
+    assert!(error.contains("cannot use log format 3: member old at"), "{error}");
+    assert!(fs::read_to_string(cluster.rw.data_dir().join("node")).unwrap().ends_with("log format 2\n"));
+
+    client.forget("old").await.unwrap();
+    assert_eq!(client.upgrade_format().await.unwrap().previous, 2);
+    for _ in 0..2 {
+        let mut peer = Peer::connect(&cluster.rw);
+        peer.send(&old);
+        let refusal = "the cluster's log has format 3, but old reads only format 2; upgrade it";
+        assert_eq!(peer.receive_any()["message"], refusal);
+        cluster.crash_rw().await;
+    }
 }

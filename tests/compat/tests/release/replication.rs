@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::pins::{self, fields};
 use crate::support::{
-    LONG_LEASE, Process, cli, closed_address, fixture_lines, fixture_value, until_read_lease,
+    FORMAT_2, LONG_LEASE, Process, cli, closed_address, fixture_lines, fixture_value, until_read_lease,
 };
 
 // Operations, regions, and access rights of regions.
@@ -144,8 +144,8 @@ fn exchange_regions(incoming: &mut Peer, outgoing: &mut Peer, ours: &[[u64; 2]],
 }
 
 /// Settings for an RW that exports `RW_REGIONS`.
-pub(crate) const SCRIPTED_LINK: [(&str, &str); 4] =
-    [LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
+pub(crate) const SCRIPTED_LINK: [(&str, &str); 5] =
+    [FORMAT_2, LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
 
 /// Continues an RO's handshake after the welcome, and returns the link's outgoing connection.
 pub(crate) fn attach(rw: &Node, incoming: &mut Peer) -> Peer {

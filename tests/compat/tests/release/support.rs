@@ -15,6 +15,9 @@ use tokio::net::TcpSocket;
 /// For clusters that never change their RW: no lease expires on a busy machine.
 pub(crate) const LONG_LEASE: (&str, &str) = ("lease", "10s");
 
+/// For new clusters that a released node must be able to join.
+pub(crate) const FORMAT_2: (&str, &str) = ("log-format-max", "2");
+
 /// An RW and an RO that holds a read lease, long enough that a busy machine does not suspend it.
 pub(crate) async fn cluster_with_lease_holder() -> Cluster {
     let flags =

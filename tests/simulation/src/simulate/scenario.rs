@@ -3,6 +3,7 @@
 mod accidents;
 mod application;
 mod faults;
+mod format_upgrade;
 mod liveness;
 mod read_leases;
 
@@ -231,11 +232,15 @@ impl Cluster {
             eventually("the memory quota refuses a commit", refused).await;
         }
         self.start_application(&mut load).await?;
+        let mut upgrade = self.start_format_upgrade();
         let lived = self.inject_faults(&load, plan).await;
+        let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
+        drop(upgrade);
         let history = load.stop().await;
         lived?;
         self.heal().await?;
-        self.verify(&history).await
+        self.verify(&history).await?;
+        self.check_format(is_upgraded).await
     }
 
     /// Alternates between turns of faults and accidents.
@@ -301,6 +306,9 @@ impl Cluster {
         if self.etcd.is_some() {
             set("etcd", etcd_address().to_string());
             set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
+        }
+        if self.starts_in_older_format() && self.processes.iter().all(|process| *process == 0) {
+            set("log-format-max", "2".into());
         }
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());

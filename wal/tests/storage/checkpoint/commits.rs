@@ -1,4 +1,4 @@
-//! Checkpoints of a log with atomic commits and tombstones.
+//! Checkpoints of a log with atomic commits, tombstones and entry metadata.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -48,38 +48,45 @@ fn commits(seeds: &[u64]) -> Vec<Vec<Step>> {
     seeds.chunks(3).map(|seeds| seeds.iter().map(&mut step).collect()).collect()
 }
 
-fn state_after(commits: &[Vec<Step>]) -> ShardLog {
+/// Replays the commits from `from` on. Format 3 starts with the commit number `since`.
+fn replay(log: &ShardLog, commits: &[Vec<Step>], from: usize, since: usize) {
+    for (number, steps) in commits.iter().enumerate().skip(from) {
+        let applier = log.record(lsn(number), Some(5000 + number as u64)).replaying();
+        applier.commit(steps.clone()).unwrap();
+        if number == since {
+            applier.start_meta();
+        }
+    }
+}
+
+fn state_after(commits: &[Vec<Step>], since: usize) -> ShardLog {
     let log = ShardLog::new();
-    commits
-        .iter()
-        .enumerate()
-        .for_each(|(number, steps)| log.apply_commit(steps.clone(), lsn(number)).unwrap());
+    replay(&log, commits, 0, since);
     log
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     /// A checkpoint is loaded over an older state, as in a rebuild, and replay starts before its shards' LSNs.
     #[test]
     fn replay_completes_a_checkpoint_that_is_ahead(
         seeds in proptest::collection::vec(any::<u64>(), 1..90),
         cuts: [proptest::sample::Index; 3],
+        since in 0..24usize,
     ) {
         let commits = commits(&seeds);
         let mut cuts = cuts.map(|cut| cut.index(commits.len() + 1));
         cuts.sort_unstable();
         let [older, from, copied] = cuts;
         let dir = tempfile::tempdir().unwrap();
-        let info = write(dir.path(), &state_after(&commits[..copied]), from);
-        prop_assert_eq!(format_of(&info), if copied == 0 { 1 } else { 2 });
-        let log = state_after(&commits[..older]);
+        let info = write(dir.path(), &state_after(&commits[..copied], since), from);
+        prop_assert_eq!(format_of(&info), if copied == 0 { 1 } else if copied <= since { 2 } else { 3 });
+        let log = state_after(&commits[..older], since);
         checkpoint::load(&info.path, &log).unwrap();
         prop_assert_eq!(log.format(), u32::from(format_of(&info)));
-        for (number, steps) in commits.iter().enumerate().skip(from) {
-            log.replay_commit(steps.clone(), lsn(number)).unwrap();
-        }
-        expect_equal(&log, &state_after(&commits));
+        replay(&log, &commits, from, since);
+        expect_equal(&log, &state_after(&commits, since));
     }
 }
 
@@ -112,6 +119,41 @@ fn a_deletion_during_the_write_is_completed_by_replay() {
         }
         let loaded = load(&info.path).unwrap();
         loaded.replay_commit(steps, lsn(from)).unwrap();
+        expect_equal(&loaded, &log);
+    }
+}
+
+#[test]
+fn w11_a_checkpoint_is_consistent_only_from_its_format_record_on() {
+    let (dir, log) = (tempfile::tempdir().unwrap(), state(&[append("a", 0, "")]));
+    log.record(lsn(5), None).start_meta();
+    let info = write(dir.path(), &log, 1);
+    assert_eq!((format_of(&info), info.whole), (3, lsn(5)));
+    assert_eq!(load(&info.path).unwrap().features(), log.features());
+    assert!(!log.features().has_commits);
+}
+
+/// While shard `a` is written, it is truncated to its head, and `b` gains an entry. The format rises before or meanwhile.
+#[test]
+fn w11_metadata_survives_changes_during_the_write() {
+    let (entries, data) = (4000, Bytes::from(vec![7; 4000]));
+    let append = |shard, n| vec![Step::adding(StepKind::Append, name(shard), seqno(n), data.clone())];
+    let mut commits = Vec::from_iter((0..entries).map(|n| append("a", n)).chain([append("b", 0)]));
+    let from = commits.len();
+    commits.push(vec![Step::removing(StepKind::Truncate, name("a"), Seqno::ZERO, seqno(entries - 2))]);
+    commits.push(append("b", 1));
+    for since in [10, from] {
+        let (dir, log) = (tempfile::tempdir().unwrap(), state_after(&commits[..from], since));
+        let stop = AtomicBool::new(false);
+        let info = thread::scope(|scope| {
+            let writer =
+                scope.spawn(|| checkpoint::write(dir.path(), &about(from), &log, || lsn(from - 1), &stop));
+            wait_until("it has begun", || creating(dir.path()) > BLOCK_BYTES || writer.is_finished());
+            replay(&log, &commits, from, since);
+            writer.join().unwrap().unwrap().unwrap()
+        });
+        let loaded = load(&info.path).unwrap();
+        replay(&loaded, &commits, from, since);
         expect_equal(&loaded, &log);
     }
 }

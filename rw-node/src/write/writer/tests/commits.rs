@@ -176,3 +176,33 @@ fn a_prefix_check_in_steps_sees_a_change_behind_it() {
         assert_eq!(matches!(reply, Reply::Commit(Outcome::Committed { .. })), holds, "{reply:?}");
     }
 }
+
+#[test]
+fn w11_the_format_record_is_logged_once_and_divides_the_writes_in_flight() {
+    let test = unflushed(100, 64 << 10);
+    test.cas("a", None);
+    let (first, again) = (test.writer.upgrade_format(LOCAL), test.writer.upgrade_format(LOCAL));
+    assert_eq!([first.after, again.after], [test.wal.appended(); 2]);
+    let later = test.cas("a", Some(0)).after;
+    let expected = test.writer.uncommitted.load(Relaxed);
+    test.make_visible();
+    let metas = [0, 1].map(|n| test.log.read("a", |shard| shard.meta(seqno(n))).unwrap().get());
+    assert_eq!(metas, [None, Some(headwater_protocol::EntryMeta::new(later, 0, test.wal.time_ms()))]);
+    assert_eq!(test.log.memory_bytes(), expected);
+}
+
+#[test]
+fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
+    let mut test = unflushed(100, 64 << 10);
+    test.cas("old", None);
+    test.writer.upgrade_format(LOCAL);
+    test.cas("new", None);
+    test.make_visible();
+    let mut plan = headwater_node::memory::Plan::default();
+    (plan.quota, plan.reserve) = (test.log.memory_bytes(), 200);
+    test.writer = test.writer.with_memory(Memory::new(plan));
+    let replace =
+        |shard| test.commit(Commit::new().append(&name(shard), "y").truncate(&name(shard), seqno(1))).0;
+    assert!(replace("old").unwrap_err().is_memory_quota());
+    assert!(matches!(replace("new"), Ok(Outcome::Committed { .. })));
+}

@@ -1,0 +1,46 @@
+//! Some seeds bootstrap an older log format, and upgrade it during the faults.
+
+use std::time::Duration;
+
+use headwater_protocol::formats::NEWEST;
+use tokio::task::JoinSet;
+
+use super::Cluster;
+
+/// One seed in this many starts in an older format.
+const SEEDS_PER_UPGRADE: u64 = 3;
+const RETRY: Duration = Duration::from_millis(300);
+
+impl Cluster {
+    pub(super) fn starts_in_older_format(&self) -> bool {
+        self.outcome.seed.is_multiple_of(SEEDS_PER_UPGRADE)
+    }
+
+    /// Repeats the upgrade until it succeeds. The first RW's process refuses it, so it follows a fault.
+    pub(super) fn start_format_upgrade(&self) -> JoinSet<()> {
+        let mut upgrade = JoinSet::new();
+        if self.starts_in_older_format() {
+            let client = self.client();
+            upgrade.spawn(async move {
+                while client.upgrade_format().await.is_err() {
+                    tokio::time::sleep(RETRY).await;
+                }
+            });
+        }
+        upgrade
+    }
+
+    /// Checks that no node has lost the format. Each must have served a strong read since the upgrade.
+    pub(super) async fn check_format(&mut self, is_upgraded: bool) -> Result<(), String> {
+        self.outcome.faults.insert("format-upgrade".into(), is_upgraded.into());
+        if is_upgraded || !self.starts_in_older_format() {
+            for node in &self.nodes {
+                let format = node.report().await.log_format;
+                if format != Some(NEWEST) {
+                    return Err(format!("{} has log format {format:?}", node.address()));
+                }
+            }
+        }
+        Ok(())
+    }
+}
