@@ -1,9 +1,11 @@
 //! A session's access to the node: authorization, timeouts and cancellation.
 
 mod catalog;
+mod history;
 mod requests;
 
 pub(crate) use catalog::CatalogCache;
+pub(crate) use history::History;
 pub(crate) use requests::{State, number_of, seqno_of};
 
 use std::hash::{BuildHasher, RandomState};

@@ -2,6 +2,7 @@
 //!
 //! The node keeps no old versions, but entries are immutable and a shard's seqnos never repeat. A shard's bounds
 //! at one LSN therefore identify its rows at that LSN: a later scan returns the same entries, or finds them gone.
+//! The entries' LSNs give those bounds, unless the shard has lost entries since (R8).
 
 mod commit;
 mod listing;
@@ -14,6 +15,7 @@ mod reads;
 pub(crate) use listing::Listing;
 pub(crate) use lookup::Lookup;
 pub(crate) use pending::{Edit, View};
+pub(crate) use pinned::Pinned;
 pub(crate) use reads::Group;
 
 use std::collections::BTreeMap;
@@ -28,7 +30,7 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::catalog::{Catalog, Change, Located, Replay};
 use crate::error::{SqlError, sqlstate};
-use crate::node::State;
+use crate::node::{History, State};
 use crate::rows::Held;
 use crate::settings::Isolation;
 use pending::{Pending, Undo};
@@ -44,6 +46,8 @@ pub(crate) struct Transaction {
     pub(crate) has_locks: bool,
     /// Every read shows the state at this LSN. Set from `REPEATABLE READ` up, unless there is only one statement.
     snapshot: Option<Lsn>,
+    /// The log that `snapshot` refers to.
+    history: History,
     /// The first state in which each shard was read, under a snapshot or for validation.
     seen: BTreeMap<ShardName, State>,
     /// Prefixes whose shards at the snapshot are all in `seen`.

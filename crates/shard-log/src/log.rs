@@ -24,7 +24,7 @@ use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
 use crate::watch::{Watch, Watches};
 use busy::Busy;
 pub use pin::Pin;
-use pin::{Pins, image};
+use pin::Pins;
 pub use record::RecordApplier;
 pub use snapshot::Snapshot;
 
@@ -357,7 +357,9 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
-            self.pins.save(&name, 1, || image(&name, Some(shard), None));
+            if meta.is_none() {
+                self.pins.save(&name, 1, || (Some(shard), None));
+            }
             match shard.append(seqno, data, lsn, meta) {
                 Ok(size) => self.count(size),
                 Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
@@ -386,8 +388,10 @@ impl ShardLog {
         }
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         self.count(shard.size());
+        if shard.meta(seqno).is_none() {
+            self.pins.save(name, 1, || (None, None));
+        }
         self.insert(name, shard, hash, &mut map, &mut names);
-        self.pins.save(name, 1, || None);
         change.applied(lsn);
         Ok(self.watches.note(name))
     }
@@ -413,7 +417,7 @@ impl ShardLog {
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
-        self.pins.save(&name, 1, || image(&name, Some(shard), None));
+        self.pins.save(&name, 1, || (Some(shard), None));
         let (removed, size) = match shard.truncate(cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),

@@ -15,7 +15,7 @@ use crate::error::SqlError;
 use crate::filter::{Keys, Pattern, Selection};
 use crate::rows::Held;
 use crate::table::{MARKER, RESERVED, Shape, Table};
-use crate::transaction::{Group, Listing, Lookup};
+use crate::transaction::{Group, Listing, Lookup, Pinned};
 
 /// The remaining groups, in key order. Read them with [`Executor::next`], then call [`Executor::finish`].
 pub(super) struct Groups {
@@ -56,12 +56,13 @@ impl Executor<'_> {
             Keys::One(key) => {
                 let Some(shard) = table.shard(&key) else { return Ok(groups) };
                 self.node.permit(role, shard.as_str())?;
+                let pinned = Pinned::at_snapshot(self.transaction);
                 let read = self.transaction.groups(
                     self.node,
                     vec![(key, shard)],
                     with_markers,
                     self.consistency,
-                    None,
+                    pinned.as_ref(),
                 );
                 groups.source = Source::One(read.await?.pop());
             }

@@ -14,6 +14,7 @@ use headwater_security::Role;
 use super::{Executor, Groups, Outcome};
 use crate::cost::offload_if;
 use crate::error::{SqlError, sqlstate};
+use crate::node::History;
 use crate::rows::{Cursor, Reading, Rows, SCAN_ROWS, Sorter, Span, Stream, Totals};
 use crate::scalar::Arguments;
 use crate::statement::{Grouping, Order, Select, SortKey};
@@ -29,6 +30,7 @@ impl Executor<'_> {
     ) -> Result<Outcome, SqlError> {
         let limit = limit(select, self.arguments)?;
         let selection = select.filter.evaluate(self.arguments)?;
+        let history = History::of(self.node);
         let mut groups = self.groups(table, selection, Role::Reader).await?;
         let with_data =
             (select.outputs.scalars.iter().chain(sort_keys(select).iter().map(|key| &key.scalar)))
@@ -41,10 +43,14 @@ impl Executor<'_> {
                     Reading { keys_descend, seqnos_descend, limit: NonZeroU64::new(limit), ..reading };
                 let cursor = self.bounds(table, &mut groups, reading, limit).await?;
                 let (outputs, arguments) = (select.outputs.scalars.clone(), self.arguments.to_vec());
-                let stream = Stream { cursor, outputs, arguments, limit };
+                let stream = Stream { cursor, history, outputs, arguments, limit };
                 Rows::streamed(stream, self.node, rows_max, groups.pin()).await?
             }
-            _ => self.sorted(table, select, &mut groups, reading, limit).await?,
+            _ => {
+                let rows = self.sorted(table, select, &mut groups, reading, limit).await?;
+                history.check(self.node)?;
+                rows
+            }
         };
         Ok(Outcome::Rows(rows, "SELECT"))
     }

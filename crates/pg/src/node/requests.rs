@@ -5,6 +5,7 @@ use headwater_node::{Operation, Read, Reply, Write, pace};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName};
+use headwater_shard_log::{Bounds, Earlier};
 
 use super::Node;
 use crate::error::SqlError;
@@ -25,6 +26,18 @@ impl State {
     pub(crate) fn of(info: &ShardInfo) -> State {
         let (lo, head, lsn) = (number_of(info.lo), number_of(info.head), info.lsn);
         if info.deleted { State::Deleted { head, lsn } } else { State::Live { lo, head, lsn } }
+    }
+
+    pub(crate) fn earlier(earlier: Earlier) -> Option<State> {
+        match earlier {
+            Earlier::Unwritten => Some(State::Unwritten),
+            // Its last head is unknown. No stored state has this one, so a write that is based on it conflicts.
+            Earlier::Deleted(lsn) => Some(State::Deleted { head: -1, lsn }),
+            Earlier::Live(Bounds { lo, head, lsn }) => {
+                Some(State::Live { lo: number_of(lo), head: number_of(head), lsn })
+            }
+            _ => None,
+        }
     }
 
     pub(crate) fn lsn(self) -> Lsn {

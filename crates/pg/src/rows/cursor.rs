@@ -10,7 +10,7 @@ use headwater_shard_log::Pin;
 use super::held::{Held, Item, Queue};
 use super::{SCAN_ROWS, Totals};
 use crate::error::SqlError;
-use crate::node::{Node, number_of};
+use crate::node::{Node, number_of, seqno_of};
 use crate::table::{MARKER, Record, Shape, Table};
 use crate::transaction::{Group, Transaction};
 
@@ -230,8 +230,7 @@ async fn scan(
         // The node already had these entries when their bounds were read.
         let (mut entries, _) = node.scan(shard, from, count, Consistency::Eventual).await?;
         if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
-            let pinned = pin.and_then(|pin| pin.before(shard)?).filter(|info| number_of(info.head) == from);
-            let head = pinned.and_then(|info| Some(vec![Entry { seqno: info.head, data: info.head_data? }]));
+            let head = pin.and_then(|pin| pin.entry(shard, seqno_of(from))).map(|(head, _)| vec![head]);
             return head.ok_or_else(|| SqlError::moved("the shard was truncated while it was read"));
         }
         if !descends {

@@ -141,6 +141,8 @@ impl Session {
                     // Reading the catalog may have shown that the node has stepped down.
                     executor.node.check_writable().await?;
                 }
+                // Otherwise the statement could wait for an LSN that a failover has lost.
+                executor.transaction.check_history(executor.node)?;
                 if needs_rw || executor.transaction.has_snapshot() {
                     executor.transaction.depend_on(&located)?;
                 }

@@ -31,6 +31,10 @@ impl Transaction {
         if self.pending.is_empty() && !has_ddl && !self.has_locks {
             return Ok(None);
         }
+        if let Err(lost) = self.check_history(node) {
+            // A node that has stepped down reports that instead, so that the client looks for the RW.
+            return node.commit(Commit::new()).await.and(Err(lost));
+        }
         self.charge(&node.account)?;
         let shared = has_ddl.then(|| node.shared.clone());
         let _ddl_lock = match &shared {

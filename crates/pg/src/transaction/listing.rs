@@ -95,9 +95,9 @@ impl Listing {
             pace().await;
             while self.current_pages().any(Pages::needs_page) {
                 for pages in std::iter::once(&mut self.entries).chain(&mut self.markers) {
-                    pages.read(node, &self.pinned).await?;
+                    pages.read(node, &self.pinned, transaction).await?;
                 }
-                self.pinned.check_role(node)?;
+                self.pinned.history.check(node)?;
                 self.held.resize(self.bytes())?;
                 pace().await;
             }
@@ -157,7 +157,7 @@ impl Listing {
         node: &mut Node,
     ) -> Result<(), SqlError> {
         let is_whole = self.entries.range == KeyRange::default();
-        // A snapshot can repeat the listing after concurrent changes only if it remembers every shard.
+        // A snapshot can repeat the listing after concurrent deletions only if it remembers every shard.
         while is_whole && self.seen.is_some() {
             match self.next(transaction, node).await {
                 Ok(Some(_)) => {}
@@ -211,7 +211,12 @@ impl Pages {
     }
 
     /// Reads the next page, if it is needed.
-    async fn read(&mut self, node: &mut Node, pinned: &Pinned) -> Result<(), SqlError> {
+    async fn read(
+        &mut self,
+        node: &mut Node,
+        pinned: &Pinned,
+        transaction: &Transaction,
+    ) -> Result<(), SqlError> {
         let Some(after) = self.after.take_if(|_| self.page.is_empty()) else { return Ok(()) };
         let is_first = self.page.capacity() == 0;
         let is_short = is_first || node.account.room() < 1 << 20;
@@ -225,7 +230,7 @@ impl Pages {
         let is_selected =
             |name: &str| covers(&self.prefix, name) && self.range.contains(&name[self.key_start..]);
         for info in page.into_iter().filter(|info| is_selected(info.name.as_str())) {
-            let state = pinned.state(&info.name, State::of(&info));
+            let state = pinned.state(&info.name, State::of(&info), transaction).await;
             self.page.push_back((info.name, state));
         }
         Ok(())

@@ -1,15 +1,14 @@
 //! Lets a statement read bounds in several requests, as of one LSN.
 //!
-//! Other clients write between two requests. A [`Pin`] keeps the earlier bounds of the shards that they change.
-
-use std::sync::Arc;
+//! Other clients write between two requests. The entries' LSNs undo their appends (R8). A [`Pin`] keeps the earlier
+//! bounds of the shards that they change in any other way.
 
 use headwater_protocol::{Consistency, Lsn, ShardName};
-use headwater_shard_log::{Pin, ShardLog};
+use headwater_shard_log::Pin;
 
 use super::Transaction;
 use crate::error::SqlError;
-use crate::node::{Node, State};
+use crate::node::{History, Node, State};
 use crate::rows::Held;
 
 /// The limit on one statement's before-images.
@@ -19,10 +18,15 @@ pub(crate) struct Pinned {
     pub(super) lsn: Lsn,
     pub(super) pin: Option<Pin>,
     /// The log that all responses must come from.
-    log: Option<Arc<ShardLog>>,
+    pub(super) history: History,
 }
 
 impl Pinned {
+    /// The transaction's snapshot, if it has one. A single request needs no images.
+    pub(crate) fn at_snapshot(transaction: &Transaction) -> Option<Pinned> {
+        Some(Pinned { lsn: transaction.snapshot?, pin: None, history: transaction.history.clone() })
+    }
+
     /// Pins the shards that `selects` accepts. The account pays for each image before it is saved.
     pub(super) async fn new(
         transaction: &Transaction,
@@ -30,7 +34,9 @@ impl Pinned {
         level: Consistency,
         selects: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<Pinned, SqlError> {
-        let log = node.shared.current.shard_log();
+        let history =
+            if transaction.has_snapshot() { transaction.history.clone() } else { History::of(node) };
+        let log = history.log();
         let loads = log.as_ref().map(|log| log.loads());
         let (_, barrier) = node.states(&[], transaction.snapshot.map_or(level, Consistency::AtLeast)).await?;
         // The other half is for the statement's pages and rows.
@@ -40,29 +46,23 @@ impl Pinned {
         // The barrier shows that the log is at one LSN, unless a checkpoint has been loaded since.
         let pin = pin.filter(|_| log.as_ref().map(|log| log.loads()) == loads);
         let lsn = transaction.snapshot.unwrap_or(pin.as_ref().map_or(barrier, |pin| pin.lsn().max(barrier)));
-        Ok(Pinned { lsn, pin, log })
+        Ok(Pinned { lsn, pin, history })
     }
 
-    /// A shard's pinned state, if it has changed and there is one; otherwise `now`.
-    pub(super) fn state(&self, shard: &ShardName, now: State) -> State {
-        match self.pin.as_ref().filter(|_| now.lsn() > self.lsn).and_then(|pin| pin.before(shard)) {
-            Some(before) => before.as_ref().map_or(State::Unwritten, State::of),
-            None => now,
+    /// A shard's pinned state. Returns `now` if that is lost, or if the transaction's snapshot remembers it.
+    pub(super) async fn state(&self, shard: &ShardName, now: State, transaction: &Transaction) -> State {
+        if now.lsn() <= self.lsn || transaction.has_snapshot() && transaction.seen.contains_key(shard) {
+            return now;
         }
+        let earlier = self.history.read(shard, |shard| shard.at(self.lsn)).await;
+        // The pin can be later than a transaction's snapshot. The state's own LSN then shows whether it is too new.
+        earlier.or_else(|| self.pin.as_ref()?.before(shard)).and_then(State::earlier).unwrap_or(now)
     }
 
     /// Fails if the result of [`Pinned::state`] is too new. A transaction with a snapshot checks that itself.
     pub(super) fn check_state(&self, state: State, transaction: &Transaction) -> Result<(), SqlError> {
         if state.lsn() > self.lsn && transaction.snapshot.is_none() {
             return Err(SqlError::moved("too many shards changed while the table was listed"));
-        }
-        Ok(())
-    }
-
-    /// Fails unless the responses so far have come from the pinned log.
-    pub(super) fn check_role(&self, node: &Node) -> Result<(), SqlError> {
-        if node.shared.current.shard_log().as_ref().map(Arc::as_ptr) != self.log.as_ref().map(Arc::as_ptr) {
-            return Err(SqlError::moved("the node changed its role while the table was listed"));
         }
         Ok(())
     }

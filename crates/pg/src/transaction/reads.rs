@@ -9,7 +9,7 @@ use headwater_protocol::{Consistency, Lsn, ShardName};
 use super::pinned::Pinned;
 use super::{Transaction, View};
 use crate::error::SqlError;
-use crate::node::{Node, State};
+use crate::node::{History, Node, State};
 use crate::rows::Held;
 use crate::settings::Isolation;
 use crate::table::{MARKER, Shape, covers, marker_of};
@@ -56,12 +56,21 @@ impl Transaction {
         level: Consistency,
     ) -> Result<(), SqlError> {
         if self.isolation != Isolation::ReadCommitted && self.snapshot.is_none() {
-            self.snapshot = Some(node.states(&[], level).await?.1);
+            let history = History::of(node);
+            let (_, lsn) = node.states(&[], level).await?;
+            history.check(node)?;
+            (self.snapshot, self.history) = (Some(lsn), history);
         }
         Ok(())
     }
 
+    /// Fails if the node has replaced the log of the snapshot.
+    pub(crate) fn check_history(&self, node: &Node) -> Result<(), SqlError> {
+        self.snapshot.map_or(Ok(()), |_| self.history.check(node))
+    }
+
     /// Reads the groups with these keys and shards, in the same order; with `pinned`, as of its LSN.
+    /// Without it, a shard that changed between the snapshot and its first read is a conflict.
     pub(crate) async fn groups(
         &mut self,
         node: &mut Node,
@@ -81,14 +90,16 @@ impl Transaction {
         let (states, mut lsn) =
             node.states(&names, self.snapshot.map_or(level, Consistency::AtLeast)).await?;
         if let Some(pinned) = pinned {
-            pinned.check_role(node)?;
+            pinned.history.check(node)?;
             lsn = pinned.lsn;
+        } else {
+            self.check_history(node)?;
         }
         let mut groups: Vec<Group> = Vec::with_capacity(keys.len());
         let mut keys = keys.into_iter().peekable();
         for (name, mut state) in names.into_iter().zip(states) {
             if let Some(pinned) = pinned {
-                state = pinned.state(&name, state);
+                state = pinned.state(&name, state, self).await;
                 pinned.check_state(state, self)?;
             }
             let view = self.view(name, state)?;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
-use super::{RecordApplier, ShardLog, free, image};
+use super::{RecordApplier, ShardLog, free};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -57,8 +57,9 @@ impl ShardLog {
                 watched.push(step.shard.clone());
             }
             let name = &step.shard;
-            self.pins
-                .save(name, count, || image(name, map.get(hash, name.as_str()), names.deleted.get(name)));
+            if meta.is_none() || !matches!(step.kind, StepKind::Append | StepKind::Recreate) {
+                self.pins.save(name, count, || (map.get(hash, name.as_str()), names.deleted.get(name)));
+            }
             change.applied(lsn);
             self.apply_step(step, lsn, meta, hash, map, &mut names).map(|entries| removed.extend(entries))
         };
