@@ -1,3 +1,4 @@
+mod meta;
 mod v2;
 
 use std::hash::{BuildHasher, RandomState};

@@ -1,3 +1,4 @@
+mod meta;
 mod outbox;
 mod v2;
 
@@ -175,7 +176,7 @@ impl Connection {
         let unreachable = |why| ClientError::Unreachable { address: address(), why };
         let mut call = Call::register(shared).map_err(unreachable)?;
         let mut frame = BytesMut::with_capacity(request.bytes() + 128);
-        request.encode(call.id, node_deadline_ms(expires), &mut frame);
+        request.encode(shared.version, call.id, node_deadline_ms(expires), &mut frame);
         shared.send(frame, call.in_burst).map_err(unreachable)?;
 
         match timeout_at(expires, &mut call.answer).await {

@@ -17,6 +17,7 @@
 //! | Reuse a deleted name | [`recreate`](Client::recreate) |
 //! | Read one shard | [`head`](Client::head), [`scan`](Client::scan), [`tail`](Client::tail) |
 //! | Read several shards at one LSN | [`heads`](Client::heads), [`bounds`](Client::bounds) |
+//! | Read entries' LSNs and commit times | [`scan_with_meta`](Client::scan_with_meta) and others: see [`WithMeta`] |
 //! | List | [`shards`](Client::shards), [`list`](Client::list) |
 //! | Watch one shard | [`watch`](Client::watch), [`watch_next`](Client::watch_next) |
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
@@ -61,8 +62,11 @@ pub use client::{Client, Options, ReadFrom};
 pub use connection::Connection;
 pub use error::ClientError;
 pub use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
-pub use headwater_protocol::{CommitMode, Consistency, Entry, ErrorKind, Lsn, Seqno, ShardInfo, ShardName};
+pub use headwater_protocol::{
+    CommitMode, Consistency, Entry, EntryMeta, ErrorKind, Lsn, Seqno, ShardInfo, ShardName,
+};
 pub use headwater_security::Identity;
+pub use operation::meta::WithMeta;
 pub use operation::v2::{Heads, List};
 pub use operation::{Cas, Head, Scan, Shards, Truncated};
 pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};

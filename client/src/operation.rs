@@ -1,5 +1,6 @@
 //! The request and the result type of each operation.
 
+pub(crate) mod meta;
 pub(crate) mod v2;
 
 use bytes::{Bytes, BytesMut};
@@ -88,7 +89,8 @@ pub(crate) trait Message {
     /// Rejects a request that exceeds the protocol's limits.
     fn check(&self) -> Result<(), ClientError>;
 
-    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut);
+    /// Appends its frame for a connection that negotiated `version`.
+    fn encode(self, version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut);
 
     /// The response, unless it belongs to a later version.
     fn response(response: headwater_protocol::v2::Response) -> Option<Self::Response>;
@@ -98,12 +100,13 @@ pub(crate) trait Message {
 }
 
 pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Head> {
-    Operation {
-        request: Request::Head { shard: shard.clone(), consistency },
-        answer: |response| match response {
-            Response::Head { entry, reflects } => Some(Head { entry, reflects }),
-            _ => None,
-        },
+    Operation { request: Request::Head { shard: shard.clone(), consistency }, answer: head_of }
+}
+
+fn head_of(response: Response) -> Option<Head> {
+    match response {
+        Response::Head { entry, reflects } => Some(Head { entry, reflects }),
+        _ => None,
     }
 }
 
@@ -231,7 +234,7 @@ impl Message for Request {
         }
     }
 
-    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+    fn encode(self, _version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
         RequestFrame { id, deadline_ms, request: self }.encode(out);
     }
 

@@ -9,7 +9,7 @@ mod states;
 use std::collections::VecDeque;
 
 use headwater_protocol::text::Name;
-use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardName};
 use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -33,7 +33,7 @@ use cursor::Step;
 /// Dropping it ends the watch.
 pub struct PrefixWatch {
     batches: mpsc::Receiver<Result<Batch, ClientError>>,
-    steps: VecDeque<Step>,
+    steps: VecDeque<(Step, Option<EntryMeta>)>,
     /// Has passed exactly the events that were returned, and the gaps that were skipped.
     cursor: PrefixCursor,
     /// The step of a gap that was reported but not skipped.
@@ -103,7 +103,7 @@ pub enum PrefixWatchError {
 }
 
 struct Batch {
-    steps: Vec<Step>,
+    steps: Vec<(Step, Option<EntryMeta>)>,
     lsn: Lsn,
 }
 
@@ -122,8 +122,18 @@ impl PrefixWatch {
 
     /// Waits for the next event; `None` after an error, except for a skipped gap. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<PrefixEvent, PrefixWatchError>> {
+        Some(self.next_with_meta().await?.map(|(event, _)| event))
+    }
+
+    /// Like [`PrefixWatch::next`], with the LSN and commit time of a [`PrefixEvent::Entry`]. Other events, and entries
+    /// from before log format 3, have none.
+    ///
+    /// For commit order, sort the entries between two [`PrefixEvent::Complete`] by their metadata.
+    pub async fn next_with_meta(
+        &mut self,
+    ) -> Option<Result<(PrefixEvent, Option<EntryMeta>), PrefixWatchError>> {
         while self.gap.is_none() {
-            let Some(step) = self.steps.pop_front() else {
+            let Some((step, meta)) = self.steps.pop_front() else {
                 match self.batches.recv().await? {
                     Ok(batch) => {
                         self.client.observe(batch.lsn);
@@ -140,7 +150,7 @@ impl PrefixWatch {
             }
             self.cursor.apply(&step);
             if let Step::Event(event, _) = step {
-                return Some(Ok(event));
+                return Some(Ok((event, meta)));
             }
         }
         None

@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::{Consistency, Lsn};
 
-use crate::{Head, Heads, List, Scan, Shards};
+use crate::{Head, Heads, List, Scan, Shards, WithMeta};
 
 /// How far one session has seen.
 ///
@@ -63,6 +63,12 @@ macro_rules! read_results {
     )*};
 }
 read_results!(Head, Heads, List, Scan, Shards);
+
+impl<T: ReadResult> ReadResult for WithMeta<T> {
+    fn lsn_mut(&mut self) -> &mut Lsn {
+        self.result.lsn_mut()
+    }
+}
 
 #[cfg(test)]
 mod tests {

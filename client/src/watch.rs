@@ -5,7 +5,7 @@ pub(crate) mod subscription;
 
 use std::collections::VecDeque;
 
-use headwater_protocol::{Entry, Lsn, Seqno, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -42,7 +42,7 @@ use subscription::Subscription;
 /// watch.
 pub struct Watch {
     batches: mpsc::Receiver<Result<Batch, ClientError>>,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<(Entry, Option<EntryMeta>)>,
     /// Whose session sees what is given out.
     client: Option<Client>,
     task: JoinHandle<()>,
@@ -50,6 +50,7 @@ pub struct Watch {
 
 struct Batch {
     entries: Vec<Entry>,
+    metas: Vec<Option<EntryMeta>>,
     lsn: Lsn,
 }
 
@@ -64,13 +65,20 @@ impl Drop for Watch {
 impl Watch {
     /// Waits for the next entry; `None` after an error. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Entry, ClientError>> {
+        Some(self.next_with_meta().await?.map(|(entry, _)| entry))
+    }
+
+    /// Like [`Watch::next`], with the entry's LSN and commit time. Entries from before log format 3 have none.
+    ///
+    /// Resuming compares only data. If a lost entry is written again with the same data, its new LSN goes unnoticed.
+    pub async fn next_with_meta(&mut self) -> Option<Result<(Entry, Option<EntryMeta>), ClientError>> {
         while self.entries.is_empty() {
             match self.batches.recv().await? {
                 Ok(batch) => {
                     if let Some(client) = &self.client {
                         client.observe(batch.lsn);
                     }
-                    self.entries.extend(batch.entries);
+                    self.entries.extend(batch.entries.into_iter().zip(batch.metas));
                 }
                 Err(error) => return Some(Err(error)),
             }

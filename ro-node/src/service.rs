@@ -53,10 +53,12 @@ impl Service for Ro {
             Operation::Write(..) => return self.not_writable().into(),
             Operation::Status => return Handled::Now(self.status()),
             Operation::Command(json) => return self.order(&json, deadline),
-            Operation::Watch { shard, from } => stream_entries(log.clone(), shard, from, account),
-            Operation::WatchPrefix { prefix } => {
+            Operation::Watch { shard, from, with_meta } => {
+                stream_entries(log.clone(), shard, from, with_meta, account)
+            }
+            Operation::WatchPrefix { prefix, with_meta } => {
                 let state = self.state.clone();
-                stream_changes(log.clone(), prefix, move || state.positions.consistent(), account)
+                stream_changes(log.clone(), prefix, with_meta, move || state.positions.consistent(), account)
             }
             _ => return Handled::unsupported(),
         };

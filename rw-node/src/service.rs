@@ -60,14 +60,15 @@ impl Service for Rw {
             Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.commit.is_confirmed() => {
                 self.unconfirmed()
             }
-            Operation::Watch { shard, from } => {
-                Handled::Stream(stream_entries(log.clone(), shard, from, account))
+            Operation::Watch { shard, from, with_meta } => {
+                Handled::Stream(stream_entries(log.clone(), shard, from, with_meta, account))
             }
-            Operation::WatchPrefix { prefix } => {
+            Operation::WatchPrefix { prefix, with_meta } => {
                 let commit = self.commit.clone();
                 Handled::Stream(stream_changes(
                     log.clone(),
                     prefix,
+                    with_meta,
                     move || Some(commit.visible().get()),
                     account,
                 ))

@@ -108,10 +108,14 @@ pub(crate) fn after_tombstone(bounds: &Heads) -> Result<Seqno, ClientError> {
 pub(crate) fn heads(shards: &[ShardName], with_data: bool, consistency: Consistency) -> Operation<Heads> {
     Operation {
         request: Request::Heads { shards: shards.to_vec(), with_data, consistency },
-        answer: |response| match response {
-            Response::Heads { shards, reflects } => Some(Heads { shards, reflects }),
-            _ => None,
-        },
+        answer: heads_of,
+    }
+}
+
+pub(super) fn heads_of(response: Response) -> Option<Heads> {
+    match response {
+        Response::Heads { shards, reflects } => Some(Heads { shards, reflects }),
+        _ => None,
     }
 }
 
@@ -186,7 +190,7 @@ impl Message for Request {
         }
     }
 
-    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+    fn encode(self, _version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
         RequestFrame::new(id, deadline_ms, self).encode(out);
     }
 

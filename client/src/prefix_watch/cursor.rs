@@ -19,7 +19,7 @@ const FORMAT: u32 = 1;
 /// It is valid on every node. Serialize it with serde to continue after a restart.
 ///
 /// It grows with the number of shards. In return, a watch can resume for as long as the entries exist, and
-/// nodes keep no history. Resuming from an LSN would need an LSN per entry, or log that may be deleted.
+/// nodes keep no history.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Stored")]
 pub struct PrefixCursor {

@@ -1,6 +1,6 @@
 //! The task behind a prefix watch: checks a node's history, and turns its shard states into steps.
 
-use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -92,27 +92,27 @@ impl Follower {
         for (shard, mut ours) in self.cursor.checksums(&snapshot.states) {
             while let (Some(&first), Some(&last)) = (ours.keys().next(), ours.keys().next_back()) {
                 let page = stream.scan(&shard, (seqno(first), seqno(last)), snapshot.lsn).await?;
-                let differs = |entry: &Entry| {
+                let differs = |(entry, _): &(Entry, _)| {
                     ours.get(&entry.seqno.get()).is_some_and(|ours| *ours != checksum(&entry.data))
                 };
                 if page.iter().any(differs) {
                     return Ok(Some(shard));
                 }
                 // Whatever the page skips was removed after the snapshot.
-                ours = ours.split_off(&(page.last().map_or(last, |entry| entry.seqno.get()) + 1));
+                ours = ours.split_off(&(page.last().map_or(last, |(entry, _)| entry.seqno.get()) + 1));
             }
         }
         Ok(None)
     }
 
     async fn deliver(&mut self, stream: &mut StateStream, snapshot: Snapshot) -> Result<(), ClientError> {
-        let Snapshot { states, lsn } = snapshot;
+        let Snapshot { states, head_metas, lsn } = snapshot;
         self.batch.lsn = lsn;
         if let Some(start) = self.cursor.start(&states) {
             self.push(start).await;
         }
-        for state in states.into_values() {
-            self.deliver_shard(stream, state, lsn).await?;
+        for (state, head_meta) in states.into_values().zip(head_metas.into_values()) {
+            self.deliver_shard(stream, state, head_meta, lsn).await?;
         }
         if self.completed_at != Some(self.moves) {
             self.push(Step::Event(PrefixEvent::Complete { lsn }, lsn)).await;
@@ -126,12 +126,14 @@ impl Follower {
         &mut self,
         stream: &mut StateStream,
         state: ShardInfo,
+        head_meta: Option<EntryMeta>,
         lsn: Lsn,
     ) -> Result<(), ClientError> {
         let (shard, head) = (&state.name, state.head);
         while let Some(next) = self.cursor.pending(&state) {
-            let known_head =
-                || Vec::from_iter(state.head_data.clone().map(|data| Entry { seqno: head, data }));
+            let known_head = || {
+                Vec::from_iter(state.head_data.clone().map(|data| (Entry { seqno: head, data }, head_meta)))
+            };
             let first = next.max(state.lo);
             let entries = if state.deleted || (first == head && state.head_data.is_some()) {
                 known_head()
@@ -139,13 +141,14 @@ impl Follower {
                 let page = stream.scan(shard, (first, head), lsn).await?;
                 if page.is_empty() { known_head() } else { page }
             };
-            let available = entries.first().map_or(head.get() + 1, |entry| entry.seqno.get());
+            let available = entries.first().map_or(head.get() + 1, |(entry, _)| entry.seqno.get());
             if available > next.get() {
                 self.push(self.cursor.gap(shard, next, seqno(available - 1))).await;
             }
-            for entry in entries {
+            for (entry, meta) in entries {
                 self.batch_bytes += entry.data.len();
-                self.push(Step::Event(PrefixEvent::Entry { shard: shard.clone(), entry }, state.lsn)).await;
+                let event = PrefixEvent::Entry { shard: shard.clone(), entry };
+                self.push_with_meta(Step::Event(event, state.lsn), meta).await;
             }
         }
         if self.cursor.is_new_tombstone(&state) {
@@ -155,9 +158,13 @@ impl Follower {
     }
 
     async fn push(&mut self, step: Step) {
+        self.push_with_meta(step, None).await;
+    }
+
+    async fn push_with_meta(&mut self, step: Step, meta: Option<EntryMeta>) {
         self.cursor.apply(&step);
         self.moves += 1;
-        self.batch.steps.push(step);
+        self.batch.steps.push((step, meta));
         if self.batch.steps.len() >= PAGE_ENTRIES_MAX as usize || self.batch_bytes >= PAGE_BYTES_MAX as usize
         {
             self.flush().await;

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeReport;
-use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardInfo, ShardName, v2};
+use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName, v2};
 
 use crate::ClientError;
+use crate::operation::meta::MetaRequest;
 use crate::operation::{self, Message};
 use crate::watch::failover::Failover;
 use crate::watch::subscription::{Received, Subscription};
@@ -21,10 +22,13 @@ pub(super) const PAGE_BYTES_MAX: u32 = 1 << 20;
 const HEAD_BYTES_MAX: usize = 4 << 20;
 
 pub(super) type States = BTreeMap<ShardName, ShardInfo>;
+/// The metadata of each head. It has the same keys as its [`States`].
+type HeadMetas = BTreeMap<ShardName, Option<EntryMeta>>;
 
 /// The shards that changed since the previous snapshot, as they are at `lsn`. The first snapshot has all shards.
 pub(super) struct Snapshot {
     pub(super) states: States,
+    pub(super) head_metas: HeadMetas,
     pub(super) lsn: Lsn,
 }
 
@@ -32,6 +36,7 @@ pub(super) struct Snapshot {
 pub(super) struct StateStream {
     subscription: Subscription,
     buffered: States,
+    head_metas: HeadMetas,
     /// At least the size of the head data in `buffered`.
     head_bytes: usize,
     /// Set while `buffered` is a whole snapshot.
@@ -42,7 +47,14 @@ pub(super) struct StateStream {
 
 impl StateStream {
     pub(super) fn new(subscription: Subscription) -> StateStream {
-        StateStream { subscription, buffered: States::new(), head_bytes: 0, complete_at: None, report: None }
+        StateStream {
+            subscription,
+            buffered: States::new(),
+            head_metas: HeadMetas::new(),
+            head_bytes: 0,
+            complete_at: None,
+            report: None,
+        }
     }
 
     /// Waits until the node has every acknowledged write.
@@ -64,7 +76,8 @@ impl StateStream {
             }
             if let Some(lsn) = self.complete_at.take() {
                 self.head_bytes = 0;
-                return Ok(Snapshot { states: std::mem::take(&mut self.buffered), lsn });
+                let head_metas = std::mem::take(&mut self.head_metas);
+                return Ok(Snapshot { states: std::mem::take(&mut self.buffered), head_metas, lsn });
             }
             let received = self.subscription.receive().await?;
             if self.absorb(received).is_some() {
@@ -79,7 +92,7 @@ impl StateStream {
         shard: &ShardName,
         (first, last): (Seqno, Seqno),
         lsn: Lsn,
-    ) -> Result<Vec<Entry>, ClientError> {
+    ) -> Result<Vec<(Entry, Option<EntryMeta>)>, ClientError> {
         let scan = Request::Scan {
             shard: shard.clone(),
             from: first,
@@ -87,19 +100,22 @@ impl StateStream {
             bytes_max: PAGE_BYTES_MAX,
             consistency: Consistency::AtLeast(lsn),
         };
-        match self.call(scan).await? {
-            v2::Response::V1(Response::Scan { mut entries, .. })
+        match self.call(MetaRequest(scan)).await? {
+            (v2::Response::V1(Response::Scan { mut entries, .. }), metas)
                 if entries.first().is_none_or(|entry| entry.seqno >= first)
                     && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
             {
                 entries.retain(|entry| entry.seqno <= last);
-                Ok(entries)
+                Ok(entries.into_iter().zip(metas).collect())
             }
             _ => Err(self.subscription.malformed("it is not the result of the scan")),
         }
     }
 
-    async fn call(&mut self, request: impl Message) -> Result<v2::Response, ClientError> {
+    async fn call(
+        &mut self,
+        request: impl Message,
+    ) -> Result<(v2::Response, Vec<Option<EntryMeta>>), ClientError> {
         self.subscription.send_call(request).await?;
         loop {
             let received = self.subscription.receive_owed().await?;
@@ -110,20 +126,24 @@ impl StateStream {
     }
 
     /// Buffers states and probe results. Returns any other response.
-    fn absorb(&mut self, received: Received) -> Option<v2::Response> {
+    fn absorb(&mut self, received: Received) -> Option<(v2::Response, Vec<Option<EntryMeta>>)> {
         match received {
             Received::Status(report) => self.report = Some(report),
-            Received::Response(v2::Response::Changed { shards, more, lsn }) => {
-                for mut state in shards {
+            Received::Response(response) => {
+                let (response, metas) = response.split_meta();
+                let v2::Response::Changed { shards, more, lsn } = response else {
+                    return Some((response, metas));
+                };
+                for (mut state, meta) in shards.into_iter().zip(metas) {
                     // A copy, because the original keeps a whole receive buffer alive.
                     let kept = state.head_data.filter(|data| self.head_bytes + data.len() <= HEAD_BYTES_MAX);
                     state.head_data = kept.as_deref().map(Bytes::copy_from_slice);
                     self.head_bytes += kept.map_or(0, |data| data.len());
+                    self.head_metas.insert(state.name.clone(), meta);
                     self.buffered.insert(state.name.clone(), state);
                 }
                 self.complete_at = (!more).then_some(lsn);
             }
-            Received::Response(response) => return Some(response),
         }
         None
     }

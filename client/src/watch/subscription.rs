@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Batch, Cursor};
 use crate::operation::Message;
+use crate::operation::meta::MetaRequest;
 use crate::socket::{self, Frames, Opened, Progress, Writer, expiry};
 use crate::{ClientError, operation};
 
@@ -161,8 +162,11 @@ impl Subscription {
         Request::response(response).ok_or_else(|| self.malformed("it belongs to another request"))
     }
 
-    pub(crate) async fn send_watch(&self, request: impl Message) -> Result<(), ClientError> {
-        self.send(WATCH_ID, 0, request).await
+    pub(crate) async fn send_watch(
+        &self,
+        request: impl Message + Into<v2::Request>,
+    ) -> Result<(), ClientError> {
+        self.send(WATCH_ID, 0, MetaRequest(request)).await
     }
 
     pub(crate) async fn send_call(&self, request: impl Message) -> Result<(), ClientError> {
@@ -176,7 +180,7 @@ impl Subscription {
             return Err(ClientError::old_protocol(&self.address, self.version));
         }
         let mut frame = BytesMut::new();
-        request.encode(id, deadline_ms, &mut frame);
+        request.encode(self.version, id, deadline_ms, &mut frame);
         self.socket.write_all(&frame).await.map_err(|error| self.lost(error.to_string()))
     }
 
@@ -206,11 +210,12 @@ impl Subscription {
     }
 
     fn parse_batch(&self, response: v2::Response, cursor: &mut Cursor) -> Result<Batch, ClientError> {
+        let (response, metas) = response.split_meta();
         let v2::Response::V1(Response::Watched { entries, lsn }) = response else {
             return Err(self.malformed(format!("{response:?} is not a response to a watch")));
         };
         cursor.advance(&entries).map_err(|why| self.malformed(why))?;
-        Ok(Batch { entries, lsn })
+        Ok(Batch { entries, metas, lsn })
     }
 
     pub(crate) fn malformed(&self, why: impl ToString) -> ClientError {

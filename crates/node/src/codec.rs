@@ -4,7 +4,7 @@ use headwater_protocol::commit::Outcome;
 use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Entry, Error, Malformed, ShardInfo, v2};
+use headwater_protocol::{Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
 
 use crate::{Operation, Read, Reply, Write};
 
@@ -20,7 +20,8 @@ pub(crate) enum Message {
 /// Whether decoding the frame would delay other sessions. A list of small items costs far more than one large item.
 #[inline]
 pub(crate) fn is_costly(frame: &Frame) -> bool {
-    frame.body.len() > if v2::RequestFrame::is_new(frame.kind) { 64 << 10 } else { 512 << 10 }
+    let has_lists = || v2::RequestFrame::is_new(v2::RequestFrame::plain_kind(frame.kind));
+    frame.body.len() > 64 << 10 && (has_lists() || frame.body.len() > 512 << 10)
 }
 
 /// Returns the frame's message and its timeout in milliseconds.
@@ -52,7 +53,7 @@ pub(crate) fn message(request: v2::Request) -> Message {
             Request::Truncate { shard, cut, commit } => {
                 Operation::Write(Write::Truncate { shard, cut }, commit)
             }
-            Request::Watch { shard, from } => Operation::Watch { shard, from },
+            Request::Watch { shard, from } => Operation::Watch { shard, from, with_meta: false },
             Request::Unwatch { watch } => return Message::Unwatch(watch),
             Request::Status => Operation::Status,
             Request::Order(json) => Operation::Command(json),
@@ -67,9 +68,33 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::List { prefix, after, limit, with_deleted, consistency } => {
             Operation::Read(Read::List { prefix: prefix.into(), after, limit, with_deleted }, consistency)
         }
-        v2::Request::WatchPrefix { prefix } => Operation::WatchPrefix { prefix: prefix.into() },
+        v2::Request::WatchPrefix { prefix } => {
+            Operation::WatchPrefix { prefix: prefix.into(), with_meta: false }
+        }
+        v2::Request::WithMeta(request) => return message_with_meta(*request),
         _ => return Message::Unsupported,
     })
+}
+
+/// Supports only the requests that return entries.
+#[inline(never)]
+fn message_with_meta(request: v2::Request) -> Message {
+    let Message::Operation(mut operation) = message(request) else { return Message::Unsupported };
+    match operation {
+        Operation::Read(
+            Read::Head { ref mut with_meta, .. }
+            | Read::Scan { ref mut with_meta, .. }
+            | Read::Tail { ref mut with_meta, .. },
+            _,
+        )
+        | Operation::Watch { ref mut with_meta, .. }
+        | Operation::WatchPrefix { ref mut with_meta, .. } => *with_meta = true,
+        Operation::Read(Read::Heads { shards, with_data }, consistency) => {
+            operation = Operation::Read(Read::HeadsWithMeta { shards, with_data }, consistency);
+        }
+        _ => return Message::Unsupported,
+    }
+    Message::Operation(operation)
 }
 
 /// Appends the reply's frame to `out`.
@@ -92,7 +117,7 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Status(json) => Response::Status(json),
         Reply::Acknowledged(json) => Response::Obeyed(json),
         Reply::Error(error) => Response::Error(error),
-        Reply::WithMeta(reply, _) => return response(*reply),
+        Reply::WithMeta(reply, metas) => return v2::Response::WithMeta(Box::new(response(*reply)), metas),
         Reply::Passed(_) => Response::Error(Error::InvalidArgument("a barrier has no response".into())),
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
@@ -131,6 +156,7 @@ impl Size {
             Reply::Names { names, .. } => frame.with(names.iter().map(|name| 2 + name.as_str().len()).sum()),
             Reply::Commit(Outcome::Committed { effects, .. }) => frame.with(9 * effects.len()),
             Reply::Status(json) | Reply::Acknowledged(json) => frame.with_data(json.len()),
+            Reply::WithMeta(reply, metas) => Size::of(reply).with(metas.len() * PackedMeta::BYTES),
             Reply::Error(_) => frame.with(192),
             _ => frame,
         }
@@ -139,6 +165,7 @@ impl Size {
     /// Whether encoding and dropping the reply would delay other sessions.
     #[inline]
     pub(crate) fn is_costly(self, reply: &Reply) -> bool {
+        let reply = if let Reply::WithMeta(plain, _) = reply { plain } else { reply };
         let has_names = matches!(
             reply,
             Reply::Heads { .. } | Reply::List { .. } | Reply::Changed { .. } | Reply::Names { .. }
@@ -165,5 +192,48 @@ impl Size {
     fn with_shard(self, shard: &ShardInfo) -> Size {
         self.with(39 + shard.name.as_str().len())
             .with_data(shard.head_data.as_ref().map_or(0, |data| data.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Buf, BytesMut};
+    use headwater_protocol::{Consistency, EntryMeta, Lsn, Seqno, ShardName, frame};
+
+    use super::*;
+
+    fn with_meta(request: impl Into<v2::Request>) -> Frame {
+        let mut bytes = BytesMut::new();
+        v2::RequestFrame::new(1, 0, v2::Request::WithMeta(Box::new(request.into()))).encode(&mut bytes);
+        frame::split(&mut bytes, usize::MAX).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_request_without_entries_cannot_ask_for_metadata() {
+        let truncate =
+            Request::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO, commit: None };
+        for request in [truncate, Request::Status, Request::Unwatch { watch: 1 }] {
+            assert!(matches!(decode(with_meta(request)), Ok((Message::Unsupported, _))));
+        }
+    }
+
+    #[test]
+    fn messages_with_metadata_are_charged_and_offloaded() {
+        let (shard, lsn) = (ShardName::new("a-name-of-some-length").unwrap(), Lsn::new(8));
+        let shards = vec![shard.clone(); 4000];
+        assert!(is_costly(&with_meta(v2::Request::Heads {
+            shards,
+            with_data: true,
+            consistency: Consistency::Strong
+        })));
+
+        let shards = vec![ShardInfo::new(shard, Seqno::ZERO, Seqno::ZERO, lsn, 0); 2000];
+        let reply =
+            Reply::Changed { shards, more: false, lsn }
+                .with_meta(vec![EntryMeta::new(lsn, 0, 1).into(); 2000]);
+        let (size, mut out) = (Size::of(&reply), Outgoing::default());
+        assert!(size.is_costly(&reply));
+        encode(reply, 1, &mut out);
+        assert!(size.copied >= out.remaining(), "{} of {} bytes", size.copied, out.remaining());
     }
 }

@@ -293,7 +293,7 @@ impl SnapshotQuery {
 /// Like [`stream_entries`].
 #[deprecated(note = "the node uses `stream_entries`")]
 pub fn watch(log: Arc<ShardLog>, shard: ShardName, from: Seqno) -> BoxStream<'static, Response> {
-    stream_entries(log, shard, from, &Account::unbounded()).map(first_version).boxed()
+    stream_entries(log, shard, from, false, &Account::unbounded()).map(first_version).boxed()
 }
 
 /// Like [`stream_changes`].
@@ -303,7 +303,7 @@ pub fn watch_prefix(
     prefix: String,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
 ) -> BoxStream<'static, v2::Response> {
-    stream_changes(log, prefix.into(), position, &Account::unbounded()).map(codec::response).boxed()
+    stream_changes(log, prefix.into(), false, position, &Account::unbounded()).map(codec::response).boxed()
 }
 
 impl crate::Counters {

@@ -22,9 +22,11 @@ pub enum Operation {
     Watch {
         shard: ShardName,
         from: Seqno,
+        with_meta: bool,
     },
     WatchPrefix {
         prefix: Prefix,
+        with_meta: bool,
     },
     Status,
     /// A control command, as JSON.
@@ -56,6 +58,10 @@ pub enum Read {
         with_meta: bool,
     },
     Heads {
+        shards: Vec<ShardName>,
+        with_data: bool,
+    },
+    HeadsWithMeta {
         shards: Vec<ShardName>,
         with_data: bool,
     },
@@ -138,7 +144,7 @@ pub enum Reply {
         lsn: Lsn,
     },
     WatchEnded,
-    /// A reply, and the metadata of each of its entries. A reply that is not wrapped has none.
+    /// A reply, and the metadata of each of its entries or shards' heads. A reply that is not wrapped has none.
     WithMeta(Box<Reply>, Vec<PackedMeta>),
     /// The node's status, as JSON.
     Status(Bytes),
@@ -177,11 +183,11 @@ impl Operation {
                 _,
             )
             | Operation::Watch { shard, .. } => user.require(Role::Reader, shard.as_str()),
-            Operation::Read(Read::Heads { shards, .. }, _) => {
+            Operation::Read(Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. }, _) => {
                 shards.iter().try_for_each(|shard| user.require(Role::Reader, shard.as_str()))
             }
             Operation::Read(Read::Names { prefix, .. } | Read::List { prefix, .. }, _)
-            | Operation::WatchPrefix { prefix } => prefix.narrow(user),
+            | Operation::WatchPrefix { prefix, .. } => prefix.narrow(user),
             Operation::Write(
                 Write::CompareAndSet { shard, .. }
                 | Write::Begin { shard, .. }

@@ -30,6 +30,7 @@ struct Feed {
     log: Arc<ShardLog>,
     account: Account,
     prefix: Prefix,
+    with_meta: bool,
     /// One subscription per part of the prefix.
     changes: Vec<PrefixWatch>,
     /// While the whole prefix is being listed: the last name sent, or an empty string.
@@ -85,10 +86,12 @@ impl Feed {
             room -= if fits { bytes } else { 0 };
             fits
         };
-        let shards = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
+        let shards: Vec<_> = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
+        let metas = shards.iter().map(|shard| snapshot.head_meta(&shard.name));
+        let metas = if self.with_meta { metas.collect() } else { Vec::new() };
         // Decided within the snapshot, so that no commit is split across a response without `more`.
         let more = self.listing.is_some() || self.waiting() > 0;
-        Reply::Changed { shards, more, lsn: snapshot.lsn().max(position) }
+        Reply::Changed { shards, more, lsn: snapshot.lsn().max(position) }.with_meta(metas)
     }
 }
 
@@ -99,6 +102,7 @@ impl Feed {
 pub fn stream_changes(
     log: Arc<ShardLog>,
     prefix: Prefix,
+    with_meta: bool,
     position: impl Fn() -> Option<Lsn> + Send + 'static,
     account: &Account,
 ) -> BoxStream<'static, Reply> {
@@ -114,7 +118,8 @@ pub fn stream_changes(
         })
     };
     let changes = prefix.parts().iter().map(subscribe).collect();
-    let feed = Feed { changes, log, account: account.clone(), prefix, listing: Some(String::new()) };
+    let feed =
+        Feed { changes, log, account: account.clone(), prefix, with_meta, listing: Some(String::new()) };
     stream::unfold(Some((feed, position)), |state| async move {
         let (mut feed, position) = state?;
         if feed.listing.is_none() {
@@ -159,7 +164,7 @@ mod tests {
     }
 
     fn start(log: &Arc<ShardLog>, account: &Account) -> BoxStream<'static, Reply> {
-        stream_changes(log.clone(), "p/".into(), || Some(Lsn::ZERO), account)
+        stream_changes(log.clone(), "p/".into(), false, || Some(Lsn::ZERO), account)
     }
 
     /// The number of shards in each reply, up to the first without `more`.
@@ -215,7 +220,7 @@ mod tests {
 
     #[tokio::test]
     async fn r7_it_ends_while_a_checkpoint_is_inconsistent() {
-        let mut watch = stream_changes(Arc::default(), "".into(), || None, &Account::unbounded());
+        let mut watch = stream_changes(Arc::default(), "".into(), false, || None, &Account::unbounded());
         let ended = watch.next().await.unwrap();
         assert!(matches!(ended, Reply::Error(Error::ReplicaBehind { .. })), "{ended:?}");
     }
@@ -228,7 +233,7 @@ mod tests {
         let memory =
             crate::memory::Memory::new(crate::memory::Plan { buffers: 256 << 10, ..Default::default() });
         let [mut large, mut small] = [Account::unbounded(), memory.account().unwrap()]
-            .map(|account| stream_changes(log.clone(), prefix.clone(), || Some(Lsn::ZERO), &account));
+            .map(|account| stream_changes(log.clone(), prefix.clone(), false, || Some(Lsn::ZERO), &account));
         assert_eq!([sizes(&mut large).await, sizes(&mut small).await], [[0], [0]]);
         create(&log, 19_998..30_005, 8);
         assert_eq!(sizes(&mut large).await, [10_000, 2]);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Error, Lsn, Seqno, Served, ShardInfo, ShardName};
+use headwater_protocol::{Error, Lsn, PackedMeta, Seqno, Served, ShardInfo, ShardName};
 use headwater_shard_log::{Bounds, Query, Scope, Shard, ShardLog};
 
 use crate::memory::Account;
@@ -128,7 +128,9 @@ impl Read {
             {
                 Lookup::Names { prefix: prefix.parts()[0].clone(), after, limit: limit.min(SHARDS_NAMES_MAX) }
             }
-            Read::Heads { shards, .. } if shards.len() > HEADS_MAX => return too_many_heads().into(),
+            Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. } if shards.len() > HEADS_MAX => {
+                return too_many_heads().into();
+            }
             read => return read.behind_barrier(log, account, serve),
         };
         serve(lookup)
@@ -183,7 +185,7 @@ impl Read {
                     .read(log, barrier, account)
                     .await;
             }
-            Read::Heads { ref shards, .. } => shards.len() as u32,
+            Read::Heads { ref shards, .. } | Read::HeadsWithMeta { ref shards, .. } => shards.len() as u32,
             Read::Names { ref prefix, ref after, limit }
             | Read::List { ref prefix, ref after, limit, .. } => {
                 log.ready().await;
@@ -199,7 +201,8 @@ impl Read {
             return Ok(self.read_at_once(log, barrier));
         }
         let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
-        charge.raise_to(u64::from(shards) * size_of::<Option<ShardInfo>>() as u64)?;
+        let meta_bytes = if matches!(self, Read::HeadsWithMeta { .. }) { PackedMeta::BYTES } else { 0 };
+        charge.raise_to(u64::from(shards) * (size_of::<Option<ShardInfo>>() + meta_bytes) as u64)?;
         offload_detached(move || self.read_at_once(&log, barrier)).await.ok_or(Error::Stopping)
     }
 
@@ -221,12 +224,18 @@ impl Read {
                     reflects: Reflects { lsn: barrier.lsn.max(log.created()), ..barrier },
                 }
             }
-            Read::Heads { shards, with_data } => {
+            Read::Heads { ref shards, with_data } | Read::HeadsWithMeta { ref shards, with_data } => {
                 let snapshot = log.snapshot();
+                let metas = match self {
+                    Read::HeadsWithMeta { .. } => {
+                        shards.iter().map(|shard| snapshot.head_meta(shard)).collect()
+                    }
+                    _ => Vec::new(),
+                };
                 let reflects = snapshot.reflects(barrier.lsn, barrier.served);
                 snapshot
-                    .heads(&shards, with_data)
-                    .map_or_else(Reply::Error, |shards| Reply::Heads { shards, reflects })
+                    .heads(shards, with_data)
+                    .map_or_else(Reply::Error, |shards| Reply::Heads { shards, reflects }.with_meta(metas))
             }
             Read::List { prefix, after, limit, with_deleted } => {
                 let snapshot = log.snapshot();

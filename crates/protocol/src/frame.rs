@@ -33,7 +33,7 @@ pub const CLIENT: [u8; 8] = *b"HDWTRCLI";
 /// The preamble's first bytes on a replication connection.
 pub const REPLICATION: [u8; 8] = *b"HDWTRREP";
 /// The versions of both protocols that this program supports.
-pub const VERSIONS: Versions = Versions { oldest: 1, newest: 2 };
+pub const VERSIONS: Versions = Versions { oldest: 1, newest: 3 };
 
 /// Preamble flag: a client will authenticate, or a node requires authentication.
 pub const LOGIN: u8 = 1;
@@ -168,9 +168,21 @@ pub struct Outgoing {
     chunk_bytes: usize,
 }
 
+/// What precedes a response's body. For a plain response, that is just the frame's start with this request id.
+pub(crate) trait Envelope: Copy {
+    fn put(self, out: &mut BytesMut, kind: u8, body_bytes: usize);
+}
+
+impl Envelope for u64 {
+    #[inline]
+    fn put(self, out: &mut BytesMut, kind: u8, body_bytes: usize) {
+        put_frame_start(out, kind, self, body_bytes);
+    }
+}
+
 impl Outgoing {
-    pub(crate) fn frame(&mut self, kind: u8, id: u64, body_bytes: usize) {
-        put_frame_start(&mut self.tail, kind, id, body_bytes);
+    pub(crate) fn frame(&mut self, kind: u8, envelope: impl Envelope, body_bytes: usize) {
+        envelope.put(&mut self.tail, kind, body_bytes);
     }
 
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::PackedMeta;
+
 /// The maximum length of a shard name.
 pub const SHARD_NAME_BYTES_MAX: usize = 1024;
 
@@ -44,9 +46,13 @@ pub const HEADS_MAX: usize = 10_000;
 /// The maximum data size of one read of heads.
 pub const HEADS_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
-const _: () = assert!(HEADS_MAX * (SHARD_NAME_BYTES_MAX + 64) + HEADS_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () =
+    assert!(HEADS_MAX * (SHARD_NAME_BYTES_MAX + 64 + PackedMeta::BYTES) + HEADS_BYTES_MAX < FRAME_BYTES_MAX);
 
 // A frame carries one entry of the largest size beside a name and a few words, or a scan's worth of entries whose
 // last one may exceed the byte cap.
-const _: () = assert!(ENTRY_BYTES_MAX + SCAN_BYTES_MAX as usize + 4096 < FRAME_BYTES_MAX);
+const _: () = assert!(
+    ENTRY_BYTES_MAX + SCAN_BYTES_MAX as usize + SCAN_ENTRIES_MAX as usize * (12 + PackedMeta::BYTES) + 4096
+        < FRAME_BYTES_MAX
+);
 const _: () = assert!(SHARDS_NAMES_MAX as usize * (SHARD_NAME_BYTES_MAX + 2) < FRAME_BYTES_MAX);

@@ -106,7 +106,7 @@ pub enum Request {
     Order(Bytes),
 }
 
-mod kind {
+pub(crate) mod kind {
     pub(super) const HEAD: u8 = 1;
     pub(super) const SCAN: u8 = 2;
     pub(super) const SHARDS: u8 = 3;
@@ -117,6 +117,8 @@ mod kind {
     pub(super) const UNWATCH: u8 = 8;
     pub(super) const STATUS: u8 = 9;
     pub(super) const ORDER: u8 = 10;
+    /// The bit that requests entry metadata.
+    pub(crate) const WITH_META: u8 = 64;
 }
 
 impl RequestFrame {

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::frame::Outgoing;
+use crate::frame::{Envelope, Outgoing};
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{Entry, Error, Lsn, Malformed, Seqno, Served, ShardName};
 
@@ -98,19 +98,23 @@ mod kind {
 impl Response {
     /// Appends the frame to `out`. Large entries are shared, not copied.
     pub fn encode(&self, id: u64, out: &mut Outgoing) {
+        self.encode_in(id, out);
+    }
+
+    pub(crate) fn encode_in(&self, envelope: impl Envelope, out: &mut Outgoing) {
         match self {
             Response::Head { entry, reflects } => {
-                encode_head(id, entry.as_ref().map(|entry| (entry.seqno, &entry.data)), *reflects, out);
+                put_head(envelope, entry.as_ref().map(|entry| (entry.seqno, &entry.data)), *reflects, out);
             }
             Response::Scan { entries, more, reflects } => {
-                out.frame(kind::SCAN, id, REFLECTS_BYTES + 1 + entries_bytes(entries));
+                out.frame(kind::SCAN, envelope, REFLECTS_BYTES + 1 + entries_bytes(entries));
                 put_reflects(out, *reflects);
                 out.buffer().put_u8(u8::from(*more));
                 put_entries(out, entries);
             }
             Response::Shards { names, more, reflects } => {
                 let names_bytes: usize = names.iter().map(|name| 2 + name.as_str().len()).sum();
-                out.frame(kind::SHARDS, id, REFLECTS_BYTES + 1 + 4 + names_bytes);
+                out.frame(kind::SHARDS, envelope, REFLECTS_BYTES + 1 + 4 + names_bytes);
                 put_reflects(out, *reflects);
                 let buffer = out.buffer();
                 buffer.put_u8(u8::from(*more));
@@ -118,29 +122,29 @@ impl Response {
                 names.iter().for_each(|name| put_name(buffer, name));
             }
             Response::Committed { seqno, lsn } => {
-                out.frame(kind::COMMITTED, id, 16);
+                out.frame(kind::COMMITTED, envelope, 16);
                 out.buffer().put_u64_le(seqno.get());
                 out.buffer().put_u64_le(lsn.get());
             }
             Response::Mismatch { head, lsn } => {
-                out.frame(kind::MISMATCH, id, 16);
+                out.frame(kind::MISMATCH, envelope, 16);
                 put_optional_seqno(out.buffer(), *head);
                 out.buffer().put_u64_le(lsn.get());
             }
             Response::Truncated { removed, lsn } => {
-                out.frame(kind::TRUNCATED, id, 16);
+                out.frame(kind::TRUNCATED, envelope, 16);
                 out.buffer().put_u64_le(*removed);
                 out.buffer().put_u64_le(lsn.get());
             }
             Response::Watched { entries, lsn } => {
-                out.frame(kind::WATCHED, id, 8 + entries_bytes(entries));
+                out.frame(kind::WATCHED, envelope, 8 + entries_bytes(entries));
                 out.buffer().put_u64_le(lsn.get());
                 put_entries(out, entries);
             }
-            Response::WatchEnded => out.frame(kind::WATCH_ENDED, id, 0),
+            Response::WatchEnded => out.frame(kind::WATCH_ENDED, envelope, 0),
             Response::Status(json) | Response::Obeyed(json) => {
                 let kind = if matches!(self, Response::Status(_)) { kind::STATUS } else { kind::OBEYED };
-                out.frame(kind, id, 4 + json.len());
+                out.frame(kind, envelope, 4 + json.len());
                 put_data(out, json);
             }
             Response::Error(error) => {
@@ -149,7 +153,7 @@ impl Response {
                 body.put_u16_le(error.code().0);
                 body.put_u64_le(number);
                 put_text(&mut body, text);
-                out.frame(kind::ERROR, id, body.len());
+                out.frame(kind::ERROR, envelope, body.len());
                 out.buffer().put_slice(&body);
             }
         }
@@ -200,7 +204,11 @@ impl Response {
 
 /// Encodes a [`Response::Head`] from a borrowed entry.
 pub fn encode_head(id: u64, entry: Option<(Seqno, &Bytes)>, reflects: Reflects, out: &mut Outgoing) {
-    out.frame(kind::HEAD, id, REFLECTS_BYTES + 4 + entry.map_or(0, |(_, data)| 8 + 4 + data.len()));
+    put_head(id, entry, reflects, out);
+}
+
+fn put_head(envelope: impl Envelope, entry: Option<(Seqno, &Bytes)>, reflects: Reflects, out: &mut Outgoing) {
+    out.frame(kind::HEAD, envelope, REFLECTS_BYTES + 4 + entry.map_or(0, |(_, data)| 8 + 4 + data.len()));
     put_reflects(out, reflects);
     out.buffer().extend_from_slice(&u32::from(entry.is_some()).to_le_bytes());
     if let Some((seqno, data)) = entry {

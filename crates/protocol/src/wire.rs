@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
-use crate::{InvalidCommitMode, InvalidName, InvalidSeqno, Lsn, Seqno, ShardName};
+use crate::{InvalidCommitMode, InvalidName, InvalidSeqno, Lsn, PackedMeta, Seqno, ShardName};
 
 /// A malformed frame. The connection must be closed, unless only an [argument](Malformed::is_argument) is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -100,6 +100,12 @@ impl Fields {
             u64::MAX => Ok(None),
             number => Ok(Some(Seqno::new(number)?)),
         }
+    }
+
+    pub(crate) fn meta(&mut self) -> Result<PackedMeta, Malformed> {
+        self.need(PackedMeta::BYTES)?;
+        PackedMeta::from_bytes(self.0.get_u128_le().to_le_bytes())
+            .ok_or(Malformed::Unknown { what: "entry LSN", code: 0 })
     }
 
     fn run(&mut self, bytes: usize) -> Result<Bytes, Malformed> {

@@ -23,7 +23,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Read::Tail { shard, limit, bytes_max, .. } => {
                 return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }
-            Read::Heads { shards, with_data } => {
+            Read::Heads { shards, with_data } | Read::HeadsWithMeta { shards, with_data } => {
                 return Ok(v2::Request::Heads { shards, with_data, consistency });
             }
             Read::List { prefix, after, limit, with_deleted } => {
@@ -44,8 +44,10 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
             Write::Commit(commit) => return Ok(v2::Request::Commit { commit, mode }),
         },
-        Operation::Watch { shard, from } => Request::Watch { shard, from },
-        Operation::WatchPrefix { prefix } => return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? }),
+        Operation::Watch { shard, from, .. } => Request::Watch { shard, from },
+        Operation::WatchPrefix { prefix, .. } => {
+            return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? });
+        }
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
     }))

@@ -47,17 +47,18 @@ fn every_name_and_prefix_must_be_accessible() {
         Operation::Write(Write::CompareAndSet { shard: other(), expected: None, data: data() }, None),
         Operation::Write(Write::Begin { shard: other(), seqno: Seqno::ZERO, data: data() }, None),
         read(Read::Head { shard: name("a"), with_meta: false }),
+        read(Read::HeadsWithMeta { shards: vec![own.clone(), other()], with_data: false }),
         read(Read::Heads { shards: vec![own.clone(), other()], with_data: false }),
         read(Read::Scan { shard: other(), from: Seqno::ZERO, limit: 1, bytes_max: 1, with_meta: false }),
         read(Read::Tail { shard: other(), limit: 1, bytes_max: 1, with_meta: false }),
         read(Read::Names { prefix: "b".into(), after: String::new(), limit: 1 }),
-        Operation::Watch { shard: other(), from: Seqno::ZERO },
-        Operation::WatchPrefix { prefix: "b".into() },
+        Operation::Watch { shard: other(), from: Seqno::ZERO, with_meta: false },
+        Operation::WatchPrefix { prefix: "b".into(), with_meta: false },
     ] {
         let denied = operation.authorize(&user(Role::Admin, "a/"));
         assert!(matches!(denied, Err(Error::Denied(_))), "{operation:?}");
     }
-    let mut wider = Operation::WatchPrefix { prefix: "".into() };
+    let mut wider = Operation::WatchPrefix { prefix: "".into(), with_meta: false };
     wider.authorize(&user(Role::Reader, "a/")).unwrap();
-    assert!(matches!(wider, Operation::WatchPrefix { prefix } if prefix.parts() == ["a/"]));
+    assert!(matches!(wider, Operation::WatchPrefix { prefix, .. } if prefix.parts() == ["a/"]));
 }

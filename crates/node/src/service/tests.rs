@@ -25,9 +25,11 @@ impl Service for Reader {
         match operation {
             Operation::Read(read, _) => read
                 .execute(&log, account, |lookup| Handled::Now(lookup.execute(&log, Lsn::ZERO, Served::Rw).0)),
-            Operation::Watch { shard, from } => Handled::Stream(stream_entries(log, shard, from, account)),
-            Operation::WatchPrefix { prefix } => {
-                Handled::Stream(stream_changes(log, prefix, || Some(Lsn::ZERO), account))
+            Operation::Watch { shard, from, with_meta } => {
+                Handled::Stream(stream_entries(log, shard, from, with_meta, account))
+            }
+            Operation::WatchPrefix { prefix, with_meta } => {
+                Handled::Stream(stream_changes(log, prefix, with_meta, || Some(Lsn::ZERO), account))
             }
             _ => Handled::unsupported(),
         }
@@ -85,8 +87,8 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
         read(Read::Tail { shard: shard(299), limit: 1, bytes_max: 1, with_meta: false }),
         read(Read::Heads { shards: vec![shard(0)], with_data: false }),
         read(Read::Names { prefix: "299".into(), after: String::new(), limit: 1 }),
-        Operation::Watch { shard: shard(0), from: Seqno::ZERO },
-        Operation::WatchPrefix { prefix: "299".into() },
+        Operation::Watch { shard: shard(0), from: Seqno::ZERO, with_meta: false },
+        Operation::WatchPrefix { prefix: "299".into(), with_meta: false },
     ]
     .map(|operation| current.call_now(operation, TIMEOUT).boxed());
     for reply in &mut waiting {
@@ -102,8 +104,9 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     let other =
         current.call_now(read(Read::Head { shard: shard(300), with_meta: false }), TIMEOUT).now_or_never();
     assert!(matches!(other, Some(Reply::Head { entry: Some(_), .. })), "{other:?}");
-    let other =
-        current.call_now(Operation::Watch { shard: shard(300), from: Seqno::ZERO }, TIMEOUT).now_or_never();
+    let other = current
+        .call_now(Operation::Watch { shard: shard(300), from: Seqno::ZERO, with_meta: false }, TIMEOUT)
+        .now_or_never();
     assert!(matches!(other, Some(Reply::Watched { .. })), "{other:?}");
     assert_eq!(service.0.shard_count(), 2);
 

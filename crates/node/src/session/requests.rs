@@ -367,7 +367,9 @@ impl<S: Service> Session<S> {
 fn pending_bytes(operation: &Operation, frame_bytes: usize) -> usize {
     PENDING_BYTES
         + match operation {
-            Operation::Read(Read::Heads { shards, .. }, _) => frame_bytes + 48 * shards.len(),
+            Operation::Read(Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. }, _) => {
+                frame_bytes + 48 * shards.len()
+            }
             Operation::Write(Write::Commit(commit), _) => 16 * commit.operations.len(),
             Operation::Write(..) => 0,
             _ => frame_bytes,

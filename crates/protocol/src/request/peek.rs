@@ -4,7 +4,7 @@ use super::{consistency_of, kind};
 use crate::Consistency;
 use crate::limits::SHARD_NAME_BYTES_MAX;
 
-/// A complete frame that decodes as a head or scan, unless its name or seqno is invalid.
+/// A complete frame that decodes as a head or scan, with or without metadata, unless its name or seqno is invalid.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PeekedRead<'a> {
@@ -27,7 +27,7 @@ impl<'a> PeekedRead<'a> {
     pub fn of(bytes: &'a [u8]) -> Option<PeekedRead<'a>> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (&kind, rest) = rest.split_first()?;
-        let bytes_after_name = match kind {
+        let bytes_after_name = match kind & !kind::WITH_META {
             kind::HEAD => 0,
             kind::SCAN => 16,
             _ => return None,
@@ -54,7 +54,7 @@ impl<'a> PeekedRead<'a> {
         std::iter::from_fn(move || PeekedRead::of(bytes).inspect(|read| bytes = &bytes[read.frame.len()..]))
     }
 
-    /// The shard, if this is a valid head request.
+    /// The shard, if this is a valid head request without metadata.
     #[inline]
     pub fn head(&self) -> Option<&'a str> {
         std::str::from_utf8(self.name).ok().filter(|_| self.is_head)
@@ -67,16 +67,20 @@ mod tests {
 
     use super::*;
     use crate::request::{Request, RequestFrame};
-    use crate::{Seqno, ShardName, frame};
+    use crate::{Seqno, ShardName, frame, v2};
 
     fn assert_agrees_with_decoding(bytes: &[u8]) {
         let frame = frame::split(&mut bytes.into(), 4096).ok().flatten();
-        let decoded = frame.map(|frame| RequestFrame::decode(frame.kind, frame.id, frame.body));
+        let is_plain =
+            frame.as_ref().is_some_and(|frame| v2::RequestFrame::plain_kind(frame.kind) == frame.kind);
+        let decoded = frame.map(|frame| {
+            RequestFrame::decode(v2::RequestFrame::plain_kind(frame.kind), frame.id, frame.body)
+        });
         let peeked =
             PeekedRead::of(bytes).map(|read| (read.id, read.deadline_ms, read.consistency, read.head()));
         match decoded {
             Some(Ok(RequestFrame { id, deadline_ms, request: Request::Head { shard, consistency } })) => {
-                assert_eq!(peeked, Some((id, deadline_ms, consistency, Some(shard.as_str()))));
+                assert_eq!(peeked, Some((id, deadline_ms, consistency, is_plain.then_some(shard.as_str()))));
             }
             Some(Ok(RequestFrame { id, deadline_ms, request: Request::Scan { consistency, .. } })) => {
                 assert_eq!(peeked, Some((id, deadline_ms, consistency, None)));

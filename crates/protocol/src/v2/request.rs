@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::commit::{Commit, Condition, Operation};
 use crate::frame::put_frame_start;
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
+use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
 use crate::response::count;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
@@ -76,6 +77,10 @@ pub enum Request {
         /// The prefix of the names; empty for all.
         prefix: String,
     },
+    /// A head, scan, tail, heads, watch or prefix watch whose responses may be
+    /// [`Response::WithMeta`](super::Response::WithMeta). A node refuses any other. It needs
+    /// [version 3](super::META_VERSION). Wrapping it again does not change its encoding.
+    WithMeta(Box<Request>),
 }
 
 const COMMIT: u8 = 11;
@@ -101,6 +106,11 @@ impl RequestFrame {
         matches!(kind, COMMIT..=WATCH_PREFIX)
     }
 
+    /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
+    pub const fn plain_kind(kind: u8) -> u8 {
+        if matches!(kind ^ WITH_META, 1..=WATCH_PREFIX) { kind ^ WITH_META } else { kind }
+    }
+
     /// Appends the frame to `out`. The caller must have checked the request's limits.
     pub fn encode(self, out: &mut BytesMut) {
         let RequestFrame { id, deadline_ms, request } = self;
@@ -111,6 +121,10 @@ impl RequestFrame {
         };
         match request {
             Request::V1(request) => return v1::RequestFrame { id, deadline_ms, request }.encode(out),
+            Request::WithMeta(request) => {
+                RequestFrame { id, deadline_ms, request: *request }.encode(out);
+                out[start + 4] |= WITH_META;
+            }
             Request::Commit { commit, mode } => {
                 begin(out, COMMIT);
                 put_commit_mode(out, mode);
@@ -156,6 +170,10 @@ impl RequestFrame {
     /// It stops one item past a limit on conditions, operations or shards, so that an oversized request costs
     /// little and is still recognizably oversized. The receiver must check those limits.
     pub fn decode(kind: u8, id: u64, body: Bytes) -> Result<RequestFrame, Malformed> {
+        if RequestFrame::plain_kind(kind) != kind {
+            let plain = RequestFrame::decode(RequestFrame::plain_kind(kind), id, body)?;
+            return Ok(RequestFrame { request: Request::WithMeta(Box::new(plain.request)), ..plain });
+        }
         if !RequestFrame::is_new(kind) {
             let v1::RequestFrame { id, deadline_ms, request } = v1::RequestFrame::decode(kind, id, body)?;
             return Ok(RequestFrame { id, deadline_ms, request: Request::V1(request) });

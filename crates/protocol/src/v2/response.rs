@@ -2,11 +2,12 @@
 
 use bytes::{BufMut, Bytes};
 
+use super::meta::{self, MetaEnvelope};
 use crate::commit::{Effect, Outcome};
-use crate::frame::Outgoing;
+use crate::frame::{Envelope, Outgoing};
 use crate::response::{self as v1, REFLECTS_BYTES, Reflects, count, put_data, put_reflects, reflects};
 use crate::wire::{Fields, put_name, put_optional_seqno};
-use crate::{Error, Lsn, Malformed, ShardInfo};
+use crate::{Error, Lsn, Malformed, PackedMeta, ShardInfo};
 
 /// Any response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,6 +42,9 @@ pub enum Response {
         /// No state received so far is later than this LSN.
         lsn: Lsn,
     },
+    /// A plain response, and the metadata of each of its entries, or of each shard's head. Only a
+    /// [`Request::WithMeta`](super::Request::WithMeta) gets it, and only if some entry has metadata.
+    WithMeta(Box<Response>, Vec<PackedMeta>),
 }
 
 const COMMITTED: u8 = 139;
@@ -48,6 +52,7 @@ const CONFLICT: u8 = 140;
 const HEADS: u8 = 141;
 const LIST: u8 = 142;
 const CHANGED: u8 = 143;
+pub(super) const WITH_META: u8 = 144;
 
 // The states of an encoded shard.
 const UNWRITTEN: u8 = 0;
@@ -79,9 +84,17 @@ impl Response {
     /// Appends the frame to `out`. Large entries are shared, not copied.
     pub fn encode(&self, id: u64, out: &mut Outgoing) {
         match self {
-            Response::V1(response) => response.encode(id, out),
+            Response::WithMeta(response, metas) => response.encode_in(MetaEnvelope { id, metas }, out),
+            plain => plain.encode_in(id, out),
+        }
+    }
+
+    fn encode_in(&self, envelope: impl Envelope, out: &mut Outgoing) {
+        match self {
+            Response::V1(response) => response.encode_in(envelope, out),
+            Response::WithMeta(response, _) => response.encode_in(envelope, out),
             Response::Commit(Outcome::Committed { lsn, effects }) => {
-                out.frame(COMMITTED, id, 8 + 4 + 9 * effects.len());
+                out.frame(COMMITTED, envelope, 8 + 4 + 9 * effects.len());
                 let buffer = out.buffer();
                 buffer.put_u64_le(lsn.get());
                 buffer.put_u32_le(count(effects.len()));
@@ -95,7 +108,7 @@ impl Response {
                 }
             }
             Response::Commit(Outcome::Conflict { condition, head, deleted, lsn }) => {
-                out.frame(CONFLICT, id, 4 + 8 + 1 + 8);
+                out.frame(CONFLICT, envelope, 4 + 8 + 1 + 8);
                 let buffer = out.buffer();
                 buffer.put_u32_le(*condition);
                 put_optional_seqno(buffer, *head);
@@ -104,18 +117,18 @@ impl Response {
             }
             Response::Heads { shards, reflects } => {
                 let shards = shards.iter().map(Option::as_ref);
-                out.frame(HEADS, id, REFLECTS_BYTES + shards_bytes(shards.clone()));
+                out.frame(HEADS, envelope, REFLECTS_BYTES + shards_bytes(shards.clone()));
                 put_reflects(out, *reflects);
                 put_shards(out, shards);
             }
             Response::List { shards, more, reflects } => {
-                out.frame(LIST, id, REFLECTS_BYTES + 1 + shards_bytes(shards.iter().map(Some)));
+                out.frame(LIST, envelope, REFLECTS_BYTES + 1 + shards_bytes(shards.iter().map(Some)));
                 put_reflects(out, *reflects);
                 out.buffer().put_u8(u8::from(*more));
                 put_shards(out, shards.iter().map(Some));
             }
             Response::Changed { shards, more, lsn } => {
-                out.frame(CHANGED, id, 8 + 1 + shards_bytes(shards.iter().map(Some)));
+                out.frame(CHANGED, envelope, 8 + 1 + shards_bytes(shards.iter().map(Some)));
                 out.buffer().put_u64_le(lsn.get());
                 out.buffer().put_u8(u8::from(*more));
                 put_shards(out, shards.iter().map(Some));
@@ -125,7 +138,7 @@ impl Response {
 
     /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
     pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
-        if !matches!(kind, COMMITTED..=CHANGED) {
+        if !matches!(kind, COMMITTED..=WITH_META) {
             return v1::Response::decode(kind, body).map(Response::V1);
         }
         let mut f = Fields(body);
@@ -139,6 +152,7 @@ impl Response {
                 deleted: f.flag()?,
                 lsn: f.lsn()?,
             }),
+            WITH_META => return meta::decode(f),
             HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: list(&mut f, shard)? },
             LIST => Response::List {
                 reflects: reflects(&mut f)?,
@@ -153,7 +167,10 @@ impl Response {
 }
 
 /// Reads a counted list without trusting the count before the bytes have arrived.
-fn list<T>(f: &mut Fields, item: fn(&mut Fields) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+pub(super) fn list<T>(
+    f: &mut Fields,
+    item: fn(&mut Fields) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
     (0..f.u32()?).map(|_| item(f)).collect()
 }
 

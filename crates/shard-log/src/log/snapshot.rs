@@ -2,7 +2,7 @@
 
 use headwater_protocol::limits::{HEADS_BYTES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Error, Lsn, Served, ShardInfo, ShardName};
+use headwater_protocol::{Error, Lsn, PackedMeta, Served, ShardInfo, ShardName};
 use parking_lot::RwLockReadGuard;
 
 use super::ShardLog;
@@ -57,6 +57,13 @@ impl Snapshot<'_> {
             return Err(Error::InvalidArgument(why));
         }
         Ok(shards)
+    }
+
+    /// The metadata of a shard's head.
+    pub fn head_meta(&self, name: &ShardName) -> PackedMeta {
+        let hash = hash_of(name.as_str());
+        let map = self.log.map(hash).read();
+        map.get(hash, name.as_str()).map_or(PackedMeta::NONE, |shard| shard.meta(shard.bounds().head))
     }
 
     /// Like [`Snapshot::names`], with each shard's state but no data.
