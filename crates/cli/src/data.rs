@@ -3,16 +3,19 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_protocol::text::Message;
-use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
 use serde::Serialize;
 
-use crate::units;
+use crate::{time, units};
 
-/// An entry in JSON.
+/// An entry in JSON. Its LSN, step and time are null if it is from before log format 3.
 #[derive(Serialize, Debug)]
 pub(crate) struct EntryJson {
     /// Its version.
     pub(crate) seqno: Seqno,
+    lsn: Option<Lsn>,
+    step: Option<u16>,
+    time: Option<String>,
     /// How many bytes it has.
     pub(crate) bytes: usize,
     /// The bytes.
@@ -31,13 +34,20 @@ pub(crate) enum DataJson {
     Base64(String),
 }
 
-impl From<&Entry> for EntryJson {
-    fn from(entry: &Entry) -> EntryJson {
+impl EntryJson {
+    pub(crate) fn new(entry: &Entry, meta: Option<EntryMeta>) -> EntryJson {
         let data = match std::str::from_utf8(&entry.data) {
             Ok(text) => DataJson::Text(text.to_owned()),
             Err(_) => DataJson::Base64(STANDARD.encode(&entry.data)),
         };
-        EntryJson { seqno: entry.seqno, bytes: entry.data.len(), data }
+        EntryJson {
+            seqno: entry.seqno,
+            lsn: meta.map(|meta| meta.lsn),
+            step: meta.map(|meta| meta.step),
+            time: meta.map(|meta| time::format(meta.time_ms)),
+            bytes: entry.data.len(),
+            data,
+        }
     }
 }
 
@@ -68,6 +78,20 @@ impl ShardJson<'_> {
     }
 }
 
+/// An entry's LSN and commit time, or dashes.
+pub(crate) fn meta_cells(meta: Option<EntryMeta>) -> [String; 2] {
+    meta.map_or_else(
+        || ["-", "-"].map(String::from),
+        |meta| [meta.lsn.to_string(), time::format(meta.time_ms)],
+    )
+}
+
+/// An entry as a watch prints it.
+pub(crate) fn watch_line(entry: &Entry, meta: Option<EntryMeta>) -> String {
+    let ([lsn, time], size) = (meta_cells(meta), units::bytes(entry.data.len() as u64));
+    format!("{:>8}  {lsn:>12}  {time:>24}  {size:>10}  {}", entry.seqno, preview(&entry.data, 100))
+}
+
 /// One escaped line of at most `width` characters. Binary data is shown only by its size.
 pub(crate) fn preview(data: &[u8], width: usize) -> String {
     let Ok(text) = std::str::from_utf8(data) else {
@@ -87,11 +111,31 @@ mod tests {
     fn json_holds_every_byte() {
         let json = |data: &'static [u8]| {
             let entry = Entry { seqno: Seqno::new(7).unwrap(), data: Bytes::from_static(data) };
-            serde_json::to_string(&EntryJson::from(&entry)).unwrap()
+            serde_json::to_string(&EntryJson::new(&entry, None)).unwrap()
         };
-        assert_eq!(json(b"{\"a\":1}\n"), r#"{"seqno":7,"bytes":8,"data":"{\"a\":1}\n"}"#);
-        assert_eq!(json(b""), r#"{"seqno":7,"bytes":0,"data":""}"#);
-        assert_eq!(json(b"\xff\x00"), r#"{"seqno":7,"bytes":2,"data_base64":"/wA="}"#);
+        assert_eq!(
+            json(b"{\"a\":1}\n"),
+            r#"{"seqno":7,"lsn":null,"step":null,"time":null,"bytes":8,"data":"{\"a\":1}\n"}"#
+        );
+        assert_eq!(json(b""), r#"{"seqno":7,"lsn":null,"step":null,"time":null,"bytes":0,"data":""}"#);
+        assert_eq!(
+            json(b"\xff\x00"),
+            r#"{"seqno":7,"lsn":null,"step":null,"time":null,"bytes":2,"data_base64":"/wA="}"#
+        );
+    }
+
+    #[test]
+    fn the_printed_time_parses_to_the_same_millisecond() {
+        let (entry, meta) = (
+            Entry { seqno: Seqno::ZERO, data: "x".into() },
+            Some(EntryMeta::new(Lsn::new(88), 2, 86_400_050)),
+        );
+        let time = EntryJson::new(&entry, meta).time.unwrap();
+        assert_eq!((&*time, time::parse(&time).unwrap().unix_ms), ("1970-01-02T00:00:00.050Z", 86_400_050));
+        assert_eq!(
+            Vec::from_iter(watch_line(&entry, meta).split_whitespace()),
+            ["0", "88", &time, "1", "B", "x"]
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::data::{EntryJson, preview};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::units;
+use crate::{time, units};
 
 /// Arguments of `head`.
 #[derive(Args, Debug)]
@@ -28,7 +28,8 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> R
     let (client, consistency) = cluster.connect(&args.read).await?;
     let shard = &args.shard;
     let name = Name(shard.as_str());
-    let head = client.head(shard, consistency).await.map_err(Failure::shard(shard))?;
+    let head = client.head_with_meta(shard, consistency).await.map_err(Failure::shard(shard))?;
+    let (meta, head) = (head.meta(), head.result);
     let exit = if head.entry.is_some() { Exit::Done } else { Exit::Nothing };
     if args.raw {
         match &head.entry {
@@ -38,13 +39,18 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadArgs) -> R
         return Ok(exit);
     }
     let (lsn, served) = (head.reflects.lsn, head.reflects.served.name());
-    let entry = head.entry.as_ref().map(EntryJson::from);
+    let entry = head.entry.as_ref().map(|entry| EntryJson::new(entry, meta));
     let json = json!({ "shard": shard, "entry": entry, "lsn": lsn, "served": served });
     out.emit(&json, || match &head.entry {
         Some(entry) => format!(
-            "{name} is at {} ({}); as of LSN {lsn}, served: {served}\n{}",
+            "{name} is at {} ({}{}); as of LSN {lsn}, served: {served}\n{}",
             entry.seqno,
             units::bytes(entry.data.len() as u64),
+            meta.map_or_else(String::new, |meta| format!(
+                ", LSN {}, {}",
+                meta.lsn,
+                time::format(meta.time_ms)
+            )),
             std::str::from_utf8(&entry.data).map_or_else(|_| preview(&entry.data, 80), str::to_owned),
         ),
         None => format!("{name} does not exist or is deleted; as of LSN {lsn}, served: {served}"),

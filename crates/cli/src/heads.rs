@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, shard_name};
-use crate::data::{EntryJson, ShardJson, preview};
+use crate::data::{EntryJson, ShardJson, meta_cells, preview};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -33,25 +33,30 @@ struct HeadJson<'a> {
 /// Shows each shard's newest entry. A missing shard is part of the result, not a failure.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadsArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
-    let heads =
-        client.heads(&args.shards, consistency).await.map_err(Failure::of("cannot read the heads"))?;
-    let shards = || args.shards.iter().zip(heads.shards.iter().map(Option::as_ref));
+    let heads = client
+        .heads_with_meta(&args.shards, consistency)
+        .await
+        .map_err(Failure::of("cannot read the heads"))?;
+    let shards = || args.shards.iter().zip(heads.shards());
     let entry = |info: &ShardInfo| Some(Entry { seqno: info.head, data: info.head_data.clone()? });
-    let rows = shards().map(|(name, info)| HeadJson {
+    let rows = shards().map(|(name, (info, meta))| HeadJson {
         shard: ShardJson::new(name, info),
-        entry: info.and_then(entry).as_ref().map(EntryJson::from),
+        entry: info.and_then(entry).map(|entry| EntryJson::new(&entry, meta)),
     });
-    let (lsn, served) = (heads.reflects.lsn, heads.reflects.served.name());
+    let (lsn, served) = (heads.result.reflects.lsn, heads.result.reflects.served.name());
     out.emit(&json!({ "shards": Vec::from_iter(rows), "lsn": lsn, "served": served }), || {
-        let mut table = out.table(["shard", "head", "size", "data"], &["head", "size"]);
-        for (name, info) in shards() {
+        let mut table = out
+            .table(["shard", "head", "LSN", "time", "size", "data"], &["head", "LSN", "time", "size"])
+            .optional(&["time", "LSN"]);
+        for (name, (info, meta)) in shards() {
             let (size, data) = match (info, info.and_then(entry)) {
                 (_, Some(Entry { data, .. })) => (units::bytes(data.len() as u64), preview(&data, 60)),
                 (Some(_), None) => ("deleted".into(), String::new()),
                 (None, None) => ("missing".into(), String::new()),
             };
             let head = info.map_or_else(String::new, |info| info.head.to_string());
-            table.add_row([Name(name.as_str()).to_string(), head, size, data]);
+            let [lsn, time] = meta_cells(meta);
+            table.add_row([Name(name.as_str()).to_string(), head, lsn, time, size, data]);
         }
         format!("{table}\nas of LSN {lsn}, served: {served}")
     })?;

@@ -83,13 +83,13 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Show a shard's newest entry
-    #[command(after_long_help = help!("head"))]
+    #[command(after_long_help = help!("head", "entry"))]
     Head(head::HeadArgs),
     /// Show the newest entries of several shards, all as of one LSN
-    #[command(after_long_help = help!("heads", "shard-details"))]
+    #[command(after_long_help = help!("heads", "shard-details", "entry"))]
     Heads(heads::HeadsArgs),
     /// Show entries of a shard
-    #[command(after_long_help = help!("scan"))]
+    #[command(after_long_help = help!("scan", "entry"))]
     Scan(scan::ScanArgs),
     /// Compare-and-set: append an entry only if the shard's head is the expected one
     #[command(after_long_help = help!("entry-size", "cas"))]
@@ -113,7 +113,7 @@ enum Command {
     #[command(after_long_help = help!("shards", "shard-details"))]
     Shards(shards::ShardsArgs),
     /// Follow a shard or a prefix, and print its entries as they commit
-    #[command(after_long_help = help!("watch"))]
+    #[command(after_long_help = help!("watch", "entry"))]
     Watch(watch::WatchArgs),
     /// Import an export directory or Delta Lake commit logs
     #[command(after_long_help = help!("import"))]

@@ -1,12 +1,12 @@
 use clap::Args;
-use headwater_client::{Client, ClientError};
+use headwater_client::{Client, ClientError, EntryMeta, WithMeta};
 use headwater_protocol::limits::SCAN_ENTRIES_MAX;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, Served, ShardName};
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, seqno, shard_name};
-use crate::data::{EntryJson, preview};
+use crate::data::{EntryJson, meta_cells, preview};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -44,9 +44,9 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> R
         None => entries(&client, shard, args.start, args.limit, consistency).await,
     };
     let found = found.map_err(Failure::shard(shard))?;
-    let next = found.entries.last().and_then(|entry| entry.seqno.next()).filter(|_| found.more);
+    let next = found.entries.last().and_then(|(entry, _)| entry.seqno.next()).filter(|_| found.more);
     if args.raw {
-        found.entries.iter().try_for_each(|entry| out.raw(&entry.data))?;
+        found.entries.iter().try_for_each(|(entry, _)| out.raw(&entry.data))?;
         if let Some(next) = next {
             out.note(format_args!("more entries follow; continue with --start {next}"));
         }
@@ -54,16 +54,19 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> R
     }
     let json = json!({
         "shard": shard,
-        "entries": found.entries.iter().map(EntryJson::from).collect::<Vec<_>>(),
+        "entries": found.entries.iter().map(|(entry, meta)| EntryJson::new(entry, *meta)).collect::<Vec<_>>(),
         "more": found.more,
         "lsn": found.lsn,
         "served": found.served.name(),
     });
     out.emit(&json, || {
-        let mut table = out.table(["seqno", "size", "data"], &["seqno", "size"]);
-        for entry in &found.entries {
+        let mut table = out
+            .table(["seqno", "LSN", "time", "size", "data"], &["seqno", "LSN", "time", "size"])
+            .optional(&["time", "LSN"]);
+        for (entry, meta) in &found.entries {
+            let [lsn, time] = meta_cells(*meta);
             let size = units::bytes(entry.data.len() as u64);
-            table.add_row([entry.seqno.to_string(), size, preview(&entry.data, 80)]);
+            table.add_row([entry.seqno.to_string(), lsn, time, size, preview(&entry.data, 80)]);
         }
         let count = units::of(found.entries.len() as u64, "entry", "entries");
         let more = next.map_or_else(String::new, |next| format!("; continue with --start {next}"));
@@ -76,7 +79,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ScanArgs) -> R
 /// The result of a scan of one or more pages.
 pub(crate) struct Found {
     /// The entries, ascending.
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<(Entry, Option<EntryMeta>)>,
     /// Whether more entries follow.
     pub(crate) more: bool,
     /// The highest LSN that a page reflects.
@@ -92,16 +95,17 @@ async fn last_entries(
     count: u64,
     consistency: Consistency,
 ) -> Result<Found, ClientError> {
-    let mut tail = client.tail(shard, count.min(SCAN_ENTRIES_MAX.into()) as u32, consistency).await?;
+    let WithMeta { result: tail, metas, .. } =
+        client.tail_with_meta(shard, count.min(SCAN_ENTRIES_MAX.into()) as u32, consistency).await?;
     let missing = count.saturating_sub(tail.entries.len() as u64);
+    let mut found = Vec::new();
     if let Some(first) = tail.entries.first().map(|entry| entry.seqno).filter(|_| tail.more && missing > 0) {
         let start = Seqno::new(first.get().saturating_sub(missing)).expect("it is at most a seqno");
-        let mut earlier =
-            entries(client, shard, start, first.get() - start.get(), consistency).await?.entries;
-        earlier.retain(|entry| entry.seqno < first);
-        tail.entries.splice(..0, earlier);
+        found = entries(client, shard, start, first.get() - start.get(), consistency).await?.entries;
+        found.retain(|(entry, _)| entry.seqno < first);
     }
-    Ok(Found { entries: tail.entries, more: false, lsn: tail.reflects.lsn, served: tail.reflects.served })
+    found.extend(tail.entries.into_iter().zip(metas));
+    Ok(Found { entries: found, more: false, lsn: tail.reflects.lsn, served: tail.reflects.served })
 }
 
 /// Reads up to `limit` entries from `start`, page by page. Restarts if a concurrent truncate would leave a gap.
@@ -112,21 +116,22 @@ pub(crate) async fn entries(
     limit: u64,
     consistency: Consistency,
 ) -> Result<Found, ClientError> {
-    let mut entries: Vec<Entry> = Vec::new();
+    let mut entries: Vec<(Entry, Option<EntryMeta>)> = Vec::new();
     let mut lsn = Lsn::ZERO;
     let mut from = start;
     loop {
         let wanted = (limit - entries.len() as u64).min(SCAN_ENTRIES_MAX.into());
         let wanted = u32::try_from(wanted).expect("bounded by SCAN_ENTRIES_MAX");
-        let page = client.scan(shard, from, wanted, consistency).await?;
+        let WithMeta { result: page, metas, .. } =
+            client.scan_with_meta(shard, from, wanted, consistency).await?;
         lsn = lsn.max(page.reflects.lsn);
         if !entries.is_empty() && page.entries.first().is_none_or(|entry| entry.seqno != from) {
             entries.clear();
             from = start;
             continue;
         }
-        entries.extend(page.entries);
-        let next = entries.last().and_then(|entry| entry.seqno.next()).filter(|_| page.more);
+        entries.extend(page.entries.into_iter().zip(metas));
+        let next = entries.last().and_then(|(entry, _)| entry.seqno.next()).filter(|_| page.more);
         match next {
             Some(next) if (entries.len() as u64) < limit => from = next,
             _ => {

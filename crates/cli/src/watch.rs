@@ -9,11 +9,10 @@ use headwater_protocol::text::Name;
 use headwater_protocol::{Seqno, ShardName};
 
 use crate::cluster::{ClusterArgs, seqno, shard_name};
-use crate::data::{EntryJson, preview};
+use crate::data::{EntryJson, watch_line};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::units;
 
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
@@ -42,15 +41,12 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> 
     let mut abandoned = pin!(out.abandoned());
     loop {
         let entry = tokio::select! {
-            entry = watch.next() => entry,
+            entry = watch.next_with_meta() => entry,
             // `headwater watch … | head` ends though nothing more is written.
             () = &mut abandoned => return Ok(Exit::Done),
         };
-        let Some(entry) = entry.transpose().map_err(of())? else { break };
-        out.emit(&EntryJson::from(&entry), || {
-            let size = units::bytes(entry.data.len() as u64);
-            format!("{:>8}  {size:>10}  {}", entry.seqno, preview(&entry.data, 100))
-        })?;
+        let Some((entry, meta)) = entry.transpose().map_err(of())? else { break };
+        out.emit(&EntryJson::new(&entry, meta), || watch_line(&entry, meta))?;
     }
     Err(Failure::Failed(format!(
         "shard {}: no node can resume the watch; check `headwater status`",

@@ -62,9 +62,10 @@ async fn the_cli_commits_binary_data_and_reads_it_back() {
     assert_eq!((code, &again["condition"], &again["head"]), (3, &json!(1), &json!(1)), "{again}");
 
     let (_, heads) = cli(rw, "heads missing a").await;
+    let time = heads["shards"][1]["entry"]["time"].as_str().unwrap();
     let expected = json!({
         "shard": "a", "first": 0, "head": 1, "entries": 2, "bytes": 5, "deleted": false, "changed_lsn": done["lsn"],
-        "entry": { "seqno": 1, "bytes": 2, "data_base64": "/wA=" },
+        "entry": { "seqno": 1, "lsn": done["lsn"], "step": 1, "time": time, "bytes": 2, "data_base64": "/wA=" },
     });
     assert_eq!((&heads["shards"][0]["head"], &heads["shards"][1]), (&Value::Null, &expected));
     let (_, list) = cli(rw, "shards --long --limit 1").await;

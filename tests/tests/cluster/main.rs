@@ -45,6 +45,7 @@ mod deletion;
 mod disk;
 mod durability;
 mod embedded;
+mod entry_meta;
 mod faults;
 mod faulty_host;
 mod fencing;

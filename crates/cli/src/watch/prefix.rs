@@ -7,18 +7,17 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::Args;
-use headwater_client::{Gap, PrefixCursor, PrefixEvent, PrefixWatchError, ReadFrom};
+use headwater_client::{EntryMeta, Gap, PrefixCursor, PrefixEvent, PrefixWatchError, ReadFrom};
 use headwater_protocol::text::Name;
 use serde_json::json;
 
 use super::cursor_file::CursorFile;
 use crate::cluster::ClusterArgs;
-use crate::data::{EntryJson, preview};
+use crate::data::{EntryJson, watch_line};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::signals::Signals;
-use crate::units;
 
 /// Arguments of `watch --prefix`.
 #[derive(Args, Debug)]
@@ -53,16 +52,16 @@ pub(super) async fn run(out: Output, cluster: &ClusterArgs, args: PrefixArgs) ->
             () = signals.next() => break Err(Failure::Interrupted),
             () = &mut abandoned => break Ok(Exit::Done),
             () = file.due() => None,
-            event = watch.next() => Some(event.expect("this loop ends at every error but a skipped gap")),
+            event = watch.next_with_meta() => Some(event.expect("this loop ends at every error but a skipped gap")),
         };
         match event {
-            Some(Ok(event)) => {
+            Some(Ok((event, meta))) => {
                 file.moved();
                 // The first such event fixes where "the next write" is, so a crash must not lose it.
                 if matches!(event, PrefixEvent::Complete { .. }) && file.is_due() {
                     file.save(watch.cursor())?;
                 }
-                print(out, &event)?;
+                print(out, &event, meta)?;
             }
             Some(Err(PrefixWatchError::Gap(gap))) if args.skip_gaps => {
                 print_gap(out, &gap)?;
@@ -92,15 +91,12 @@ fn stdout_identity() -> Option<impl PartialEq> {
     rustix::fs::fstat(io::stdout()).ok().map(|stat| (stat.st_dev, stat.st_ino))
 }
 
-fn print(out: Output, event: &PrefixEvent) -> Result<(), Failure> {
+fn print(out: Output, event: &PrefixEvent, meta: Option<EntryMeta>) -> Result<(), Failure> {
     match event {
         PrefixEvent::Entry { shard, entry } => {
-            let mut json = json!(EntryJson::from(entry));
+            let mut json = json!(EntryJson::new(entry, meta));
             (json["event"], json["shard"]) = (json!("entry"), json!(shard));
-            out.emit(&json, || {
-                let (name, size) = (Name(shard.as_str()), units::bytes(entry.data.len() as u64));
-                format!("{name}  {:>8}  {size:>10}  {}", entry.seqno, preview(&entry.data, 100))
-            })
+            out.emit(&json, || format!("{}  {}", Name(shard.as_str()), watch_line(entry, meta)))
         }
         PrefixEvent::Deleted { shard, head } => {
             let json = json!({ "event": "deleted", "shard": shard, "head": head });

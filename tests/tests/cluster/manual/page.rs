@@ -28,10 +28,16 @@ pub(super) fn runnable(markdown: &str) -> VecDeque<Example> {
     examples(markdown).into_iter().filter(|example| !is_exempt(&example.command)).collect()
 }
 
-/// Drops blank lines, psql's row count, and the read path, which depends on timing.
-fn comparable(output: &str) -> Vec<&str> {
+/// Drops blank lines, psql's row count, and what depends on timing: the read path and the digits of a commit time.
+fn comparable(output: &str) -> Vec<String> {
+    let is_time = |masked: &String| masked.starts_with("0000-00-00T00:00:00.000Z");
+    let mask =
+        |word: &str| Some(word.replace(char::is_numeric, "0")).filter(is_time).unwrap_or_else(|| word.into());
     let lines = output.lines().map(|line| line.split("served: ").next().unwrap().trim_end());
-    lines.filter(|line| !["", "(1 row)"].contains(line)).collect()
+    lines
+        .filter(|line| !["", "(1 row)"].contains(line))
+        .map(|line| line.split_inclusive(' ').map(mask).collect())
+        .collect()
 }
 
 pub(super) struct Page {

@@ -53,11 +53,12 @@ async fn the_command_resumes_from_its_cursor_file() {
 
     // As an editor may save it.
     fs::write(&file, format!("\u{feff}{}", fs::read_to_string(&file).unwrap())).unwrap();
-    client.append(&shard, "one".into()).await.unwrap();
+    let (_, lsn) = client.append(&shard, "one".into()).await.unwrap();
+    let time = &cli(cluster.rw.address(), "head p1").await.1["entry"]["time"];
     let mut watcher = Watcher::start(&cluster, "");
     assert_eq!(
         watcher.line(),
-        json!({ "event": "entry", "shard": "p1", "seqno": 1, "bytes": 3, "data": "one" })
+        json!({ "event": "entry", "shard": "p1", "seqno": 1, "lsn": lsn, "step": 0, "time": time, "bytes": 3, "data": "one" })
     );
     watcher.terminate();
 
