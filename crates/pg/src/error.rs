@@ -11,6 +11,8 @@ pub(crate) mod sqlstate {
     pub(crate) const PROTOCOL_VIOLATION: &str = "08P01";
     pub(crate) const NOT_SUPPORTED: &str = "0A000";
     pub(crate) const OUT_OF_RANGE: &str = "22003";
+    pub(crate) const BAD_TIME: &str = "22007";
+    pub(crate) const TIME_OUT_OF_RANGE: &str = "22008";
     pub(crate) const NEGATIVE_LIMIT: &str = "2201W";
     pub(crate) const BAD_ENCODING: &str = "22021";
     pub(crate) const BAD_PARAMETER: &str = "22023";
@@ -44,6 +46,7 @@ pub(crate) mod sqlstate {
     pub(crate) const NO_OBJECT: &str = "42704";
     pub(crate) const GROUPING: &str = "42803";
     pub(crate) const WRONG_TYPE: &str = "42804";
+    pub(crate) const GENERATED_ALWAYS: &str = "428C9";
     pub(crate) const NO_TABLE: &str = "42P01";
     pub(crate) const DATABASE_EXISTS: &str = "42P04";
     pub(crate) const SCHEMA_EXISTS: &str = "42P06";
@@ -138,6 +141,10 @@ impl SqlError {
 
     pub(crate) fn moved(why: &str) -> SqlError {
         SqlError::new(sqlstate::RETRY, why).cause(Cause::Moved)
+    }
+
+    pub(crate) fn truncated() -> SqlError {
+        SqlError::moved("the shard was truncated while it was read")
     }
 
     /// The warning for a first write that succeeds without its marker row.

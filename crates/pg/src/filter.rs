@@ -4,6 +4,7 @@ use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 
 use crate::error::{SqlError, sqlstate};
+use crate::hidden::HiddenFilter;
 use crate::scalar::{Arguments, Scalar};
 use crate::table::MARKER;
 
@@ -24,6 +25,8 @@ pub(crate) struct Filter {
     /// Inclusive bounds of the seqno, each with an offset to add.
     pub(crate) from: Vec<(Scalar, i8)>,
     pub(crate) to: Vec<(Scalar, i8)>,
+    /// Not part of a [`Selection`]. Only a query can have these.
+    pub(crate) hidden: HiddenFilter,
 }
 
 /// A filter with its values. The bounds are inclusive, and `MARKER <= from <= to`.

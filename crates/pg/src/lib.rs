@@ -22,7 +22,7 @@
 //! - In the shared database, `current_database()` is the cluster's name.
 //! - A statement that is not UTF-8, or contains U+FFFD, fails with 22021.
 //! - `E'\0'` fails with 42601, not 22021.
-//! - `SHOW` returns a duration or a date style as it was set. Settings for dates, floats, XML, functions,
+//! - `SHOW` returns a duration, a zone or a date style as it was set. Settings for intervals, floats, XML, functions,
 //!   JIT, row security and locks are stored, but no supported statement uses them.
 //! - For up to a second after `DROP TABLE public.consensus`, a session on an RO can still read new native
 //!   shards there.
@@ -59,12 +59,14 @@
 mod error;
 mod cost;
 mod decimal;
+mod time;
 mod value;
 mod array;
 mod scalar;
 mod filter;
 mod parse;
 mod table;
+mod hidden;
 mod catalog;
 mod statement;
 mod settings;

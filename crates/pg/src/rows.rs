@@ -10,7 +10,7 @@ mod totals;
 pub(crate) use cursor::{Cursor, Reading, Span};
 pub(crate) use held::Held;
 pub(crate) use sort::Sorter;
-pub(crate) use totals::Totals;
+pub(crate) use totals::{HiddenTotals, Totals};
 
 use std::sync::Arc;
 
@@ -130,7 +130,7 @@ impl Rows {
         pin: Option<&Pin>,
     ) -> Result<Rows, SqlError> {
         let taken = stream.cursor.rows().min(stream.limit).min(rows_max);
-        let is_complete = stream.cursor.reading.with_data && taken <= u64::from(SCAN_ENTRIES_MAX);
+        let is_complete = stream.cursor.reading.scans() && taken <= u64::from(SCAN_ENTRIES_MAX);
         let mut rows = Rows::new(&node.account);
         (rows.rest, rows.is_streamed) = (Some(Box::new(stream)), true);
         rows.fill(node, rows_max, is_complete, pin).await?;
@@ -191,7 +191,7 @@ impl Rows {
             pace().await;
         }
         cursor.pause();
-        if cursor.reading.with_data {
+        if cursor.reading.scans() {
             history.check(node)?;
         }
         if *limit == 0 || cursor.rows() == 0 {

@@ -18,16 +18,23 @@ pub(crate) enum Scalar {
     Call(Function, Kind, Vec<Scalar>),
 }
 
-/// The aggregates of a group. They follow the table's three columns in its row.
+/// The aggregates of a group. They follow the table's own and hidden columns in its row.
 pub(crate) mod aggregate {
-    pub(crate) const COUNT: usize = 3;
-    pub(crate) const COUNT_KEYS: usize = 4;
-    pub(crate) const MIN_KEY: usize = 5;
-    pub(crate) const MAX_KEY: usize = 6;
-    pub(crate) const MIN_SEQNO: usize = 7;
-    pub(crate) const MAX_SEQNO: usize = 8;
-    /// The length of a group's row.
-    pub(crate) const END: usize = 9;
+    use crate::hidden::{COLUMNS, HIDDEN};
+
+    pub(crate) const COUNT: usize = HIDDEN.end;
+    pub(crate) const COUNT_KEYS: usize = COUNT + 1;
+    pub(crate) const MIN_KEY: usize = COUNT + 2;
+    pub(crate) const MAX_KEY: usize = COUNT + 3;
+    pub(crate) const MIN_SEQNO: usize = COUNT + 4;
+    pub(crate) const MAX_SEQNO: usize = COUNT + 5;
+    /// The length of a group's row, unless the statement uses the following ones.
+    pub(crate) const END: usize = COUNT + 6;
+    /// The number of rows whose hidden columns are not NULL.
+    pub(crate) const COUNT_HIDDEN: usize = END;
+    /// Each is followed by the same aggregate of the other hidden columns.
+    pub(crate) const MIN_LSN: usize = END + 1;
+    pub(crate) const MAX_LSN: usize = MIN_LSN + COLUMNS.len();
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +84,7 @@ impl Scalar {
         Ok(result)
     }
 
-    /// Evaluates a `bigint` expression without columns.
+    /// Evaluates a `bigint` or `timestamptz` expression without columns.
     pub(crate) fn number(&self, arguments: Arguments) -> Result<Option<i64>, SqlError> {
         Ok(self.evaluate(arguments, &[])?.map(|value| value.number() as i64))
     }

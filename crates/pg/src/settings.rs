@@ -1,20 +1,22 @@
 //! Session settings, from the startup message and `SET`.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use headwater_protocol::Consistency;
 use headwater_settings::{duration, keyword};
+use jiff::tz::TimeZone;
 
 mod options;
 
-use crate::cost::ALLOCATION_BYTES;
+use crate::cost::{ALLOCATION_BYTES, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::value::ByteaOutput;
 
 /// Settings that a client may change, as PostgreSQL writes their names, with their defaults.
 ///
-/// Some concern only types and features that no supported statement has, such as dates, XML or locks.
+/// Some concern only types and features that no supported statement has, such as intervals, XML or locks.
 const CHANGEABLE: [(&str, &str); 26] = [
     ("application_name", ""),
     ("bytea_output", "hex"),
@@ -117,6 +119,10 @@ pub(crate) struct Settings {
     pub(crate) idle_in_transaction_timeout: Option<Duration>,
     /// [`SEARCH_PATH`]
     pub(crate) search_path: Vec<String>,
+    /// Whether `DateStyle` selects the output format `ISO`.
+    has_iso_dates: bool,
+    /// `TimeZone`, once a result has needed it.
+    zone: OnceLock<Option<TimeZone>>,
 }
 
 impl Default for Settings {
@@ -133,6 +139,8 @@ impl Default for Settings {
             idle_timeout: None,
             idle_in_transaction_timeout: None,
             search_path: vec!["public".into()],
+            has_iso_dates: true,
+            zone: OnceLock::new(),
         }
     }
 }
@@ -224,11 +232,36 @@ impl Settings {
             "idle_session_timeout" => self.idle_timeout = timeout()?,
             "idle_in_transaction_session_timeout" => self.idle_in_transaction_timeout = timeout()?,
             "lock_timeout" => drop(timeout()?),
+            "TimeZone" => self.zone = OnceLock::new(),
+            "DateStyle" => {
+                // A value with only the order of day and month keeps the format.
+                let names = |style: &str| value.to_lowercase().contains(style);
+                self.has_iso_dates |= ["iso", "default"].into_iter().any(names);
+                self.has_iso_dates &= !["sql", "postgres", "german"].into_iter().any(names);
+            }
             SEARCH_PATH => self.search_path = schemas(value),
             _ => {}
         }
         self.changed.insert(name, shown);
         Ok(name)
+    }
+
+    /// The zone for times in text format. `SET` accepts any zone and style, so an unsupported one fails here.
+    pub(crate) async fn output_zone(&self) -> Result<&TimeZone, SqlError> {
+        if !self.has_iso_dates {
+            return Err(SqlError::unsupported("a time in text format requires the DateStyle ISO")
+                .hint("Run SET DateStyle = ISO."));
+        }
+        let Some(name) = self.changed.get("TimeZone") else {
+            static UTC: TimeZone = TimeZone::UTC;
+            return Ok(&UTC);
+        };
+        let zone =
+            offload_if(self.zone.get().is_none(), || self.zone.get_or_init(|| crate::time::zone(name)));
+        zone.await.as_ref().ok_or_else(|| {
+            invalid("TimeZone", name)
+                .hint("Use UTC, a number of hours, or a name in the node's /usr/share/zoneinfo.")
+        })
     }
 
     /// Whether `client_min_messages` lets a `NOTICE` or a `WARNING` through.

@@ -24,6 +24,7 @@ use parameters::Parameters;
 use sqlparser::ast::{self, CopySource, SetExpr};
 
 use crate::error::SqlError;
+use crate::hidden::HIDDEN;
 use crate::parse::Literals;
 use crate::table::{Table, TableName};
 use crate::value::Kind;
@@ -37,7 +38,7 @@ pub(crate) struct Target<'a> {
 }
 
 /// Records, while a statement is matched, the columns whose names it uses or returns.
-pub(crate) type NamedColumns = [Cell<bool>; 3];
+pub(crate) type NamedColumns = [Cell<bool>; HIDDEN.end];
 
 /// The table whose rows `tree` reads or writes, and whether it writes them.
 pub(crate) fn target(tree: &ast::Statement) -> Result<Option<(TableName, bool)>, SqlError> {

@@ -24,6 +24,7 @@ use serde::Serialize;
 
 use crate::decimal;
 use crate::error::{SqlError, sqlstate};
+use crate::hidden;
 use crate::value::{Kind, Value};
 
 /// The prefix of all shards that only this endpoint uses.
@@ -136,8 +137,17 @@ impl Table {
         rest == Some("") && self.shape == Shape::Log && self.columns == STANDARD_COLUMNS
     }
 
+    /// The index of a column. One of its own takes precedence over a hidden one.
     pub(crate) fn column(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|column| column == name)
+        (0..hidden::HIDDEN.end).find(|index| self.describe(*index).0 == name)
+    }
+
+    /// The name and kind of a column, which may be hidden.
+    pub(crate) fn describe(&self, index: usize) -> (&str, Kind) {
+        match self.columns.get(index) {
+            Some(name) => (name, self.shape.kinds()[index]),
+            None => hidden::COLUMNS[index - hidden::LSN],
+        }
     }
 
     /// The shard for a value of the key column; `None` if no shard can have that name.

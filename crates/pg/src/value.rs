@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::api::Type;
 
 use crate::error::{SqlError, sqlstate};
-use crate::{array, decimal};
+use crate::{array, decimal, time};
 
 /// Before hexadecimal digits that are bytes.
 const HEX: &str = "\\x";
@@ -24,6 +24,8 @@ pub(crate) enum Kind {
     Data,
     /// `text[]`. Its value is [packed](crate::array) in a [`Value::Data`], and is never part of a result.
     TextArray,
+    /// `timestamptz`.
+    Time,
 }
 
 /// A value of one of them, or of another type that a result can have. Only values of one type are compared.
@@ -36,6 +38,8 @@ pub(crate) enum Value {
     Integer(i32),
     Bool(bool),
     Decimal(i128),
+    /// See [`time`].
+    Time(i64),
 }
 
 /// How a client writes a value, or wants it written.
@@ -62,6 +66,7 @@ impl Kind {
             Kind::Decimal => Type::NUMERIC,
             Kind::Data => Type::BYTEA,
             Kind::TextArray => Type::TEXT_ARRAY,
+            Kind::Time => Type::TIMESTAMPTZ,
         }
     }
 
@@ -83,6 +88,7 @@ impl Kind {
             Kind::TextArray => {
                 [Type::TEXT_ARRAY, Type::VARCHAR_ARRAY, Type::NAME_ARRAY, Type::UNKNOWN].contains(&declared)
             }
+            Kind::Time => [Type::TIMESTAMPTZ, Type::UNKNOWN].contains(&declared),
             Kind::Data => [Type::BYTEA, Type::UNKNOWN].contains(&declared),
         }
     }
@@ -129,7 +135,7 @@ impl Value {
     pub(crate) fn number(&self) -> i128 {
         match *self {
             Value::Integer(number) => number.into(),
-            Value::Number(number) => number.into(),
+            Value::Number(number) | Value::Time(number) => number.into(),
             Value::Decimal(number) => number,
             _ => unreachable!("an expression's type was checked when it was bound"),
         }
@@ -153,6 +159,10 @@ impl Value {
                 _ => Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a number")),
             }
             .and_then(|number: i64| Value::of_number(kind, number.into())),
+            (Kind::Time, Format::Binary) => bytes
+                .try_into()
+                .map(|bytes| Value::Time(i64::from_be_bytes(bytes)))
+                .map_err(|_| SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a time")),
             (Kind::TextArray, Format::Binary) => array::read(bytes).map(Value::Data),
             (Kind::Text, _) | (_, Format::Text) => Value::parse(kind, checked_text(bytes)?),
         }
@@ -164,6 +174,7 @@ impl Value {
             Kind::Text => Ok(Value::Text(Bytes::copy_from_slice(text.as_bytes()))),
             Kind::Integer | Kind::Number => Value::of_number(kind, number(text)?.into()),
             Kind::TextArray => array::parse(text).map(Value::Data),
+            Kind::Time => time::parse(text).map(Value::Time),
             Kind::Decimal => decimal::parse(text).map(Value::Decimal),
             Kind::Data => {
                 data(text).map(|data| Value::Data(data.into_boxed_slice().into())).ok_or_else(|| {
@@ -190,7 +201,8 @@ impl Value {
             (Value::Decimal(number), Format::Binary) => decimal::write(*number, out),
             (Value::Decimal(number), Format::Text) => out.put_slice(number.to_string().as_bytes()),
             (Value::Text(bytes), _) | (Value::Data(bytes), Format::Binary) => out.put_slice(bytes),
-            (Value::Number(number), Format::Binary) => out.put_i64(*number),
+            (Value::Number(number) | Value::Time(number), Format::Binary) => out.put_i64(*number),
+            (Value::Time(_), Format::Text) => unreachable!("the connection formats times for its session"),
             (Value::Integer(number), Format::Binary) => out.put_i32(*number),
             (Value::Bool(bool), Format::Binary) => out.put_u8((*bool).into()),
             (Value::Integer(number), Format::Text) => out.put_slice(number.to_string().as_bytes()),

@@ -13,6 +13,7 @@
 //! fail where PostgreSQL does not in two cases only. PostgreSQL is then made to fail at the same statement.
 //!
 //! - 40001, if a concurrent transaction has changed the catalog or a table that this one uses ([`transaction`]).
+//!   A read from a snapshot may fail only after a removal, except in log format 2, which every third seed uses.
 //! - The documented refusal that the generator predicts for that very statement ([`writes`]).
 //!
 //! `DIFFERENTIAL_SEEDS=100..200` runs other seeds.
@@ -32,9 +33,10 @@ use std::ops::Range;
 
 use headwater_tests::postgresql::PostgreSql;
 
+use crate::script::{in_format_2, unrecorded};
 use run::Run;
 
-const SEEDS: Range<u64> = 0..2;
+const SEEDS: Range<u64> = 0..3;
 const REQUESTS_PER_SEED: usize = 1500;
 
 /// How often each statement form succeeded on Headwater, and how often each kind of event occurred.
@@ -53,6 +55,10 @@ const REQUIRED: &[(&str, usize)] = &[
     ("disconnect with writes", 1),
 ];
 
+fn has_entry_lsns(seed: u64) -> bool {
+    seed % 3 != 2
+}
+
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("DIFFERENTIAL_SEEDS") else { return SEEDS };
     let seeds = text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
@@ -64,8 +70,7 @@ async fn random_interleavings_match_postgresql() {
     let postgresql = PostgreSql::start().await;
     let mut counts = Counts::new();
     for seed in seeds() {
-        let cluster = crate::cluster(1).await;
-        cluster.history().waive("the results are compared with PostgreSQL's");
+        let cluster = if has_entry_lsns(seed) { unrecorded(1).await } else { in_format_2(1).await };
         let mut run = Run::start(seed, &cluster, &postgresql, &mut counts).await;
         for _ in 0..REQUESTS_PER_SEED {
             run.step().await;

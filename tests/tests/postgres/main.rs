@@ -15,6 +15,8 @@ mod session;
 mod clients;
 mod script;
 mod transactions;
+mod snapshots;
+mod hidden;
 mod tables;
 mod catalog;
 mod excess;
@@ -27,6 +29,9 @@ use headwater_tests::cluster::{Cluster, Node};
 
 /// Flags with which a node has the door.
 const DOOR: (&str, &str) = ("pg-listen", "127.0.0.1:0");
+
+/// Keeps a new cluster in the log format whose entries have no LSNs.
+const FORMAT_2: (&str, &str) = ("log-format-max", "2");
 
 /// Where a node's door is.
 async fn door(node: &Node) -> String {

@@ -10,20 +10,25 @@ use tokio_postgres::error::SqlState;
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{play, sessions, summary};
-use crate::{DOOR, door};
+use crate::{DOOR, FORMAT_2, door};
 
 /// Settings for commits of up to 2 MiB.
 const FLAGS: [(&str, &str); 4] =
     [DOOR, ("ring-bytes", "8MiB"), ("entry-bytes-max", "2MiB"), ("segment-bytes", "4MiB")];
 
-async fn roomy(ros: usize) -> Cluster {
+pub(crate) async fn roomy(ros: usize) -> Cluster {
     let cluster = Cluster::start_of_equals(&FLAGS, &vec!["shm"; ros]).await;
     cluster.history().waive("SQL clients write the entries");
     cluster
 }
 
 /// Inserts one row per number into `table`, with the values that `row` returns.
-async fn load(address: &str, table: &str, numbers: impl Iterator<Item = usize>, row: fn(usize) -> String) {
+pub(crate) async fn load(
+    address: &str,
+    table: &str,
+    numbers: impl Iterator<Item = usize>,
+    row: fn(usize) -> String,
+) {
     let client = connect(address).await;
     let lines: Vec<_> = numbers.map(|number| row(number) + "\n").collect();
     for part in lines.chunks(2_500) {
@@ -70,10 +75,20 @@ async fn pages_merge_in_key_order() {
     assert!(all.split("; ").eq(summary(&sessions[0].query(reversed).await).rsplit("; ")));
 }
 
-/// Every transaction of the writer keeps the totals, so only a result that mixes two states has others.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_one_snapshot_while_its_shards_change() {
-    let cluster = roomy(1).await;
+    list_beside_changes(roomy(1).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_is_one_snapshot_in_format_2() {
+    let cluster = Cluster::start_of_equals(&[&FLAGS[..], &[FORMAT_2]].concat(), &["shm"]).await;
+    cluster.history().waive("SQL clients write the entries");
+    list_beside_changes(cluster).await;
+}
+
+/// Every transaction of the writer keeps the totals, so only a result that mixes two states has others.
+async fn list_beside_changes(cluster: Cluster) {
     let address = door(&cluster.rw).await;
     let [mut writer] = sessions(&cluster).await;
     let create = "CREATE TABLE o (k text PRIMARY KEY, a numeric(20,0), b numeric(20,0))";

@@ -3,7 +3,7 @@
 use headwater_tests::cluster::Cluster;
 
 use crate::raw::Raw;
-use crate::{cluster, door};
+use crate::{DOOR, FORMAT_2, cluster, door};
 
 /// The columns of a standard table.
 pub(crate) const COLUMNS: &str =
@@ -12,6 +12,13 @@ pub(crate) const COLUMNS: &str =
 /// A cluster whose SQL writes are not in the recorded history.
 pub(crate) async fn unrecorded(ros: usize) -> Cluster {
     let cluster = cluster(ros).await;
+    cluster.history().waive("SQL clients write the entries");
+    cluster
+}
+
+/// Like [`unrecorded`], in log format 2.
+pub(crate) async fn in_format_2(ros: usize) -> Cluster {
+    let cluster = Cluster::start_of_equals(&[DOOR, FORMAT_2], &vec!["shm"; ros]).await;
     cluster.history().waive("SQL clients write the entries");
     cluster
 }

@@ -7,7 +7,7 @@ use pgwire::messages::extendedquery::{Bind, Execute, Flush, Parse, Sync};
 use crate::door;
 use crate::persist::connect;
 use crate::raw::Raw;
-use crate::script::{COLUMNS, play, sessions, summary, unrecorded};
+use crate::script::{COLUMNS, in_format_2, play, sessions, summary, unrecorded};
 
 #[tokio::test]
 async fn a_rollback_or_a_disconnect_writes_nothing() {
@@ -88,8 +88,8 @@ async fn read_committed_fails_only_if_its_writes_no_longer_fit() {
 }
 
 #[tokio::test]
-async fn repeatable_read_sees_one_snapshot_or_fails() {
-    let cluster = unrecorded(1).await;
+async fn repeatable_read_in_format_2_sees_one_snapshot_or_fails() {
+    let cluster = in_format_2(1).await;
     let [writer] = sessions(&cluster).await;
     let reader = Raw::connect(&door(&cluster.ros[0]).await).await.unwrap();
     // An RO that has not applied a write yet can still serve the snapshot. This session's strong reads wait for it.

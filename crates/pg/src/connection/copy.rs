@@ -91,8 +91,8 @@ impl Connection {
             vec![0; columns],
         )));
         let mut sent = 0u64;
-        while let Some(row) = rows.next(&mut self.session.node, u64::MAX).await? {
-            self.put_row(&row, Message::Copy).await?;
+        while let Some(mut row) = rows.next(&mut self.session.node, u64::MAX).await? {
+            self.put_row(&mut row, Message::Copy).await?;
             sent += 1;
             self.make_room(true).await?;
         }

@@ -23,9 +23,9 @@ impl Connection {
     ) -> Result<u64, Failure> {
         let mut sent = 0;
         while sent < rows_max
-            && let Some(row) = rows.next(&mut self.session.node, rows_max - sent).await?
+            && let Some(mut row) = rows.next(&mut self.session.node, rows_max - sent).await?
         {
-            self.put_row(&row, Message::Data(formats)).await?;
+            self.put_row(&mut row, Message::Data(formats)).await?;
             sent += 1;
             // A write may have committed already, so nothing interrupts its `RETURNING`.
             self.make_room(tag == "SELECT").await?;

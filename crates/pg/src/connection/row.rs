@@ -6,10 +6,10 @@ use bytes::{BufMut, BytesMut};
 use headwater_node::pace;
 
 use super::{Connection, Failure};
-use crate::copy;
 use crate::rows::payload;
 use crate::value::{ByteaOutput, Format, Value};
 use crate::wire::OUT_BYTES;
+use crate::{copy, time};
 
 /// The text or data that is encoded at once.
 const PIECE_BYTES: usize = 8 << 10;
@@ -35,9 +35,12 @@ impl Connection {
     /// Adds a row to the output buffer.
     pub(super) async fn put_row(
         &mut self,
-        row: &[Option<Value>],
+        row: &mut [Option<Value>],
         message: Message<'_>,
     ) -> Result<(), Failure> {
+        if row.iter().any(|value| matches!(value, Some(Value::Time(_)))) {
+            Box::pin(self.format_times(row, message)).await?;
+        }
         if payload(row) > PIECE_BYTES {
             return Box::pin(self.put_large_row(row, message)).await;
         }
@@ -58,6 +61,18 @@ impl Connection {
         }
         let length = length_word(out.len() - start);
         (&mut out[start..start + 4]).put_i32(length);
+        Ok(())
+    }
+
+    /// Replaces the times that are sent as text with that text.
+    async fn format_times(&mut self, row: &mut [Option<Value>], message: Message<'_>) -> Result<(), Failure> {
+        let formats = if let Message::Data(formats) = message { formats } else { &[] };
+        for (index, value) in row.iter_mut().enumerate() {
+            if let (Some(Value::Time(time)), Format::Text) = (&*value, format_at(formats, index)) {
+                let text = time::format(*time, self.session.settings.output_zone().await?)?;
+                *value = Some(Value::Text(text.into()));
+            }
+        }
         Ok(())
     }
 

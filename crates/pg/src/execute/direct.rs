@@ -19,6 +19,7 @@ use super::select::limit;
 use super::{Outcome, written};
 use crate::error::{Cause, SqlError};
 use crate::filter::{Filter, Keys, Selection};
+use crate::hidden::Input;
 use crate::node::{Node, number_of, seqno_of};
 use crate::rows::{Rows, SCAN_ROWS, read_ahead_bytes};
 use crate::scalar::{Arguments, aggregate};
@@ -57,12 +58,12 @@ impl Direct<'_> {
         let (shape, outputs) = (self.table.shape, &select.outputs.scalars);
         let is_max = select.grouping == Grouping::All
             && !outputs.iter().any(|output| output.uses(|column| column != aggregate::MAX_SEQNO));
-        if limit == 0 || select.grouping != Grouping::None && !is_max {
+        if limit == 0 || !select.filter.hidden.is_empty() || select.grouping != Grouping::None && !is_max {
             return Ok(None);
         }
         let mut rows = Rows::new(&self.node.account);
         if is_max || shape == Shape::Oracle || *seqnos_descend && limit == 1 {
-            let head = self.node.head(&shard, level).await?;
+            let (head, meta) = self.node.head(&shard, select.with_meta, level).await?;
             let Some(head) = head.filter(|head| (from..=to).contains(&number_of(head.seqno))) else {
                 return Ok(None);
             };
@@ -72,12 +73,13 @@ impl Direct<'_> {
                 row[aggregate::MAX_SEQNO] = Some(Value::Number(seqno));
                 rows.push(outputs, self.arguments, &row)?;
             } else {
-                rows.push(outputs, self.arguments, &shape.record(&key, seqno, head.data)?)?;
+                rows.push(outputs, self.arguments, &Input::new(shape.record(&key, seqno, head.data)?, meta))?;
             }
         } else if !seqnos_descend && from > MARKER {
             let wanted = limit.min(to.abs_diff(from) + 1);
             let asked = wanted.min(rows_max).min(SCAN_ROWS);
-            let (mut entries, more) = self.node.scan(&shard, from, asked, level).await?;
+            let (mut entries, metas, more) =
+                self.node.scan(&shard, from, asked, select.with_meta, level).await?;
             if more && (entries.len() as u64) < wanted {
                 return Ok(None);
             }
@@ -96,7 +98,8 @@ impl Direct<'_> {
                 if rows.bytes() > bytes_max {
                     return Ok(None);
                 }
-                rows.push(outputs, self.arguments, &shape.record(&key, number_of(entry.seqno), entry.data)?)?;
+                let record = shape.record(&key, number_of(entry.seqno), entry.data)?;
+                rows.push(outputs, self.arguments, &Input::new(record, metas.get(index).copied()))?;
                 if index % 32 == 31 {
                     pace().await;
                 }
@@ -150,7 +153,8 @@ impl Direct<'_> {
             None => true,
             // PostgreSQL finds the expected row and then its successor, or does not find that row.
             Some(GuardTest::Row(_)) if previous < head => {
-                let (entries, _) = self.node.scan(&shard, previous, 1, Consistency::AtLeast(lsn)).await?;
+                let (entries, ..) =
+                    self.node.scan(&shard, previous, 1, false, Consistency::AtLeast(lsn)).await?;
                 entries.first().is_some_and(|entry| number_of(entry.seqno) == previous)
             }
             Some(_) => false,

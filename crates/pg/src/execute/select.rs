@@ -4,8 +4,9 @@
 //! | --- | --- |
 //! | Aggregates of all rows | One row |
 //! | In key order | The bounds of each shard within the `LIMIT` |
-//! | In another order | The rows within the `LIMIT` |
+//! | In another order, or with a test of each row | The rows within the `LIMIT` |
 
+use std::mem::take;
 use std::num::NonZeroU64;
 
 use headwater_node::pace;
@@ -14,11 +15,23 @@ use headwater_security::Role;
 use super::{Executor, Groups, Outcome};
 use crate::cost::offload_if;
 use crate::error::{SqlError, sqlstate};
+use crate::hidden::{HiddenSelection, Input};
 use crate::node::History;
-use crate::rows::{Cursor, Reading, Rows, SCAN_ROWS, Sorter, Span, Stream, Totals};
-use crate::scalar::Arguments;
+use crate::rows::{Cursor, HiddenTotals, Reading, Rows, SCAN_ROWS, Sorter, Stream, Totals};
+use crate::scalar::{Arguments, aggregate};
 use crate::statement::{Grouping, Order, Select, SortKey};
-use crate::table::{DATA, Table};
+use crate::table::{DATA, SEQNO, Shape, Table};
+use crate::transaction::Group;
+
+/// A query that is being executed.
+struct Query<'a> {
+    table: &'a Table,
+    select: &'a Select,
+    limit: u64,
+    groups: Groups,
+    hidden: Option<HiddenSelection>,
+    history: History,
+}
 
 impl Executor<'_> {
     /// `rows_max` is how many rows the client takes at first.
@@ -30,89 +43,153 @@ impl Executor<'_> {
     ) -> Result<Outcome, SqlError> {
         let limit = limit(select, self.arguments)?;
         let selection = select.filter.evaluate(self.arguments)?;
+        let hidden = select.filter.hidden.evaluate(self.arguments)?;
         let history = History::of(self.node);
-        let mut groups = self.groups(table, selection, Role::Reader).await?;
-        let with_data =
-            (select.outputs.scalars.iter().chain(sort_keys(select).iter().map(|key| &key.scalar)))
-                .any(|scalar| scalar.uses(|column| column == DATA));
-        let reading =
-            Reading { with_data, is_grouped: select.grouping == Grouping::ByKey, ..Reading::default() };
+        let groups = self.groups(table, selection, Role::Reader).await?;
+        let mut query = Query { table, select, limit, groups, hidden, history };
+        let with_data = uses(select, |column| column == DATA);
+        let reading = Reading { with_data, with_meta: select.with_meta, ..Reading::default() };
         let rows = match select.order {
             Order::Key { keys_descend, seqnos_descend } if select.grouping != Grouping::All => {
-                let reading =
-                    Reading { keys_descend, seqnos_descend, limit: NonZeroU64::new(limit), ..reading };
-                let cursor = self.bounds(table, &mut groups, reading, limit).await?;
+                let is_grouped = select.grouping == Grouping::ByKey;
+                let reading = Reading {
+                    is_grouped,
+                    keys_descend,
+                    seqnos_descend,
+                    limit: NonZeroU64::new(limit),
+                    ..reading
+                };
+                let cursor = self.bounds(&mut query, reading).await?;
                 let (outputs, arguments) = (select.outputs.scalars.clone(), self.arguments.to_vec());
-                let stream = Stream { cursor, history, outputs, arguments, limit };
-                Rows::streamed(stream, self.node, rows_max, groups.pin()).await?
+                let stream = Stream { cursor, history: query.history, outputs, arguments, limit };
+                Rows::streamed(stream, self.node, rows_max, query.groups.pin()).await?
             }
-            _ => {
-                let rows = self.sorted(table, select, &mut groups, reading, limit).await?;
-                history.check(self.node)?;
-                rows
-            }
+            _ => self.sorted(&mut query, reading).await?,
         };
         Ok(Outcome::Rows(rows, "SELECT"))
     }
 
-    /// A cursor over at least the first `limit` rows in key order.
-    async fn bounds(
-        &mut self,
-        table: &Table,
-        groups: &mut Groups,
-        reading: Reading,
-        limit: u64,
-    ) -> Result<Cursor, SqlError> {
-        let mut cursor = Cursor::new(table, reading, &self.node.account);
+    /// A cursor over at least the rows within the limit, in key order.
+    async fn bounds(&mut self, query: &mut Query<'_>, reading: Reading) -> Result<Cursor, SqlError> {
+        let mut cursor = Cursor::new(query.table, reading, &self.node.account);
         // The node lists in ascending order only.
-        while (reading.keys_descend || cursor.rows() < limit)
-            && let Some(group) = self.next(groups).await?
+        while (reading.keys_descend || cursor.rows() < query.limit)
+            && let Some(group) = self.next(&mut query.groups).await?
         {
-            cursor.push(&group, groups.range, self.transaction)?;
-            while reading.keys_descend && cursor.trim_front(limit) {
+            let Some(range) = self.seqnos(query, &group).await? else { continue };
+            cursor.push(&group, range, self.transaction)?;
+            while reading.keys_descend && cursor.trim_front(query.limit) {
                 pace().await;
             }
         }
-        self.finish(groups).await?;
+        self.finish(&mut query.groups).await?;
         Ok(cursor)
     }
 
     /// Reads all groups, and computes the whole result.
-    async fn sorted(
-        &mut self,
-        table: &Table,
-        select: &Select,
-        groups: &mut Groups,
-        reading: Reading,
-        limit: u64,
-    ) -> Result<Rows, SqlError> {
-        let account = self.node.account.clone();
+    async fn sorted(&mut self, query: &mut Query<'_>, reading: Reading) -> Result<Rows, SqlError> {
+        let (&Query { table, select, limit, .. }, account) = (&*query, self.node.account.clone());
         let mut sorter =
             Sorter::new(sort_keys(select), &select.outputs.scalars, self.arguments, limit, &account);
-        let (mut cursor, mut totals) = (Cursor::new(table, reading, &account), Totals::default());
-        while let Some(group) = self.next(groups).await? {
+        let (mut cursor, mut totals) = (Cursor::new(table, reading, &account), Default::default());
+        let push_totals = |sorter: &mut Sorter, (totals, hidden): &mut (Totals, HiddenTotals)| {
+            if select.with_meta {
+                sorter.push(&take(hidden).row(take(totals)))
+            } else {
+                sorter.push(&take(totals).row())
+            }
+        };
+        while let Some(group) = self.next(&mut query.groups).await? {
+            let Some(range) = self.seqnos(query, &group).await? else { continue };
             if select.grouping == Grouping::None {
-                cursor.push(&group, groups.range, self.transaction)?;
-                while let Some(record) = cursor.next(self.node, u64::MAX, groups.pin()).await? {
-                    offload_if(sorter.is_costly(&record), || sorter.push(&record)).await?;
-                    if cursor.rows() % SCAN_ROWS == 1 {
-                        self.node.check_interrupts()?;
-                    }
-                    pace().await;
+                cursor.push(&group, range, self.transaction)?;
+                while let Some(row) = self.next_match(query, &mut cursor).await? {
+                    offload_if(sorter.is_costly(&row), || sorter.push(&row)).await?;
                 }
-            } else if let Some(span) = Span::of(&group, table.shape, groups.range) {
-                totals.add(&span, group.key);
-                if select.grouping == Grouping::ByKey {
-                    sorter.push(&std::mem::take(&mut totals).row())?;
-                }
+                continue;
+            }
+            let has_rows = if select.with_meta {
+                self.aggregate_rows(query, group, range, &mut cursor, &mut totals).await?
+            } else {
+                totals.0.add_group(group, table.shape, range)
+            };
+            if has_rows && select.grouping == Grouping::ByKey {
+                push_totals(&mut sorter, &mut totals)?;
             }
         }
-        self.finish(groups).await?;
+        self.finish(&mut query.groups).await?;
+        query.history.check(self.node)?;
         if select.grouping == Grouping::All {
-            sorter.push(&totals.row())?;
+            push_totals(&mut sorter, &mut totals)?;
         }
         sorter.finish(&account).await
     }
+
+    /// Adds a group to aggregates that depend on hidden columns. Returns whether any row matched.
+    async fn aggregate_rows(
+        &mut self,
+        query: &Query<'_>,
+        group: Group,
+        range: (i64, i64),
+        cursor: &mut Cursor,
+        (totals, hidden): &mut (Totals, HiddenTotals),
+    ) -> Result<bool, SqlError> {
+        let shape = query.table.shape;
+        let reads_all = query.select.filter.hidden.tests_rows()
+            || uses(query.select, |column| column >= aggregate::END && column != aggregate::MAX_LSN);
+        // The last committed entry has the largest LSN.
+        let read =
+            if reads_all { Some(range) } else { group.committed(shape, range).map(|(_, last)| (last, last)) };
+        if let Some(read) = read {
+            cursor.push(&group, read, self.transaction)?;
+        }
+        let (mut first, mut last, mut rows) = (i64::MAX, 0, 0);
+        while let Some(row) = self.next_match(query, cursor).await? {
+            hidden.add(&row);
+            last =
+                row[SEQNO].as_ref().filter(|_| shape == Shape::Log).map_or(0, |seqno| seqno.number() as i64);
+            (first, rows) = (first.min(last), rows + 1);
+        }
+        if !reads_all {
+            return Ok(totals.add_group(group, shape, range));
+        } else if rows > 0 {
+            totals.add_rows(group.key, (first, last), rows);
+        }
+        Ok(rows > 0)
+    }
+
+    /// The inclusive range of a group's seqnos that can match.
+    async fn seqnos(&self, query: &Query<'_>, group: &Group) -> Result<Option<(i64, i64)>, SqlError> {
+        let Query { table, groups, history, .. } = query;
+        let Some(hidden) = &query.hidden else { return Ok(Some(groups.range)) };
+        // The search relies on bounds from the same log.
+        history.check(self.node)?;
+        hidden.seqnos(group, table.shape, groups.range, history, groups.pin()).await
+    }
+
+    /// The cursor's next row that meets the conditions on hidden columns.
+    async fn next_match(
+        &mut self,
+        query: &Query<'_>,
+        cursor: &mut Cursor,
+    ) -> Result<Option<Input>, SqlError> {
+        while let Some(row) = cursor.next(self.node, u64::MAX, query.groups.pin()).await? {
+            if cursor.rows() % SCAN_ROWS == 1 {
+                self.node.check_interrupts()?;
+            }
+            pace().await;
+            if !query.select.with_meta || query.hidden.as_ref().is_none_or(|hidden| hidden.matches(&row)) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Whether an output or a sort key uses a column or aggregate that satisfies `test`.
+fn uses(select: &Select, test: impl Fn(usize) -> bool) -> bool {
+    let keys = sort_keys(select).iter().map(|key| &key.scalar);
+    select.outputs.scalars.iter().chain(keys).any(|scalar| scalar.uses(&test))
 }
 
 fn sort_keys(select: &Select) -> &[SortKey] {

@@ -83,7 +83,7 @@ impl Node {
         let read = Some((Instant::now(), self.catalog_changes()));
         let mut is_repeated = false;
         let version = loop {
-            let entry = self.head(&catalog::SHARD, consistency).await?;
+            let (entry, _) = self.head(&catalog::SHARD, false, consistency).await?;
             if let Some(version) = self.shared.catalog.get(entry.as_ref()) {
                 break version;
             }

@@ -4,7 +4,9 @@ use headwater_node::reserved::CATALOG;
 use headwater_node::{Operation, Read, Reply, Write, pace};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
-use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName};
+use headwater_protocol::{
+    CommitMode, Consistency, Entry, Lsn, PackedMeta, Seqno, Served, ShardInfo, ShardName,
+};
 use headwater_shard_log::{Bounds, Earlier};
 
 use super::Node;
@@ -71,40 +73,41 @@ pub(crate) fn number_of(seqno: Seqno) -> i64 {
 }
 
 impl Node {
+    /// Returns the head, and its metadata if that is requested.
     pub(crate) async fn head(
         &mut self,
         shard: &ShardName,
+        with_meta: bool,
         consistency: Consistency,
-    ) -> Result<Option<Entry>, SqlError> {
-        match self
-            .ask(Operation::Read(Read::Head { shard: shard.clone(), with_meta: false }, consistency))
-            .await?
-        {
-            Reply::Head { entry, reflects } => {
+    ) -> Result<(Option<Entry>, Option<PackedMeta>), SqlError> {
+        let read = Read::Head { shard: shard.clone(), with_meta };
+        match self.ask(Operation::Read(read, consistency)).await?.split_meta() {
+            (Reply::Head { entry, reflects }, mut metas) => {
                 self.is_rw = reflects.served == Served::Rw;
-                Ok(entry)
+                Ok((entry, with_meta.then(|| metas.pop().unwrap_or_default())))
             }
             other => unreachable!("unexpected response to a head read: {other:?}"),
         }
     }
 
-    /// Returns entries, and whether more follow.
+    /// Returns entries, the metadata of each if that is requested, and whether more follow.
     pub(crate) async fn scan(
         &mut self,
         shard: &ShardName,
         from: i64,
         limit: u64,
+        with_meta: bool,
         consistency: Consistency,
-    ) -> Result<(Vec<Entry>, bool), SqlError> {
+    ) -> Result<(Vec<Entry>, Vec<PackedMeta>, bool), SqlError> {
         let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
-        match self
-            .ask(Operation::Read(
-                Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, with_meta: false },
-                consistency,
-            ))
-            .await?
-        {
-            Reply::Scan { entries, more, .. } => Ok((entries, more)),
+        let read = Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, with_meta };
+        match self.ask(Operation::Read(read, consistency)).await?.split_meta() {
+            (Reply::Scan { entries, more, .. }, mut metas) => {
+                if with_meta {
+                    metas.resize(entries.len(), PackedMeta::NONE);
+                }
+                Ok((entries, metas, more))
+            }
             other => unreachable!("unexpected response to a scan: {other:?}"),
         }
     }

@@ -4,14 +4,15 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use headwater_node::memory::Account;
-use headwater_protocol::{Consistency, Entry, ShardName};
+use headwater_protocol::{Consistency, Entry, PackedMeta, ShardName};
 use headwater_shard_log::Pin;
 
 use super::held::{Held, Item, Queue};
 use super::{SCAN_ROWS, Totals};
 use crate::error::SqlError;
+use crate::hidden::Input;
 use crate::node::{Node, number_of, seqno_of};
-use crate::table::{MARKER, Record, Shape, Table};
+use crate::table::{MARKER, Shape, Table};
 use crate::transaction::{Group, Transaction};
 
 /// The selected rows of one shard. A large result has one per shard, so it is kept small.
@@ -66,14 +67,23 @@ impl Item for Span {
 /// What a cursor returns, and in which order.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reading {
-    /// Without it, the data of a log table's rows is empty, and nothing is scanned.
+    /// Without it, the data of a log table's rows is empty.
     pub(crate) with_data: bool,
+    /// Whether rows have the hidden columns.
+    pub(crate) with_meta: bool,
     /// Whether each shard is one row, of [`Totals`].
     pub(crate) is_grouped: bool,
     pub(crate) keys_descend: bool,
     pub(crate) seqnos_descend: bool,
     /// The most rows that the caller takes.
     pub(crate) limit: Option<NonZeroU64>,
+}
+
+impl Reading {
+    /// Whether the rows need more than the shards' bounds.
+    pub(super) fn scans(self) -> bool {
+        self.with_data || self.with_meta
+    }
 }
 
 /// Reads spans in order. Their bounds are of one snapshot, so the rows are too, or reading fails.
@@ -90,6 +100,8 @@ pub(crate) struct Cursor {
     held: Held,
     /// The next entries of `current`, in reverse reading order.
     scanned: Vec<Entry>,
+    /// Their metadata, if it is read.
+    metas: Vec<PackedMeta>,
     /// The rows in `spans` and `current`.
     rows: u128,
 }
@@ -105,6 +117,7 @@ impl Cursor {
             current: None,
             held: Held::new(account),
             scanned: Vec::new(),
+            metas: Vec::new(),
             rows: 0,
         }
     }
@@ -133,7 +146,7 @@ impl Cursor {
             span.first += if self.reading.seqnos_descend { excess as i64 } else { 0 };
         }
         if let (true, Some(start), Some(last)) =
-            (self.reading.with_data, group.entries.buffered_from, span.last())
+            (self.reading.scans(), group.entries.buffered_from, span.last())
             && start <= last
         {
             let first = span.first.max(start);
@@ -178,7 +191,7 @@ impl Cursor {
         node: &mut Node,
         wanted: u64,
         pin: Option<&Pin>,
-    ) -> Result<Option<Record>, SqlError> {
+    ) -> Result<Option<Input>, SqlError> {
         if self.current.as_ref().is_none_or(|(span, _)| span.rows() == 0) {
             self.current = self.pop();
             self.held.resize(self.current.as_ref().map_or(0, |(span, _)| span.bytes()))?;
@@ -186,60 +199,66 @@ impl Cursor {
         let Some((span, key)) = &mut self.current else { return Ok(None) };
         let descends = self.reading.seqnos_descend;
         self.rows -= 1;
+        let mut meta = self.reading.with_meta.then_some(PackedMeta::NONE);
         let Some(last) = span.last().filter(|_| descends || !span.has_marker) else {
             span.has_marker = false;
-            return self.shape.record(key, MARKER, Bytes::new()).map(Some);
+            return Ok(Some(Input::new(self.shape.record(key, MARKER, Bytes::new())?, meta)));
         };
         let seqno = if descends { last } else { span.first };
         let data = match &span.buffered {
-            _ if !self.reading.with_data => Bytes::new(),
+            _ if !self.reading.scans() => Bytes::new(),
             Some(buffered) if seqno >= buffered.first => {
                 buffered.data[(seqno - buffered.first) as usize].clone()
             }
             buffered => {
                 if self.scanned.is_empty() {
                     let last = buffered.as_ref().map_or(last, |buffered| last.min(buffered.first - 1));
-                    self.scanned = scan(node, &span.shard, (span.first, last), wanted, descends, pin).await?;
+                    (self.scanned, self.metas) =
+                        scan(node, &span.shard, (span.first, last), wanted, self.reading, pin).await?;
                 }
-                self.scanned.pop().expect("a scan returns at least one entry").data
+                meta = meta.and_then(|_| self.metas.pop());
+                let entry = self.scanned.pop().expect("a scan returns at least one entry");
+                if self.reading.with_data { entry.data } else { Bytes::new() }
             }
         };
         span.entries -= 1;
         span.first += i64::from(!descends && span.entries > 0);
-        self.shape.record(key, seqno, data).map(Some)
+        Ok(Some(Input::new(self.shape.record(key, seqno, data)?, meta)))
     }
 
     /// Frees the entries that were read ahead, which are not charged. Call it before waiting for the client.
     pub(super) fn pause(&mut self) {
-        self.scanned = Vec::new();
+        (self.scanned, self.metas) = Default::default();
     }
 }
 
-/// The next 1 to `wanted` entries of an inclusive range, in reverse reading order.
+/// The next 1 to `wanted` entries of an inclusive range and their metadata, in reverse reading order.
 async fn scan(
     node: &mut Node,
     shard: &ShardName,
     (first, last): (i64, i64),
     wanted: u64,
-    descends: bool,
+    Reading { seqnos_descend: descends, with_meta, .. }: Reading,
     pin: Option<&Pin>,
-) -> Result<Vec<Entry>, SqlError> {
+) -> Result<(Vec<Entry>, Vec<PackedMeta>), SqlError> {
     let mut count = (last.abs_diff(first) + 1).min(wanted).min(SCAN_ROWS);
     loop {
         let from = if descends { last - (count as i64 - 1) } else { first };
         // The node already had these entries when their bounds were read.
-        let (mut entries, _) = node.scan(shard, from, count, Consistency::Eventual).await?;
+        let (mut entries, mut metas, _) =
+            node.scan(shard, from, count, with_meta, Consistency::Eventual).await?;
         if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
-            let head = pin.and_then(|pin| pin.entry(shard, seqno_of(from))).map(|(head, _)| vec![head]);
-            return head.ok_or_else(|| SqlError::moved("the shard was truncated while it was read"));
+            let head = pin.and_then(|pin| pin.entry(shard, seqno_of(from)));
+            return head.map(|(head, meta)| (vec![head], vec![meta])).ok_or_else(SqlError::truncated);
         }
         if !descends {
             entries.reverse();
+            metas.reverse();
         } else if (entries.len() as u64) < count {
             // The scan's size limit cut off the rows that come first.
             count = (entries.len() as u64).min(count / 2).max(1);
             continue;
         }
-        return Ok(entries);
+        return Ok((entries, metas));
     }
 }

@@ -16,11 +16,13 @@ use crate::value::Value;
 /// The size of the sort keys that an insertion compares with dozens of other rows in about a millisecond.
 const INLINE_KEY_BYTES_MAX: usize = 512 << 10;
 
-/// A sort key is NULL in all rows or in none, so the place of NULLs does not matter.
+/// The value of a sort key. The order of the variants places the NULLs.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Directed {
-    Ascending(Option<Value>),
-    Descending(Reverse<Option<Value>>),
+    NullFirst,
+    Ascending(Value),
+    Descending(Reverse<Value>),
+    NullLast,
 }
 
 /// A row's sort keys, and its position in the input, which keeps equal rows in order.
@@ -55,11 +57,11 @@ impl<'a> Sorter<'a> {
     pub(crate) fn push(&mut self, input: &[Option<Value>]) -> Result<(), SqlError> {
         let mut values = Vec::with_capacity(self.keys.len());
         for key in self.keys {
-            let value = key.scalar.evaluate(self.arguments, input)?;
-            values.push(if key.descends {
-                Directed::Descending(Reverse(value))
-            } else {
-                Directed::Ascending(value)
+            values.push(match key.scalar.evaluate(self.arguments, input)? {
+                None if key.nulls_first => Directed::NullFirst,
+                None => Directed::NullLast,
+                Some(value) if key.descends => Directed::Descending(Reverse(value)),
+                Some(value) => Directed::Ascending(value),
             });
         }
         let row = Ready::projected(self.outputs, self.arguments, input)?;

@@ -1,10 +1,12 @@
-//! Computes aggregates from the bounds of shards, without reading entries.
+//! Computes aggregates: those of the primary key from the bounds of shards, and those of the hidden columns from rows.
 
 use bytes::Bytes;
 
-use super::Span;
+use super::{Row, Span};
+use crate::hidden::{COLUMNS, LSN};
 use crate::scalar::aggregate;
-use crate::table::{KEY, MARKER};
+use crate::table::{KEY, MARKER, Shape};
+use crate::transaction::Group;
 use crate::value::Value;
 
 /// The aggregates of some rows.
@@ -23,9 +25,19 @@ impl Totals {
     pub(crate) fn add(&mut self, span: &Span, key: Bytes) {
         let (first, last) =
             (if span.has_marker { MARKER } else { span.first }, span.last().unwrap_or(MARKER));
+        self.add_rows(key, (first, last), span.rows());
+    }
+
+    /// Like [`Totals::add`], for a group's rows within an inclusive range. Returns whether it has any.
+    pub(crate) fn add_group(&mut self, group: Group, shape: Shape, range: (i64, i64)) -> bool {
+        Span::of(&group, shape, range).map(|span| self.add(&span, group.key)).is_some()
+    }
+
+    /// Like [`Totals::add`], for some of the rows between two seqnos.
+    pub(crate) fn add_rows(&mut self, key: Bytes, (first, last): (i64, i64), rows: u64) {
         let (min, max) = self.seqno_range.unwrap_or((first, last));
         self.seqno_range = Some((min.min(first), max.max(last)));
-        self.rows += span.rows() as i64;
+        self.rows += rows as i64;
         self.keys += 1;
         self.min_key.get_or_insert_with(|| key.clone());
         self.max_key = Some(key);
@@ -41,5 +53,34 @@ impl Totals {
             self.seqno_range.map(|(min, max)| (Value::Number(min), Value::Number(max))).unzip();
         row[KEY] = row[aggregate::MIN_KEY].clone();
         row
+    }
+}
+
+/// The aggregates of the hidden columns.
+#[derive(Default)]
+pub(crate) struct HiddenTotals {
+    count: i64,
+    min: [Option<Value>; COLUMNS.len()],
+    max: [Option<Value>; COLUMNS.len()],
+}
+
+impl HiddenTotals {
+    pub(crate) fn add(&mut self, row: &[Option<Value>]) {
+        self.count += i64::from(row[LSN].is_some());
+        for ((value, min), max) in row[LSN..].iter().zip(&mut self.min).zip(&mut self.max) {
+            *min = min.take().into_iter().chain(value.clone()).min();
+            *max = max.take().max(value.clone());
+        }
+    }
+
+    /// A group's row with all aggregates.
+    pub(crate) fn row(self, totals: Totals) -> Row {
+        totals
+            .row()
+            .into_iter()
+            .chain([Some(Value::Number(self.count))])
+            .chain(self.min)
+            .chain(self.max)
+            .collect()
     }
 }

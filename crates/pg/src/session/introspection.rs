@@ -35,7 +35,7 @@ impl Session {
             parameters: vec![Kind::Text; types.len()],
             types,
             target: None,
-            named: [false; 3],
+            named: Default::default(),
         })
     }
 

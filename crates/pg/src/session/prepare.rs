@@ -9,6 +9,7 @@ use sqlparser::ast;
 use super::Session;
 use crate::cost::{ALLOCATION_BYTES, Charged, charge_statement, offload_if};
 use crate::error::SqlError;
+use crate::hidden::HIDDEN;
 use crate::parse::{Parsed, Tree};
 use crate::scalar::Scalar;
 use crate::statement::{self, Access, Control, NamedColumns, Statement, Target};
@@ -31,7 +32,7 @@ pub(crate) struct Prepared {
     /// Its table's name, and the definition that it was matched with. Each run resolves the name again.
     pub(super) target: Option<(TableName, Arc<Table>)>,
     /// For each column of that table, whether the statement or its result depends on the column's name.
-    pub(super) named: [bool; 3],
+    pub(super) named: [bool; HIDDEN.end],
     /// The columns of its result, if it has one.
     pub(crate) columns: Option<Vec<(String, Type)>>,
 }
@@ -40,7 +41,8 @@ impl Prepared {
     /// Whether it has the same meaning and result columns for `table` as for the one that it was matched with.
     pub(super) fn fits(&self, table: &Table) -> bool {
         self.target.as_ref().is_some_and(|(_, matched)| {
-            let is_kept = |index: usize| !self.named[index] || matched.columns[index] == table.columns[index];
+            let is_kept =
+                |index: usize| !self.named[index] || table.column(matched.describe(index).0) == Some(index);
             std::ptr::eq(&**matched, table)
                 || matched.shape == table.shape && (0..self.named.len()).all(is_kept)
         })

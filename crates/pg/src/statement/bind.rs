@@ -1,7 +1,7 @@
 //! Binds expressions: resolves their columns, and checks and infers their types.
 
 use sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, UnaryOperator,
+    ArrayElemTypeDef, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, TimezoneInfo, UnaryOperator,
     Value as Literal,
 };
 
@@ -9,6 +9,7 @@ use super::parameters::Parameters;
 use super::plain::{self, Call};
 use super::source::{Source, folded};
 use crate::error::SqlError;
+use crate::hidden::{LSN, is_hidden};
 use crate::scalar::{Function, Scalar, aggregate};
 use crate::table::{KEY, SEQNO, Shape};
 use crate::value::{Kind, Value};
@@ -170,7 +171,7 @@ fn node<'a>(expr: &'a Expr, source: Option<&Source>) -> Result<Node<'a>, SqlErro
         _ => {
             let source = source.ok_or_else(unknown)?;
             let column = source.column(expr)?.ok_or_else(unknown)?;
-            Node::Typed(Scalar::Column(column), source.table.shape.kinds()[column])
+            Node::Typed(Scalar::Column(column), source.table.describe(column).1)
         }
     })
 }
@@ -199,7 +200,13 @@ fn function<'a>(call: Call<'a>, source: Option<&Source>) -> Result<Option<Node<'
     let is_log = source.table.shape == Shape::Log;
     let (index, kind) = match (&*call.name, column) {
         ("count", Some(KEY)) if call.is_distinct => (aggregate::COUNT_KEYS, Kind::Number),
-        // No column is ever NULL.
+        (name, Some(column)) if is_hidden(column) => match name {
+            "count" if !call.is_distinct => (aggregate::COUNT_HIDDEN, Kind::Number),
+            "min" => (aggregate::MIN_LSN + column - LSN, source.table.describe(column).1),
+            "max" => (aggregate::MAX_LSN + column - LSN, source.table.describe(column).1),
+            _ => return Ok(None),
+        },
+        // No other column is ever NULL.
         ("count", _) if !call.is_distinct => (aggregate::COUNT, Kind::Number),
         ("min", Some(KEY)) => (aggregate::MIN_KEY, Kind::Text),
         ("max", Some(KEY)) => (aggregate::MAX_KEY, Kind::Text),
@@ -228,6 +235,7 @@ pub(super) fn kind_of(data_type: &DataType) -> Option<Kind> {
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
             Some(Kind::Decimal)
         }
+        DataType::Timestamp(None, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => Some(Kind::Time),
         DataType::Bytea => Some(Kind::Data),
         _ => None,
     }

@@ -3,7 +3,7 @@
 use sqlparser::ast::{BinaryOperator, Cte, Expr, Query, UnaryOperator};
 
 use super::parameters::Parameters;
-use super::source::{column_name, folded};
+use super::source::{check_write_filter, column_name, folded};
 use super::types::{Grouping, Guard, GuardTest, Order, Select};
 use super::{Target, bind, plain, select};
 use crate::error::SqlError;
@@ -80,7 +80,9 @@ pub(super) fn existence(
     parameters: &mut Parameters,
 ) -> Result<Filter, SqlError> {
     match select::select(query, target, parameters)? {
-        Select { filter, grouping: Grouping::None, limit: None, .. } if filter.key.is_some() => Ok(filter),
+        Select { filter, grouping: Grouping::None, limit: None, .. } if filter.key.is_some() => {
+            check_write_filter(&filter).map(|()| filter)
+        }
         _ => Err(plain::unknown(query)),
     }
 }
@@ -92,6 +94,7 @@ fn of_head(
     target: Target,
     parameters: &mut Parameters,
 ) -> Result<Option<Guard>, SqlError> {
+    check_write_filter(&head.filter)?;
     let max = Scalar::Column(aggregate::MAX_SEQNO);
     let is_newest = matches!(head.order, Order::Key { seqnos_descend: true, .. })
         && head.limit == Some(Scalar::Given(Some(Value::Number(1))));

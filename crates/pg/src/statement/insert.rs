@@ -25,6 +25,7 @@ pub(super) fn insert(
     let query = plain::insert(tree)?;
     let source = Source::unaliased(target);
     let columns = source.listed(&tree.columns.iter().map(simple_name).collect::<Result<Vec<_>, _>>()?)?;
+    source.check_writable(&columns)?;
     let (outer_ctes, (ctes, body)) = (around.map(unordered).transpose()?, unordered(query)?);
     let (([], ctes) | (ctes, [])) = (outer_ctes.map_or(&[][..], |(ctes, _)| ctes), ctes) else {
         return Err(plain::unknown(query));

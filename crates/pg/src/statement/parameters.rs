@@ -58,7 +58,7 @@ impl<'a> Parameters<'a> {
         let index = placeholder.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?;
         let declared = || {
             let oid = self.declared.get(index)?;
-            let mut kinds = [Kind::Text, Kind::Number, Kind::Decimal, Kind::Data]
+            let mut kinds = [Kind::Text, Kind::Number, Kind::Decimal, Kind::Data, Kind::Time]
                 .into_iter()
                 .filter(|kind| kind.takes(*oid));
             kinds.next().filter(|_| kinds.next().is_none())

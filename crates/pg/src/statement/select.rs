@@ -6,10 +6,12 @@ use sqlparser::ast::{
 };
 
 use super::parameters::Parameters;
-use super::source::{Source, folded, simple_name};
+use super::source::{Source, folded, hidden_in_write, simple_name};
 use super::types::{Grouping, Order, Outputs, Select, SortKey};
 use super::{Target, bind, plain};
 use crate::error::{SqlError, sqlstate};
+use crate::filter::Filter;
+use crate::hidden::{LSN, is_hidden};
 use crate::scalar::{Scalar, aggregate};
 use crate::table::{DATA, KEY, SEQNO, Shape};
 use crate::value::Kind;
@@ -38,9 +40,9 @@ pub(super) fn select(query: &Query, target: Target, parameters: &mut Parameters)
         [] if has_aggregates => Grouping::All,
         [] => Grouping::None,
         [by] if !inner.is_distinct => {
-            // Unlike in ORDER BY, a table's column wins over an alias.
+            // Unlike in ORDER BY, a table's column wins over an alias, unless it is hidden.
             let by = match source.column(by) {
-                Ok(Some(column)) => Scalar::Column(column),
+                Ok(Some(column)) if !is_hidden(column) => Scalar::Column(column),
                 _ => output_or_input(by, &outputs, &source, parameters)?,
             };
             if by != Scalar::Column(KEY) {
@@ -57,7 +59,7 @@ pub(super) fn select(query: &Query, target: Target, parameters: &mut Parameters)
         let ungrouped = (usize::from(grouping == Grouping::ByKey)..aggregate::COUNT)
             .find(|column| scalars().any(|scalar| scalar.uses(|used| used == *column)));
         if let Some(column) = ungrouped {
-            let column = &source.table.columns[column];
+            let column = source.table.describe(column).0;
             let why = format!(
                 "column \"{column}\" must appear in the GROUP BY clause or be used in an aggregate function"
             );
@@ -69,7 +71,11 @@ pub(super) fn select(query: &Query, target: Target, parameters: &mut Parameters)
             ));
         }
     }
-    let order = order(keys, filter.key.is_some(), source.table.shape);
+    let needs_meta = |column| is_hidden(column) || column >= aggregate::END;
+    let with_meta = filter.hidden.tests_rows() || scalars().any(|scalar| scalar.uses(needs_meta));
+    // A stream knows its rows and aggregates from the shards' bounds.
+    let can_stream = !filter.hidden.tests_rows() && (!with_meta || grouping == Grouping::None);
+    let order = if can_stream { order(keys, &filter, source.table.shape) } else { Order::Sorted(keys) };
     let limit = match outer.limit {
         None => None,
         Some(LimitClause::LimitOffset { limit, offset, limit_by })
@@ -80,7 +86,7 @@ pub(super) fn select(query: &Query, target: Target, parameters: &mut Parameters)
         }
         Some(clause) => return Err(plain::unknown(clause)),
     };
-    Ok(Select { outputs, filter, grouping, order, limit, locks: outer.locks })
+    Ok(Select { outputs, filter, grouping, order, limit, locks: outer.locks, with_meta })
 }
 
 pub(super) fn is_aggregate(column: usize) -> bool {
@@ -92,18 +98,24 @@ pub(super) fn returning(
     source: &Source,
     parameters: &mut Parameters,
 ) -> Result<Option<Outputs>, SqlError> {
-    let outputs = items.map(|items| outputs(items, Some(source), parameters)).transpose()?;
-    if outputs.iter().flat_map(|outputs| &*outputs.scalars).any(|scalar| scalar.uses(is_aggregate)) {
+    let Some(items) = items else { return Ok(None) };
+    let outputs = outputs(items, Some(source), parameters)?;
+    if outputs.scalars.iter().any(|scalar| scalar.uses(is_aggregate)) {
         return Err(SqlError::new(sqlstate::GROUPING, "aggregate functions are not allowed in RETURNING"));
+    } else if outputs.scalars.iter().any(|scalar| scalar.uses(is_hidden)) {
+        return Err(hidden_in_write());
+    } else if outputs.columns.iter().any(|(_, kind)| *kind == Kind::Time) {
+        // Formatting it could fail after the commit.
+        return Err(SqlError::unsupported("RETURNING cannot return a time"));
     }
-    Ok(outputs)
+    Ok(Some(outputs))
 }
 
 /// The given columns of a table.
 pub(super) fn of_columns(columns: &[usize], source: &Source) -> Outputs {
-    let column = |index: &usize| (source.table.columns[*index].clone(), source.table.shape.kinds()[*index]);
+    let described = columns.iter().map(|index| source.table.describe(*index));
     Outputs {
-        columns: columns.iter().map(column).collect(),
+        columns: described.map(|(name, kind)| (name.into(), kind)).collect(),
         scalars: columns.iter().copied().map(Scalar::Column).collect(),
     }
 }
@@ -129,7 +141,7 @@ fn outputs(
                 continue;
             }
         };
-        all.named.iter().for_each(|is_named| is_named.set(true));
+        all.named[..LSN].iter().for_each(|is_named| is_named.set(true));
         let all = of_columns(&[0, 1, 2], all);
         columns.extend(all.columns);
         scalars.extend_from_slice(&all.scalars);
@@ -189,7 +201,12 @@ fn sort_keys(
             (Some(OrderBySort::Desc), None) => true,
             _ => return Err(plain::unknown(key)),
         };
-        Ok(SortKey { scalar: output_or_input(&key.expr, outputs, source, parameters)?, descends })
+        let nulls_first = key.options.nulls_first.unwrap_or(descends);
+        Ok(SortKey {
+            scalar: output_or_input(&key.expr, outputs, source, parameters)?,
+            descends,
+            nulls_first,
+        })
     };
     keys.iter().map(key).collect()
 }
@@ -235,14 +252,19 @@ fn output_or_input(
     Ok(bind::output(expr, Some(source), parameters)?.0)
 }
 
-/// Recognizes the orders that need no sorting. `has_one_key`: all rows are of one shard.
-fn order(mut keys: Vec<SortKey>, has_one_key: bool, shape: Shape) -> Order {
+/// Recognizes the orders that need no sorting.
+fn order(mut keys: Vec<SortKey>, filter: &Filter, shape: Shape) -> Order {
+    let has_one_key = filter.key.is_some();
     keys.retain(|key| key.scalar.uses(|column| column != KEY || !has_one_key));
     let is = |key: &SortKey, column| key.scalar == Scalar::Column(column) && column < shape.key_columns();
     let (keys_descend, seqnos_descend) = match &*keys {
         [] => (false, false),
         [key] if is(key, KEY) => (key.descends, false),
         [seqno, ..] if is(seqno, SEQNO) && has_one_key => (false, seqno.descends),
+        // A range of LSNs excludes NULLs.
+        [lsn] if lsn.scalar == Scalar::Column(LSN) && has_one_key && !filter.hidden.is_empty() => {
+            (false, lsn.descends)
+        }
         [key, seqno, ..] if is(key, KEY) && is(seqno, SEQNO) => (key.descends, seqno.descends),
         _ => return Order::Sorted(keys),
     };

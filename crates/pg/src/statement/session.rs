@@ -58,7 +58,11 @@ fn set(set: &Set) -> Result<Control, SqlError> {
             let is_default = matches!(&**values, [Expr::Identifier(word)] if folded(word) == "default");
             (name, (!is_default).then_some(text), *scope == Some(ContextModifier::Local))
         }
-        Set::SetTimeZone { local, value: zone } => ("timezone".into(), Some(value(zone)?), *local),
+        Set::SetTimeZone { local, value: zone } => {
+            let is_default =
+                matches!(zone, Expr::Identifier(word) if matches!(&*folded(word), "default" | "local"));
+            ("timezone".into(), (!is_default).then_some(value(zone)?), *local)
+        }
         Set::SetNames { charset_name, collation_name: None } => {
             ("client_encoding".into(), Some(charset_name.value.clone()), false)
         }

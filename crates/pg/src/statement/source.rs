@@ -7,6 +7,7 @@ use super::parameters::Parameters;
 use super::{NamedColumns, Target, plain};
 use crate::error::{SqlError, sqlstate};
 use crate::filter::Filter;
+use crate::hidden::{Test, is_hidden};
 use crate::table::{KEY, SEQNO, Shape, Table, TableName};
 use crate::value::Kind;
 
@@ -89,6 +90,13 @@ impl<'a> Source<'a> {
         Ok(if names.is_empty() { vec![0, 1, 2] } else { columns })
     }
 
+    /// Fails if one of the columns is hidden.
+    pub(super) fn check_writable(&self, columns: &[usize]) -> Result<(), SqlError> {
+        let Some(column) = columns.iter().find(|column| is_hidden(**column)) else { return Ok(()) };
+        let why = format!("cannot write to the hidden column \"{}\"", self.table.describe(*column).0);
+        Err(SqlError::new(sqlstate::GENERATED_ALWAYS, why).hint("Omit it. The commit sets its value."))
+    }
+
     /// The column that an expression names; `None` if it is not a name.
     pub(super) fn column(&self, expr: &Expr) -> Result<Option<usize>, SqlError> {
         if let Expr::CompoundIdentifier(names) = expr
@@ -101,7 +109,7 @@ impl<'a> Source<'a> {
         column_name(expr, &self.called)?.map(|name| self.named(&name)).transpose()
     }
 
-    /// Matches comparisons of the key columns with values. Also returns the conditions that are something else.
+    /// Matches comparisons of the key and hidden columns with values. Also returns the other conditions.
     pub(super) fn filter<'e>(
         &self,
         condition: Option<&'e Expr>,
@@ -156,6 +164,13 @@ impl<'a> Source<'a> {
                 };
                 return self.compare(filter, column, offsets, other, parameters);
             }
+            Expr::IsNull(expr) | Expr::IsNotNull(expr) => {
+                let Some(column) = self.column(expr)?.filter(|column| is_hidden(*column)) else {
+                    return Ok(false);
+                };
+                let test = if matches!(part, Expr::IsNull(_)) { Test::Null } else { Test::NotNull };
+                filter.hidden.0.push((column, test));
+            }
             Expr::Like { negated: false, any: false, expr, pattern, escape_char }
                 if self.column(expr)? == Some(KEY)
                     && !has_key
@@ -188,6 +203,12 @@ impl<'a> Source<'a> {
         other: &Expr,
         parameters: &mut Parameters,
     ) -> Result<bool, SqlError> {
+        if is_hidden(column) {
+            let bound = value(other, self.table.describe(column).1.max(Kind::Number), parameters)?;
+            filter.hidden.0.extend(from.map(|offset| (column, Test::From(bound.clone(), offset))));
+            filter.hidden.0.extend(to.map(|offset| (column, Test::To(bound, offset))));
+            return Ok(true);
+        }
         let (kind, lower, upper) = match column {
             SEQNO if self.table.shape == Shape::Log => (Kind::Number, &mut filter.from, &mut filter.to),
             KEY if from != to && filter.key.is_none() => {
@@ -228,6 +249,18 @@ pub(super) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
         Expr::Nested(inner) => conjuncts(inner),
         other => vec![other],
     }
+}
+
+/// Fails if a part of a write has a condition on a hidden column.
+pub(super) fn check_write_filter(filter: &Filter) -> Result<(), SqlError> {
+    if filter.hidden.is_empty() { Ok(()) } else { Err(hidden_in_write()) }
+}
+
+pub(super) fn hidden_in_write() -> SqlError {
+    SqlError::unsupported(
+        "INSERT, UPDATE and DELETE cannot use the hidden columns lsn, commit_step and commit_time",
+    )
+    .hint("Read them with a separate SELECT.")
 }
 
 pub(super) fn no_column(name: &str) -> SqlError {

@@ -94,7 +94,8 @@ fn order_by_prefers_an_alias_to_a_column() {
     let order = |by: &str| {
         read(&format!("SELECT shard AS sequence_number, sequence_number AS shard FROM c ORDER BY {by}")).order
     };
-    let by_seqno = Order::Sorted(vec![SortKey { scalar: Scalar::Column(SEQNO), descends: false }]);
+    let by_seqno =
+        Order::Sorted(vec![SortKey { scalar: Scalar::Column(SEQNO), descends: false, nulls_first: false }]);
     for by in ["shard", "2", "c.sequence_number"] {
         assert_eq!(order(by), by_seqno, "{by}");
     }

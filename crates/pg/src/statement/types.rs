@@ -126,6 +126,8 @@ pub(crate) struct Select {
     pub(crate) limit: Option<Scalar>,
     /// `FOR UPDATE` or another locking clause.
     pub(crate) locks: bool,
+    /// Whether it needs the hidden columns of its rows. A range of LSNs alone does not.
+    pub(crate) with_meta: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,6 +153,7 @@ pub(crate) enum Order {
 pub(crate) struct SortKey {
     pub(crate) scalar: Scalar,
     pub(crate) descends: bool,
+    pub(crate) nulls_first: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]

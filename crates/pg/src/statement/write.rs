@@ -3,11 +3,12 @@
 use sqlparser::ast::{self, AssignmentTarget, CopyLegacyOption, CopyOption, CopySource, CopyTarget, Expr};
 
 use super::parameters::Parameters;
-use super::source::{Source, folded, simple_name};
+use super::source::{Source, check_write_filter, folded, hidden_in_write, simple_name};
 use super::types::{Access, Delete, Grouping, Order, Select, Update};
 use super::{Target, bind, guard, plain, select};
 use crate::error::{SqlError, sqlstate};
 use crate::filter::Filter;
+use crate::hidden::is_hidden;
 use crate::scalar::Scalar;
 use crate::settings::encoding;
 use crate::table::{KEY, Shape};
@@ -20,6 +21,7 @@ pub(super) fn delete(
 ) -> Result<Delete, SqlError> {
     let source = Source::of(plain::delete(tree)?, target)?;
     let (filter, rest) = source.filter(tree.selection.as_ref(), parameters)?;
+    check_write_filter(&filter)?;
     let exists = match &*rest {
         [] => None,
         [Expr::Exists { subquery, negated: false }] if filter.key.is_some() => {
@@ -44,12 +46,14 @@ pub(super) fn update(
     }
     let source = Source::of(plain::update(tree)?, target)?;
     let filter = source.exact_filter(tree.selection.as_ref(), parameters)?;
+    check_write_filter(&filter)?;
     let mut assignments: Vec<(usize, Scalar)> = Vec::new();
     for assignment in &tree.assignments {
         let AssignmentTarget::ColumnName(name) = &assignment.target else {
             return Err(plain::unknown(assignment));
         };
         let column = source.named(&simple_name(name)?)?;
+        source.check_writable(&[column])?;
         if column == KEY {
             return Err(SqlError::unsupported("the primary key cannot be updated"));
         } else if assignments.iter().any(|(assigned, _)| *assigned == column) {
@@ -61,6 +65,8 @@ pub(super) fn update(
         let value = bind::scalar(&assignment.value, Kind::Decimal, Some(&source), parameters)?;
         if value.uses(select::is_aggregate) {
             return Err(SqlError::new(sqlstate::GROUPING, "aggregate functions are not allowed in UPDATE"));
+        } else if value.uses(is_hidden) {
+            return Err(hidden_in_write());
         }
         assignments.push((column, value));
     }
@@ -113,6 +119,7 @@ pub(super) fn copy(
     let source = Source::unaliased(target);
     let columns = source.listed(&columns)?;
     if !to {
+        source.check_writable(&columns)?;
         return Ok(Access::CopyIn(columns));
     }
     Ok(Access::CopyOut(Select {
@@ -122,5 +129,6 @@ pub(super) fn copy(
         order: Order::Key { keys_descend: false, seqnos_descend: false },
         limit: None,
         locks: false,
+        with_meta: columns.into_iter().any(is_hidden),
     }))
 }

@@ -46,6 +46,13 @@ impl Group {
         });
         ((from..=to).contains(&MARKER) && self.has_marker(), span.filter(|(first, last)| first <= last))
     }
+
+    /// The first and last entry in the inclusive range that are not in the transaction's buffer.
+    pub(crate) fn committed(&self, shape: Shape, (from, to): (i64, i64)) -> Option<(i64, i64)> {
+        let (first, last) = self.within(shape, from, to).1?;
+        let last = self.entries.buffered_from.map_or(last, |buffered| last.min(buffered - 1));
+        (first <= last).then_some((first, last))
+    }
 }
 
 impl Transaction {

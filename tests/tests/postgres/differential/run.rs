@@ -6,13 +6,13 @@ use fastrand::Rng;
 use headwater_tests::cluster::Cluster;
 use headwater_tests::postgresql::PostgreSql;
 
-use super::Counts;
 use super::reference::{Reference, failure};
 use super::request::{Isolation, Kind, Protocol, Request, Response, Statement, Status};
 use super::tables::{CONSENSUS, Contents};
 use super::transaction::{Commit, Executed, Transaction};
 use super::wire::Connection;
 use super::workload::{self, Workload};
+use super::{Counts, has_entry_lsns};
 use crate::door;
 
 const SESSIONS: usize = 4;
@@ -211,7 +211,11 @@ impl<'a> Run<'a> {
         }
 
         let mut mirrored = request.clone();
-        let allowance = allowance(request, &found, open.may_conflict(&self.log, self.database == SHARED));
+        let failed = request.statements.get(found.outcomes.len());
+        let is_safe =
+            has_entry_lsns(self.seed) && failed.is_some_and(|failed| open.snapshot_serves(failed, &self.log));
+        let may_conflict = !is_safe && open.may_conflict(&self.log, self.database == SHARED);
+        let allowance = allowance(request, &found, may_conflict);
         if allowance.is_some() {
             let failed = mirrored.statements.drain(found.outcomes.len()..).next().unwrap();
             if failed.kind == Kind::Commit {

@@ -116,6 +116,23 @@ impl Transaction {
         self.isolation == Isolation::Serializable && !self.writes().is_empty() && !may_lack_table
     }
 
+    /// Whether `statement` needs only the snapshot, and no other session has removed what it reads (R8).
+    pub(super) fn snapshot_serves(&self, statement: &Statement, log: &[Commit]) -> bool {
+        let interferes = |table, Statement { kind, sql, .. }: &Statement| match kind {
+            Kind::Write(written) => {
+                *written == table && (sql.starts_with("DELETE") || sql.starts_with("UPDATE"))
+            }
+            _ => self.has_tried_ddl || sql.starts_with("DROP"),
+        };
+        match statement.kind {
+            Kind::Read(table) if self.isolation != Isolation::ReadCommitted => {
+                !self.concurrent(log).iter().flatten().any(|write| interferes(table, &write.statement))
+            }
+            Kind::Commit => !self.has_tried_write && !self.has_locks,
+            _ => false,
+        }
+    }
+
     /// Whether 40001 is an allowed result. It never is for a `READ COMMITTED` transaction that only reads.
     pub(super) fn may_conflict(&self, log: &[Commit], is_shared_database: bool) -> bool {
         // The shared `public.consensus` has the empty prefix, so validating a listing of it covers all tables.
