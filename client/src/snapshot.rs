@@ -1,0 +1,144 @@
+//! Reads all shards with a prefix as they are at one LSN.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_protocol::limits::SCAN_ENTRIES_MAX;
+use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, v2};
+use tokio::time::{Instant, timeout_at};
+
+use crate::socket::expiry;
+use crate::watch::subscription::{Received, Subscription};
+use crate::{Client, ClientError, Connection, operation};
+
+/// The head data in one snapshot.
+const HEAD_BYTES_MAX: usize = 32 << 20;
+
+/// How many states per shard a node may send without reaching a consistent point.
+const STATES_PER_SHARD_MAX: usize = 32;
+
+/// The bounds of shards at one LSN. Entries never change, so the bounds identify the contents.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Snapshot {
+    /// The log position.
+    pub lsn: Lsn,
+    /// Every shard and tombstone that changed since the reader's previous snapshot; in its first, all of them.
+    /// Small heads may have their data.
+    pub shards: BTreeMap<ShardName, ShardInfo>,
+}
+
+/// Reads snapshots and their entries from one node.
+///
+/// All results belong to one history: the reader never reconnects, and a node closes its connections before it
+/// discards any of its log. Open a new reader after an error or a cancelled [`SnapshotReader::advance`].
+#[non_exhaustive]
+pub struct SnapshotReader {
+    scans: Connection,
+    /// A prefix watch that is read only on demand. Meanwhile, the node merges each shard's changes.
+    states: Subscription,
+    deadline: Duration,
+    epoch: Epoch,
+    lsn: Lsn,
+}
+
+impl SnapshotReader {
+    /// Takes a snapshot that has every acknowledged write, on the first node that grants a prefix watch.
+    pub async fn open(client: &Client, prefix: &str) -> Result<(SnapshotReader, Snapshot), ClientError> {
+        // Waits for a failover in progress.
+        client.bounds(&[], Consistency::Strong).await?;
+        let mut result = Err(client.no_node());
+        for address in client.readers() {
+            result = SnapshotReader::open_on(client, &address, prefix).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn open_on(client: &Client, address: &str, prefix: &str) -> Result<(Self, Snapshot), ClientError> {
+        let deadline = client.expiry() - Instant::now();
+        let mut states = Subscription::open(client.identity(), address).await?;
+        let watched = states.report().await?;
+        client.nodes().pin().admit(address, watched.cluster_id)?;
+        let scans = Connection::open_as(client.identity(), address, deadline).await?;
+        scans.bounds(&[], Consistency::Strong, deadline).await?;
+        let scanned = scans.report(deadline).await?;
+        if scanned.node != watched.node {
+            return Err(states.malformed("two connections to this address reached different nodes"));
+        }
+        states.send_watch(v2::Request::WatchPrefix { prefix: prefix.into() }).await?;
+        let mut reader = SnapshotReader { scans, states, deadline, epoch: scanned.epoch, lsn: Lsn::ZERO };
+        let snapshot = reader.advance().await?;
+        Ok((reader, snapshot))
+    }
+
+    /// Whether this reader's history certainly includes all that `earlier` returned before this one was opened.
+    pub fn continues(&self, earlier: &SnapshotReader) -> bool {
+        self.epoch == earlier.epoch && self.lsn >= earlier.lsn
+    }
+
+    /// Moves to a later snapshot. Fails if no shard changes within the client's deadline.
+    pub async fn advance(&mut self) -> Result<Snapshot, ClientError> {
+        // The response marks the end of the states that have queued up in the connection.
+        self.states.send_call(operation::v2::heads(&[], false, Consistency::Eventual).request).await?;
+        let (mut is_drained, mut complete_at) = (false, None);
+        let (mut shards, mut head_bytes, mut since_complete) = (BTreeMap::new(), 0, 0);
+        let head_size = |state: &ShardInfo| state.head_data.as_ref().map_or(0, Bytes::len);
+        loop {
+            match self.receive().await? {
+                v2::Response::Heads { .. } => is_drained = true,
+                v2::Response::Changed { shards: states, more, lsn } => {
+                    complete_at = (!more).then_some(lsn);
+                    since_complete = if more { since_complete + states.len() } else { 0 };
+                    for mut state in states {
+                        // A copy, because the original keeps a whole receive buffer alive.
+                        let kept = state.head_data.filter(|_| head_bytes < HEAD_BYTES_MAX);
+                        state.head_data = kept.as_deref().map(Bytes::copy_from_slice);
+                        head_bytes += head_size(&state);
+                        head_bytes -= shards.insert(state.name.clone(), state).as_ref().map_or(0, head_size);
+                    }
+                }
+                _ => return Err(self.states.malformed("it is not a response to a prefix watch")),
+            }
+            if is_drained && let Some(lsn) = complete_at {
+                self.lsn = lsn;
+                return Ok(Snapshot { lsn, shards });
+            }
+            if since_complete > shards.len() * STATES_PER_SHARD_MAX {
+                return Err(Error::Overloaded("shards change faster than the node lists them".into()).into());
+            }
+        }
+    }
+
+    /// One page of the entries within `first..=last`. A snapshot retains nothing, so the page starts later, or is
+    /// empty, if entries were truncated or deleted since.
+    pub async fn scan(
+        &self,
+        shard: &ShardName,
+        first: Seqno,
+        last: Seqno,
+    ) -> Result<Vec<Entry>, ClientError> {
+        let limit = (last.get().saturating_sub(first.get()) + 1).min(SCAN_ENTRIES_MAX.into()) as u32;
+        let mut page =
+            self.scans.scan(shard, first, limit, Consistency::AtLeast(self.lsn), self.deadline).await?;
+        page.entries.retain(|entry| entry.seqno <= last);
+        Ok(page.entries)
+    }
+
+    async fn receive(&mut self) -> Result<v2::Response, ClientError> {
+        let expires = expiry(self.deadline);
+        while let Ok(received) = timeout_at(expires, self.states.receive()).await {
+            match received {
+                Ok(Received::Response(response)) => return Ok(response),
+                // Unlike a watch, a reader gives a silent node the whole deadline, because moving is expensive.
+                Ok(Received::Status(_)) | Err(ClientError::Timeout { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let address = self.scans.address().into();
+        Err(ClientError::Timeout { address, after: self.deadline, in_flight_write: false })
+    }
+}
