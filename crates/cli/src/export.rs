@@ -1,8 +1,11 @@
-//! `headwater export`: writes shards to a directory from which `import` restores them.
+//! `headwater export`: writes a snapshot of shards to a directory from which `import` restores them.
 
 mod destination;
+mod fallback;
+mod files;
 mod report;
 mod shard;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +14,7 @@ use std::time::Instant;
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use headwater_client::ReadFrom;
+use headwater_client::{ReadFrom, SnapshotReader};
 use headwater_protocol::Consistency;
 use headwater_protocol::text::Name;
 
@@ -22,6 +25,8 @@ use crate::output::Output;
 use crate::shards;
 use destination::Destination;
 use report::{Report, ShardReport};
+use shard::{Exported, ShardCopy};
+use snapshot::Copies;
 
 /// Shards read concurrently.
 const SHARDS_AT_ONCE: usize = 8;
@@ -41,24 +46,45 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
     let started = Instant::now();
     destination::check_empty(&args.dir)?;
     let client = cluster.client(ReadFrom::Replicas).await?;
-    let names = shards::all(&client, &args.prefix, Consistency::Strong)
-        .await
-        .map_err(Failure::of("cannot list shards"))?;
+    let opened = SnapshotReader::open(&client, &args.prefix).await;
+    let names = match &opened {
+        Ok((_, first)) => {
+            first.shards.values().filter(|state| !state.deleted).map(|state| state.name.clone()).collect()
+        }
+        Err(_) => shards::all(&client, &args.prefix, Consistency::Strong)
+            .await
+            .map_err(Failure::of("cannot list shards"))?,
+    };
     if names.is_empty() && !args.prefix.is_empty() {
         out.note("warning: no shard matches --prefix; the export is empty");
     }
     let destination = Destination::create(&args.dir, &names)?;
     let progress = out.progress("export", names.len() as u64);
-    let results: Vec<_> = stream::iter(names.iter().enumerate())
-        .map(|(index, name)| shard::export(&client, name, destination.shard_dir(index)))
-        .buffered(SHARDS_AT_ONCE)
-        .inspect(|_| progress.step(1))
-        .collect()
-        .await;
-    destination.commit(&results)?;
+    let mut copies = Copies::default();
+    for name in names {
+        copies.reopen(name, &destination);
+    }
+    let lsn = match opened {
+        Ok(opened) => copies.converge(&client, &args.prefix, opened, &destination, &progress).await,
+        Err(error) => Err(error.into()),
+    };
+    let done =
+        stream::iter(copies.done.into_values()).map(ShardCopy::finish).buffer_unordered(SHARDS_AT_ONCE);
+    let others = stream::iter(copies.pending.into_values())
+        .map(|copy| fallback::export(&client, copy))
+        .buffer_unordered(SHARDS_AT_ONCE)
+        .inspect(|_| progress.step(1));
+    let mut exported: Vec<_> = done.chain(others).collect().await;
+    exported.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    destination.commit(&exported)?;
     drop(progress);
+    if let Err(why) = &lsn {
+        out.note(format_args!(
+            "warning: the export is not a snapshot, and can hold part of an atomic commit: {why}"
+        ));
+    }
     let (mut shards, mut deleted) = (Vec::new(), Vec::new());
-    for (name, result) in names.into_iter().zip(results) {
+    for Exported { name, result, .. } in exported {
         match result.transpose() {
             Some(result) => shards.push(ShardReport::new(&name, &result)),
             None => {
@@ -70,6 +96,6 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
             }
         }
     }
-    let report = Report::new(shards, deleted, started.elapsed());
+    let report = Report::new(lsn.ok(), shards, deleted, started.elapsed());
     Ok(out.outcome(report.exit(), &report, || report.people(out, &args.dir)))
 }

@@ -3,12 +3,10 @@
 use std::fs;
 
 use headwater_client::{ClientError, Commit, Consistency, Seqno};
-use headwater_protocol::request::Request as V1;
-use headwater_protocol::{Error, v2};
+use headwater_protocol::Error;
 use headwater_tests::cluster::Cluster;
 use serde_json::json;
 
-use crate::commits::relay::{Fault, Relay};
 use crate::commits::support::{cli, client, committed, contents, name, seqno};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,31 +76,4 @@ async fn the_cli_deletes_and_import_says_how_to_continue() {
     assert_eq!(cli(rw, "recreate s v1").await.1["seqno"], 1);
     assert_eq!(cli(rw, &import).await.0, 0);
     assert_eq!(contents(&client(&cluster).await, "s").await, ["v1", "v2", "v3"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn export_leaves_out_a_shard_that_is_deleted_meanwhile() {
-    let cluster = Cluster::start(&[], &[]).await;
-    let client = client(&cluster).await;
-    let before_head = |request: &_| matches!(request, v2::Request::V1(V1::Head { .. }));
-    let before_scan = |request: &_| matches!(request, v2::Request::V1(V1::Scan { .. }));
-    for (prefix, fault) in [("h", Fault::Hold(before_head)), ("s", Fault::Hold(before_scan))] {
-        let [gone, kept] = ["gone", "kept"].map(|suffix| name(&format!("{prefix}-{suffix}")));
-        committed(&client, Commit::new().append(&gone, "x").append(&kept, "x")).await;
-        let (relay, dir) = (Relay::start(cluster.rw.address(), fault).await, cluster.dir.path().join(prefix));
-        let delete = async {
-            relay.held().await;
-            client.delete(&gone).await.unwrap();
-            relay.release().await;
-        };
-        let export = format!("export {} --prefix {prefix}", dir.display());
-        let ((code, report), ()) = tokio::join!(cli(&relay.address, &export), delete);
-        assert_eq!(
-            (code, &report["exported"], &report["deleted"]),
-            (0, &json!(1), &json!([gone])),
-            "{report}"
-        );
-        let (code, report) = cli(cluster.rw.address(), &format!("import {}", dir.display())).await;
-        assert_eq!((code, &report["verified"], &report["already_there"]), (0, &json!(true), &json!(1)));
-    }
 }

@@ -2,7 +2,10 @@
 
 mod corruption;
 mod delta;
+mod fallback;
+mod interleave;
 mod round_trip;
+mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,6 +15,9 @@ use bytes::Bytes;
 use headwater_client::{Client, Consistency, Entry, Options, Seqno, ShardName};
 use headwater_tests::cluster::{self, Cluster, PATIENCE, program};
 use serde_json::Value;
+
+const LARGE_RECORDS: &[(&str, &str)] =
+    &[("entry-bytes-max", "1MiB"), ("ring-bytes", "16MiB"), ("segment-bytes", "4MiB")];
 
 /// Runs `headwater` in `dir`. Returns the exit code, the report and standard error.
 fn headwater(cluster: &Cluster, dir: &Path, args: &[&str]) -> (i32, Value, String) {

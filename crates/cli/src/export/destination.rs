@@ -8,16 +8,15 @@ use std::path::{Path, PathBuf};
 
 use headwater_protocol::ShardName;
 
-use super::shard::Written;
+use super::shard::Exported;
 use crate::failure::Failure;
 use crate::logs::manifest::{self, Manifest};
 
 /// An export in progress.
 pub(super) struct Destination<'a> {
     root: &'a Path,
-    shards: &'a [ShardName],
     /// The staging directory, relative to `root`.
-    staging: PathBuf,
+    staging: String,
     /// Opened before the first write, because `syncfs` may omit earlier write errors.
     handle: File,
 }
@@ -35,30 +34,30 @@ pub(super) fn check_empty(dir: &Path) -> Result<(), Failure> {
 }
 
 impl<'a> Destination<'a> {
-    pub(super) fn create(root: &'a Path, shards: &'a [ShardName]) -> Result<Self, Failure> {
-        let staging = PathBuf::from(manifest::staging_name(shards));
+    pub(super) fn create(root: &'a Path, shards: &[ShardName]) -> Result<Self, Failure> {
+        let staging = manifest::staging_name(shards);
         let dir = root.join(&staging);
         fs::create_dir_all(root).map_err(Failure::file("create", root))?;
         // Of two concurrent exports to one directory, the second fails here.
         fs::create_dir(&dir).map_err(Failure::file("create", &dir))?;
         let handle = File::open(root).map_err(Failure::file("open", root))?;
-        Ok(Destination { root, shards, staging, handle })
+        Ok(Destination { root, staging, handle })
     }
 
     /// Where to write the shard with that index.
     pub(super) fn shard_dir(&self, index: usize) -> PathBuf {
-        self.root.join(self.numbered(index))
+        self.root.join(&self.staging).join(index.to_string())
     }
 
     /// Completes the export, given each shard's result. A deleted shard is left out.
-    pub(super) fn commit(self, results: &[Result<Option<Written>, Failure>]) -> Result<(), Failure> {
+    pub(super) fn commit(self, exported: &[Exported]) -> Result<(), Failure> {
         self.flush()?;
         let (mut shards, mut failed) = (Vec::new(), Vec::new());
-        for (index, result) in results.iter().enumerate() {
-            let name = self.shards[index].as_str().to_owned();
+        for Exported { name, dir, result } in exported {
+            let name = name.as_str().to_owned();
             match result {
                 Ok(Some(written)) => shards.push(manifest::Shard {
-                    path: self.publish(index, &name),
+                    path: self.publish(dir, &name),
                     name,
                     first: written.first,
                     last: written.last,
@@ -84,17 +83,15 @@ impl<'a> Destination<'a> {
     ///
     /// The file system decides: it may limit length or characters, or ignore case. `rename` cannot replace
     /// another shard's directory, which is never empty.
-    fn publish(&self, index: usize, name: &str) -> PathBuf {
+    fn publish(&self, dir: &Path, name: &str) -> PathBuf {
         let is_component = !name.contains('/') && name != "." && name != "..";
-        if is_component && fs::rename(self.shard_dir(index), self.root.join(name)).is_ok() {
+        // The shard may be newer than the choice of the staging directory.
+        let is_free = !manifest::collides(name, &self.staging);
+        if is_component && is_free && fs::rename(dir, self.root.join(name)).is_ok() {
             name.into()
         } else {
-            self.numbered(index)
+            dir.strip_prefix(self.root).expect("it is in the staging directory").into()
         }
-    }
-
-    fn numbered(&self, index: usize) -> PathBuf {
-        self.staging.join(index.to_string())
     }
 
     fn flush(&self) -> Result<(), Failure> {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_protocol::text::Name;
-use headwater_protocol::{Seqno, ShardName};
+use headwater_protocol::{Lsn, Seqno, ShardName};
 use serde::Serialize;
 
-use super::shard::Written;
+use super::files::Written;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Output, Verdict};
@@ -15,6 +15,8 @@ use crate::units;
 
 #[derive(Serialize, Debug)]
 pub(super) struct Report {
+    /// The LSN of the snapshot, if the export is one.
+    lsn: Option<Lsn>,
     exported: u64,
     failed: u64,
     entries: u64,
@@ -50,9 +52,15 @@ impl ShardReport {
 }
 
 impl Report {
-    pub(super) fn new(shards: Vec<ShardReport>, deleted: Vec<ShardName>, took: Duration) -> Report {
+    pub(super) fn new(
+        lsn: Option<Lsn>,
+        shards: Vec<ShardReport>,
+        deleted: Vec<ShardName>,
+        took: Duration,
+    ) -> Report {
         let failed = shards.iter().filter(|shard| shard.error.is_some()).count() as u64;
         Report {
+            lsn,
             exported: shards.len() as u64 - failed,
             failed,
             entries: shards.iter().map(|shard| shard.entries).sum(),
@@ -82,8 +90,9 @@ impl Report {
             let name = Name(shard.shard.as_str());
             table.add_row([name.into(), outcome, versions.into(), units::bytes(shard.bytes).into()]);
         }
+        let snapshot = self.lsn.map_or("not a snapshot".into(), |lsn| format!("snapshot at LSN {lsn}"));
         format!(
-            "{table}\n{} exported to {}, {} failed; {}, {} in {}",
+            "{table}\n{} exported to {}, {} failed; {}, {} in {}; {snapshot}",
             units::of(self.exported, "shard", "shards"),
             Name(&dir.to_string_lossy()),
             units::count(self.failed),

@@ -1,100 +1,161 @@
-//! Copies one shard's entries to files.
+//! The copy of one shard, which follows the shard from snapshot to snapshot.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::cell::Cell;
+use std::mem;
+use std::path::PathBuf;
 
-use headwater_client::Client;
-use headwater_protocol::limits::SCAN_ENTRIES_MAX;
-use headwater_protocol::{Consistency, Entry, Seqno, ShardName};
+use bytes::Bytes;
+use headwater_client::{ClientError, SnapshotReader};
+use headwater_protocol::{Entry, Seqno, ShardInfo, ShardName};
 use tokio::task::spawn_blocking;
 
+use super::files::{self, Written};
 use crate::failure::Failure;
-use crate::logs::file_name;
-use crate::logs::manifest::Checksum;
 
-/// The contiguous entries in a shard's directory.
-pub(super) struct Written {
-    pub(super) first: Seqno,
-    pub(super) last: Seqno,
-    pub(super) bytes: u64,
-    pub(super) checksum: Checksum,
+pub(super) struct ShardCopy {
+    pub(super) name: ShardName,
+    pub(super) dir: PathBuf,
+    /// The lowest seqno and the head to export; none if the shard is deleted.
+    goal: Option<(Seqno, Seqno)>,
+    /// Files below the goal stay until the copy is finished.
+    written: Result<Option<Written>, Failure>,
+    /// Contiguous entries that are newer than the files.
+    buffered: Vec<Entry>,
 }
 
-/// Writes the shard to the new directory `dir`, without flushing it. None if the shard was deleted meanwhile.
-pub(super) async fn export(
-    client: &Client,
-    shard: &ShardName,
-    dir: PathBuf,
-) -> Result<Option<Written>, Failure> {
-    let result = copy(client, shard, &dir).await;
-    if !matches!(result, Ok(Some(_))) {
-        // This only frees space: the manifest will not refer to the directory.
-        let _ = spawn_blocking(|| fs::remove_dir_all(dir)).await;
-    }
-    result
+/// A shard's part of the export.
+pub(super) struct Exported {
+    pub(super) name: ShardName,
+    pub(super) dir: PathBuf,
+    /// None if the shard was deleted.
+    pub(super) result: Result<Option<Written>, Failure>,
 }
 
-/// Explains why a listed shard has no entry at `from` or later: it was deleted, or the cluster lost entries.
-async fn vanished(client: &Client, shard: &ShardName, from: Seqno) -> Result<Option<Written>, Failure> {
-    let state = match client.bounds(std::slice::from_ref(shard), Consistency::Strong).await {
-        Ok(mut bounds) => bounds.shards.pop().flatten(),
-        // Such a cluster has no deleted shards.
-        Err(error) if error.is_upgrade_needed() => None,
-        Err(error) => return Err(Failure::of("cannot read the shard")(error)),
-    };
-    match state {
-        // A shard that was recreated since counts as a new one, which an export may omit.
-        Some(state) if state.deleted || state.lo > from => Ok(None),
-        _ => Err(Failure::Failed("the cluster lost entries during the export; export again".into())),
-    }
-}
-
-async fn copy(client: &Client, shard: &ShardName, dir: &Path) -> Result<Option<Written>, Failure> {
-    let unreadable = || Failure::of("cannot read the shard");
-    let (mut from, mut so_far) = (Seqno::ZERO, None);
-    // A fixed goal ends the copy even if writers outpace it.
-    let head = client.head(shard, Consistency::Strong).await.map_err(unreadable())?.entry;
-    let Some(head) = head.map(|entry| entry.seqno) else { return vanished(client, shard, from).await };
-    loop {
-        let page =
-            client.scan(shard, from, SCAN_ENTRIES_MAX, Consistency::Strong).await.map_err(unreadable())?;
-        if page.entries.is_empty() {
-            return vanished(client, shard, from).await;
+impl Exported {
+    /// Removes the directory of a shard that is left out.
+    pub(super) async fn new(
+        name: ShardName,
+        dir: PathBuf,
+        result: Result<Option<Written>, Failure>,
+    ) -> Exported {
+        if !matches!(result, Ok(Some(_))) {
+            files::discard(&dir).await;
         }
-        let (shard, dir) = (shard.clone(), dir.to_owned());
-        let write = spawn_blocking(move || write_page(&shard, &dir, so_far, &page.entries));
-        let written = write.await.expect("writing a page does not panic")?;
-        match written.last.next() {
-            Some(next) if next <= head => (from, so_far) = (next, Some(written)),
-            _ => return Ok(Some(written)),
+        Exported { name, dir, result }
+    }
+}
+
+impl ShardCopy {
+    pub(super) fn new(name: ShardName, dir: PathBuf) -> ShardCopy {
+        ShardCopy { name, dir, goal: None, written: Ok(None), buffered: Vec::new() }
+    }
+
+    /// Forgets the goal and all entries.
+    pub(super) fn reset(&mut self) {
+        (self.goal, self.written, self.buffered) = (None, Ok(None), Vec::new());
+    }
+
+    /// `state` must be of the same history as the previous goal, and not older.
+    pub(super) fn set_goal(&mut self, state: ShardInfo) {
+        if state.deleted {
+            return self.reset();
+        }
+        self.goal = Some((state.lo, state.head));
+        self.buffered.retain(|entry| entry.seqno >= state.lo);
+        if let Some(data) = state.head_data
+            && self.missing() == Some((state.head, state.head))
+        {
+            self.buffered.push(Entry { seqno: state.head, data });
         }
     }
-}
 
-/// Writes a non-empty page. If a truncation overtook the copy, drops the earlier files, as the cluster did.
-pub(super) fn write_page(
-    shard: &ShardName,
-    dir: &Path,
-    so_far: Option<Written>,
-    page: &[Entry],
-) -> Result<Written, Failure> {
-    let first = page[0].seqno;
-    let mut written = match so_far {
-        Some(written) if written.last.next() == Some(first) => written,
-        truncated => {
-            if truncated.is_some() {
-                fs::remove_dir_all(dir).map_err(Failure::file("remove", dir))?;
+    /// Whether the copy has every entry of its goal, or has failed.
+    pub(super) fn is_done(&self) -> bool {
+        let is_copied = |(lo, head)| self.copied().is_some_and(|(first, last)| first <= lo && last == head);
+        self.written.is_err() || self.goal.is_none_or(is_copied)
+    }
+
+    pub(super) fn buffered_bytes(&self) -> usize {
+        memory(&self.buffered)
+    }
+
+    /// Copies what the node still has of the goal. Entries stay in memory until `room` bytes are used up.
+    pub(super) async fn fetch(
+        &mut self,
+        reader: &SnapshotReader,
+        room: &Cell<usize>,
+    ) -> Result<(), ClientError> {
+        // The last entry may have come with the goal.
+        let mut added = self.buffered.last().map_or(0, entry_memory);
+        loop {
+            room.set(room.get().saturating_sub(added));
+            if room.get() == 0 {
+                self.write().await;
             }
-            fs::create_dir(dir).map_err(Failure::file("create", dir))?;
-            Written { first, last: first, bytes: 0, checksum: Checksum::new(shard) }
+            let Some((first, last)) = self.missing() else { return Ok(()) };
+            let page = reader.scan(&self.name, first, last).await?;
+            match page.first() {
+                None => return Ok(()),
+                Some(entry) if entry.seqno != first => self.buffered.clear(),
+                Some(_) => {}
+            }
+            added = memory(&page);
+            // A copy, because the original keeps a whole receive buffer alive.
+            let detach = |entry: Entry| Entry { data: Bytes::copy_from_slice(&entry.data), ..entry };
+            self.buffered.extend(page.into_iter().map(detach));
         }
-    };
-    for entry in page {
-        let file = dir.join(file_name(entry.seqno));
-        fs::write(&file, &entry.data).map_err(Failure::file("write", &file))?;
-        written.last = entry.seqno;
-        written.bytes += entry.data.len() as u64;
-        written.checksum.add(entry.seqno, &entry.data);
     }
-    Ok(written)
+
+    /// Leaves exactly the goal's entries in the directory. The copy must be done.
+    pub(super) async fn finish(mut self) -> Exported {
+        self.write().await;
+        let ShardCopy { name, dir, goal, written, .. } = self;
+        let result = match (written, goal) {
+            (Ok(Some(written)), Some((lo, _))) if written.first < lo => {
+                let (name, dir) = (name.clone(), dir.clone());
+                let truncate = spawn_blocking(move || files::truncate(&name, &dir, &written, lo));
+                truncate.await.expect("truncating does not panic").map(Some)
+            }
+            (written, _) => written,
+        };
+        Exported::new(name, dir, result).await
+    }
+
+    async fn write(&mut self) {
+        let page = mem::take(&mut self.buffered);
+        if !page.is_empty()
+            && let Ok(so_far) = &mut self.written
+        {
+            let (name, dir, so_far) = (self.name.clone(), self.dir.clone(), so_far.take());
+            let write = spawn_blocking(move || files::write_page(&name, &dir, so_far, &page));
+            self.written = write.await.expect("writing a page does not panic").map(Some);
+            if self.written.is_err() {
+                // On a full disk, this leaves space for the other shards.
+                files::discard(&self.dir).await;
+            }
+        }
+    }
+
+    /// The newest contiguous range of entries in the files and the buffer.
+    fn copied(&self) -> Option<(Seqno, Seqno)> {
+        let written = self.written.as_ref().ok()?.as_ref().map(|written| (written.first, written.last));
+        let (Some(first), Some(last)) = (self.buffered.first(), self.buffered.last()) else { return written };
+        let adjacent = written.filter(|(_, end)| end.next() == Some(first.seqno));
+        Some((adjacent.map_or(first.seqno, |(start, _)| start), last.seqno))
+    }
+
+    /// The part of the goal after the copied entries.
+    fn missing(&self) -> Option<(Seqno, Seqno)> {
+        let (lo, head) = self.goal.filter(|_| self.written.is_ok())?;
+        let next = self.copied().map_or(Some(lo), |(_, last)| last.next())?.max(lo);
+        (next <= head).then_some((next, head))
+    }
+}
+
+fn memory(entries: &[Entry]) -> usize {
+    entries.iter().map(entry_memory).sum()
+}
+
+fn entry_memory(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.data.len()
 }

@@ -3,7 +3,8 @@ use std::fs;
 use headwater_protocol::{Entry, Seqno, ShardName};
 
 use super::destination::{Destination, check_empty};
-use super::shard::{Written, write_page};
+use super::files::write_page;
+use super::shard::Exported;
 use crate::failure::Failure;
 use crate::logs;
 
@@ -12,13 +13,13 @@ fn shards() -> [ShardName; 2] {
 }
 
 /// Writes one page per seqno to the shard with that index.
-fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Result<Option<Written>, Failure> {
-    let mut written = None;
+fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Exported {
+    let (name, dir, mut written) = (shards()[index].clone(), destination.shard_dir(index), None);
     for seqno in seqnos {
         let page = [Entry { seqno: Seqno::new(*seqno).unwrap(), data: "x".into() }];
-        written = Some(write_page(&shards()[index], &destination.shard_dir(index), written, &page)?);
+        written = Some(write_page(&name, &dir, written, &page).unwrap());
     }
-    Ok(written)
+    Exported { name, dir, result: Ok(written) }
 }
 
 #[test]
@@ -29,7 +30,8 @@ fn import_detects_an_interrupted_export_and_a_failed_shard() {
     assert!(is_refused());
     let written = write(&destination, 0, &[0]);
     assert!(is_refused() && !dir.path().join("a").exists());
-    destination.commit(&[written, Err(Failure::Interrupted)]).unwrap();
+    let failed = Exported { result: Err(Failure::Interrupted), ..write(&destination, 1, &[]) };
+    destination.commit(&[written, failed]).unwrap();
     let found = logs::read(dir.path()).unwrap();
     assert!(!found.verified && found.logs[0].versions.is_ok() && found.logs[1].versions.is_err());
 }

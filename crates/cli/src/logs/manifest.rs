@@ -70,11 +70,16 @@ impl Manifest {
 /// A name for the staging directory and the manifest that collides with none of `shards`.
 pub(crate) fn staging_name(shards: &[ShardName]) -> String {
     let (mut name, mut suffix) = (STAGING_DIR.to_owned(), 0);
-    while shards.iter().any(|shard| shard.as_str().to_ascii_lowercase().split('.').next() == Some(&name)) {
+    while shards.iter().any(|shard| collides(shard.as_str(), &name)) {
         suffix += 1;
         name = format!("{STAGING_DIR}{suffix}");
     }
     name
+}
+
+/// Whether a directory named `shard` could take the place of the staging directory or the manifest.
+pub(crate) fn collides(shard: &str, staging: &str) -> bool {
+    shard.to_ascii_lowercase().split('.').next() == Some(staging)
 }
 
 /// Whether [`staging_name`] can return `name`.

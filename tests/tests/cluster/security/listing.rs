@@ -45,4 +45,5 @@ async fn every_listing_is_narrowed_to_the_users_prefix() {
     let report: serde_json::Value = serde_json::from_str(&run(&["--json", "export", &export])).unwrap();
     let exported = report["shards"].as_array().unwrap().iter().map(|shard| shard["shard"].as_str().unwrap());
     assert_eq!(Vec::from_iter(exported), OWN);
+    assert!(report["lsn"].is_u64(), "{report}");
 }

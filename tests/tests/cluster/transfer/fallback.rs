@@ -1,0 +1,86 @@
+//! An export that cannot be a snapshot succeeds, and says so.
+
+use headwater_protocol::Error;
+use headwater_protocol::request::Request as V1;
+use headwater_protocol::v2::Request;
+use headwater_tests::cluster::Cluster;
+use serde_json::{Value, json};
+
+use super::interleave::{Action, Export, scanned};
+use super::snapshot::pairs;
+use super::{connect, contents};
+use crate::commits::relay::{Fault, Relay};
+use crate::commits::support::{committed, name, seqno};
+
+async fn assert_fell_back(export: &Export, cluster: &Cluster, why: &str) {
+    let Export { report, stderr, .. } = export;
+    assert_eq!(report.get("lsn"), Some(&Value::Null));
+    assert!(stderr.contains("warning: the export is not a snapshot") && stderr.contains(why), "{stderr}");
+    assert_eq!(export.contents().await, contents(cluster).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_protocol_1() {
+    let cluster = Cluster::start(&[], &[]).await;
+    committed(&connect(&cluster).await, pairs(&["a", "b/c"])).await;
+    let old = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    assert_fell_back(&Export::run(&old.address).await, &cluster, "upgrade that node").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let client = connect(&cluster).await;
+    committed(&client, pairs(&["before-head", "before-scan", "kept"])).await;
+    let why = "this node already serves 1024 prefix watches";
+    let export = Export::interleaved(cluster.rw.address(), async |request| {
+        let shard = match request {
+            Request::WatchPrefix { .. } => return Action::Refuse(Error::Overloaded(why.into())),
+            Request::V1(V1::Head { shard, .. }) if shard.as_str() == "before-head" => shard,
+            Request::V1(V1::Scan { shard, .. }) if shard.as_str() == "before-scan" => shard,
+            _ => return Action::Forward,
+        };
+        client.delete(&shard).await.unwrap();
+        Action::Forward
+    })
+    .await;
+    assert_eq!(export.report["exported"], 1);
+    assert_eq!(export.report["deleted"], json!(["before-head", "before-scan"]));
+    assert_fell_back(&export, &cluster, why).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn truncations_that_overtake_every_scan() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let client = connect(&cluster).await;
+    committed(&client, pairs(&["busy", "idle"])).await;
+    let (mut cut, mut idle_scans) = (0, 0);
+    let export = Export::interleaved(cluster.rw.address(), async |request| {
+        match scanned(&request) {
+            Some(("busy", _)) => {
+                cut += 2;
+                committed(&client, pairs(&["busy"]).truncate(&name("busy"), seqno(cut))).await;
+            }
+            Some(_) => idle_scans += 1,
+            None => {}
+        }
+        Action::Forward
+    })
+    .await;
+    assert_fell_back(&export, &cluster, "repeatedly truncated or deleted").await;
+    assert_eq!(idle_scans, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_is_lost_at_every_snapshot() {
+    let cluster = Cluster::start(&[], &[]).await;
+    committed(&connect(&cluster).await, pairs(&["a"])).await;
+    let mut is_watching = false;
+    let export = Export::interleaved(cluster.rw.address(), async |request| {
+        is_watching |= matches!(request, Request::WatchPrefix { .. });
+        let is_lost = scanned(&request).is_some() && std::mem::take(&mut is_watching);
+        if is_lost { Action::Disconnect } else { Action::Forward }
+    })
+    .await;
+    assert_fell_back(&export, &cluster, "was lost").await;
+}
