@@ -159,10 +159,10 @@ impl Value {
                 _ => Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a number")),
             }
             .and_then(|number: i64| Value::of_number(kind, number.into())),
-            (Kind::Time, Format::Binary) => bytes
-                .try_into()
-                .map(|bytes| Value::Time(i64::from_be_bytes(bytes)))
-                .map_err(|_| SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a time")),
+            (Kind::Time, Format::Binary) if bytes.len() == 8 => Ok(Value::Time({ bytes }.get_i64())),
+            (Kind::Time, Format::Binary) => {
+                Err(SqlError::new(sqlstate::BAD_BINARY, "incorrect binary data format for a time"))
+            }
             (Kind::TextArray, Format::Binary) => array::read(bytes).map(Value::Data),
             (Kind::Text, _) | (_, Format::Text) => Value::parse(kind, checked_text(bytes)?),
         }

@@ -58,7 +58,7 @@ async fn lists_and_ranges_keep_transactions_isolated() {
         0: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT shard FROM consensus WHERE shard > 'a' => b; c
         1: INSERT INTO consensus VALUES ('a', 1, ''), ('b', 1, '')
         0: SELECT shard FROM consensus WHERE shard > 'a' => b; c
-        0: SELECT shard FROM consensus WHERE shard IN ('a', 'b') => 40001
+        0: SELECT shard FROM consensus WHERE shard IN ('a', 'b') => a; b
         0: ROLLBACK
 
         0: BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT shard FROM consensus WHERE shard IN ('c', 'e') => c

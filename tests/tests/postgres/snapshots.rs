@@ -100,8 +100,8 @@ async fn a_snapshot_outlasts_a_promotion_but_not_a_step_down() {
     cluster.settled(cluster.client().await.promote(&promotion).await.unwrap().epoch).await;
     let script = "
         2: INSERT INTO consensus VALUES ('a', 300, '')
-        1: SELECT count(*) FROM consensus => 300
         0: SELECT count(*) FROM consensus WHERE shard = 'b' => 40001
+        1: SELECT count(*) FROM consensus => 300
         0: ROLLBACK; SELECT count(*) FROM consensus => 301";
     play(&mut sessions, script).await;
     let lost = transaction.query_portal(&portal, 0).await.unwrap_err();
