@@ -60,7 +60,7 @@ fn response(frame: &Frame) {
 /// A new request has exactly one encoding, unless the decoder stopped one item past a limit.
 fn any_request(frame: &Frame) {
     let decoded = v2::RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
-    if !v2::RequestFrame::is_new(frame.kind) {
+    if !v2::RequestFrame::is_new(frame.kind) && v2::RequestFrame::plain_kind(frame.kind) == frame.kind {
         let v1 = RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
         return assert_eq!(decoded.map(|frame| frame.request), v1.map(|frame| frame.request.into()));
     }
@@ -69,7 +69,9 @@ fn any_request(frame: &Frame) {
         assert!(items <= max + 1, "{items} items were decoded");
         items > max
     };
-    let is_cut = match &request.request {
+    let plain = if let v2::Request::WithMeta(plain) = &request.request { plain } else { &request.request };
+    let is_cut = match plain {
+        v2::Request::WithMeta(_) => panic!("a nested request was decoded"),
         v2::Request::Commit { commit, .. } => {
             let is_cut = is_cut(commit.conditions.len(), COMMIT_CONDITIONS_MAX)
                 | is_cut(commit.operations.len(), COMMIT_OPERATIONS_MAX);
@@ -89,6 +91,9 @@ fn any_response(frame: &Frame) {
     let mut out = Outgoing::default();
     response.encode(frame.id, &mut out);
     let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
+    if matches!(response, v2::Response::WithMeta(..)) {
+        assert_eq!(again, *frame, "the response has another encoding");
+    }
     assert_eq!(v2::Response::decode(again.kind, again.body), Ok(response));
 }
 

@@ -1,4 +1,4 @@
-//! The frames of protocol version 2.
+//! The frames of protocol versions 2 and 3.
 
 use bytes::{Buf, BytesMut};
 use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
@@ -6,7 +6,10 @@ use headwater_protocol::frame::Outgoing;
 use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, HEADS_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::v2::{Request, RequestFrame, Response};
-use headwater_protocol::{Consistency, Malformed, Served, ShardInfo, ShardName};
+use headwater_protocol::{
+    Consistency, Entry, EntryMeta, Lsn, Malformed, PackedMeta, Seqno, Served, ShardInfo, ShardName, request,
+    response,
+};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -52,6 +55,9 @@ fn request() -> impl Strategy<Value = RequestFrame> {
         ),
         1 => TEXT.prop_map(|prefix| Request::WatchPrefix { prefix }),
     ];
+    let request = request.boxed();
+    let plain = prop_oneof![request.clone(), v1::request().prop_map(|frame| frame.request.into()).boxed()];
+    let request = prop_oneof![3 => request, 1 => plain.prop_map(|plain| Request::WithMeta(Box::new(plain)))];
     (any::<u64>(), any::<u32>(), request)
         .prop_map(|(id, deadline_ms, request)| RequestFrame::new(id, deadline_ms, request))
 }
@@ -73,7 +79,14 @@ fn response() -> impl Strategy<Value = Response> {
     let reflects =
         || (lsn(), select(Served::ALL.to_vec())).prop_map(|(lsn, served)| Reflects { lsn, served });
     let effect = prop_oneof![seqno().prop_map(Effect::Appended), any::<u64>().prop_map(Effect::Removed)];
+    let meta = option::of((lsn(), any::<u16>(), 0..1_u64 << 48)).prop_map(|meta| {
+        meta.map_or(PackedMeta::NONE, |(lsn, step, time_ms)| EntryMeta::new(lsn, step, time_ms).into())
+    });
     prop_oneof![
+        (vec((option::of(shard()), meta), 0..4), reflects()).prop_map(|(items, reflects)| {
+            let (shards, metas) = items.into_iter().unzip();
+            Response::WithMeta(Box::new(Response::Heads { shards, reflects }), metas)
+        }),
         (lsn(), vec(effect, 0..5))
             .prop_map(|(lsn, effects)| Response::Commit(Outcome::Committed { lsn, effects })),
         (any::<(u32, bool)>(), option::of(seqno()), lsn()).prop_map(|((condition, deleted), head, lsn)| {
@@ -92,6 +105,7 @@ fn response() -> impl Strategy<Value = Response> {
             lsn
         }),
     ]
+    .boxed()
 }
 
 fn request_bytes(frame: &RequestFrame) -> BytesMut {
@@ -185,4 +199,43 @@ fn decoding_stops_one_item_past_a_limit() {
     };
     assert!(decode(heads(HEADS_MAX)) == heads(HEADS_MAX));
     assert!(decode(heads(HEADS_MAX + 9)) == heads(HEADS_MAX + 1));
+}
+
+#[test]
+fn the_bytes_of_version_3_are_pinned() {
+    let watch = request::Request::Watch { shard: ShardName::new("s").unwrap(), from: Seqno::ZERO };
+    let frame = RequestFrame::new(1, 2, Request::WithMeta(Box::new(watch.into())));
+    assert_eq!(
+        request_bytes(&frame)[..],
+        *b"\x18\0\0\0\x47\x01\0\0\0\0\0\0\0\x02\0\0\0\x01\0s\0\0\0\0\0\0\0\0"
+    );
+
+    let entries = [5, 6].map(|number| Entry { seqno: Seqno::new(number).unwrap(), data: "x".into() }).into();
+    let watched = response::Response::Watched { entries, lsn: Lsn::new(16) };
+    let metas = vec![PackedMeta::NONE, EntryMeta::new(Lsn::new(8), 3, 0x0908_0706_0504).into()];
+    let response = Response::WithMeta(Box::new(watched.into()), metas);
+    let parts: [&[u8]; 6] = [
+        b"\x54\0\0\0\x90\x01\0\0\0\0\0\0\0\x02\0\0\0",
+        &[0; 16],
+        b"\x08\0\0\0\0\0\0\0\x03\0\x04\x05\x06\x07\x08\x09",
+        b"\x87\x10\0\0\0\0\0\0\0\x02\0\0\0",
+        b"\x05\0\0\0\0\0\0\0\x01\0\0\0x",
+        b"\x06\0\0\0\0\0\0\0\x01\0\0\0x",
+    ];
+    assert_eq!(response_bytes(&response, 1), parts.concat());
+    assert_eq!(decode_response(parts.concat()[..].into()), Ok(response));
+}
+
+#[test]
+fn metadata_must_match_the_entries_of_a_plain_response() {
+    let changed = Response::Changed { shards: Vec::new(), more: false, lsn: Lsn::ZERO };
+    for (plain, count) in [(changed, 1), (response::Response::WatchEnded.into(), 0)] {
+        let bytes = response_bytes(&Response::WithMeta(Box::new(plain), vec![PackedMeta::NONE; count]), 1);
+        assert_eq!(
+            decode_response(bytes),
+            Err(Malformed::Unknown { what: "metadata count", code: count as u64 })
+        );
+    }
+    let nested = Response::decode(144, [0, 0, 0, 0, 144].repeat(100_000).into());
+    assert_eq!(nested, Err(Malformed::Unknown { what: "nested response", code: 144 }));
 }
