@@ -54,7 +54,12 @@ async fn finish(cluster: &Cluster, load: Load) -> Counts {
             counts.rejected,
             counts.idempotent_appends,
         ];
-        let reads = [counts.multi_shard_reads, counts.single_shard_reads, counts.watched_entries];
+        let reads = [
+            counts.multi_shard_reads,
+            counts.single_shard_reads,
+            counts.watched_entries,
+            counts.entries_with_meta,
+        ];
         writes.iter().all(|count| *count >= 5)
             && reads.iter().all(|count| *count >= 50)
             && counts.watch_resumptions > 0

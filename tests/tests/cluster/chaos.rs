@@ -14,7 +14,14 @@ static CPU: RwLock<()> = RwLock::new(());
 fn run_chaos(args: &[&str]) -> Value {
     let _shared = CPU.read();
     let report = run_briefly(args);
-    for kind in ["committed", "deletions", "multi_shard_reads", "watched_entries", "idempotent_appends"] {
+    for kind in [
+        "committed",
+        "deletions",
+        "multi_shard_reads",
+        "watched_entries",
+        "entries_with_meta",
+        "idempotent_appends",
+    ] {
         assert!(report["atomic"][kind].as_u64() > Some(0), "{kind}: {report:#}");
     }
     report

@@ -11,6 +11,7 @@
 
 mod appends;
 mod check;
+mod metas;
 mod model;
 mod record;
 #[cfg(test)]
@@ -25,7 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Effect};
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
 use serde::Serialize;
 
 pub(crate) use self::model::Failure;
@@ -61,6 +62,9 @@ pub enum Rule {
     Watch,
     /// An idempotent append adds exactly one entry, however often it is sent.
     Once,
+    /// An entry has its commit's LSN and its own step in that commit. Every node always reports the same LSN, step
+    /// and time for it. Only entries that precede all those with metadata have none (W11).
+    Meta,
 }
 
 /// A violation of a rule.
@@ -107,6 +111,8 @@ pub struct Counts {
     pub shard_level_reads: u64,
     /// Reads that a lagging RO served by page timestamps.
     pub page_level_reads: u64,
+    /// Entries whose LSN, step and time were read.
+    pub entries_with_meta: u64,
     /// Entries that prefix watches delivered.
     pub watched_entries: u64,
     /// Prefix watches that were started from an earlier watch's cursor.
@@ -133,6 +139,8 @@ pub(crate) enum What {
     Append { data: Bytes, seqno: Seqno, was_unknown: bool },
     /// One step of the client's watch of [`MODELLED`].
     Watch(Watched),
+    /// The first time that a read or a watch reported this metadata for this entry.
+    Meta { shard: ShardName, seqno: Seqno, meta: Option<EntryMeta> },
 }
 
 #[derive(Clone, Debug)]

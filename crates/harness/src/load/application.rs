@@ -20,7 +20,8 @@ impl Load {
     /// Adds readers of this load's shards and of the atomic workload's. They do not count as [`super::Progress`], so
     /// they cannot hide that the nodes serve no reads.
     pub fn application_readers(&mut self, application: &Node, seed: u64) {
-        self.atomic_readers(&[application], &mut fastrand::Rng::with_seed(seed));
+        // An embedded replica offers no metadata.
+        self.atomic_readers(&[application], false, &mut fastrand::Rng::with_seed(seed));
         let (address, shards, stop) =
             (application.address().to_owned(), self.shards.clone(), self.stop.subscribe());
         let recorder = self.history.recorder(application.name());

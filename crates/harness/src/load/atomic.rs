@@ -95,19 +95,19 @@ impl Load {
             let (context, client) = (self.context("appender", &mut rng), client(nodes, ReadFrom::Rw).await);
             self.clients.spawn(appender::run(context, client, number, 4 * pace));
         }
-        self.atomic_readers(nodes, &mut rng);
+        self.atomic_readers(nodes, true, &mut rng);
     }
 
-    pub(super) fn atomic_readers(&mut self, nodes: &[&Node], rng: &mut Rng) {
+    pub(super) fn atomic_readers(&mut self, nodes: &[&Node], with_meta: bool, rng: &mut Rng) {
         for reads in [Reads::SingleShard, Reads::MultiShard, Reads::Eventual] {
-            self.add_atomic_reader(nodes, reads, rng);
+            self.add_atomic_reader(nodes, reads, with_meta, rng);
         }
     }
 
     /// Adds a client that sends only strong single-shard reads of the atomic workload's shards to `nodes`. Such reads
     /// use the shard and page timestamps of a lagging RO.
     pub fn atomic_shard_reader(&mut self, nodes: &[&Node], seed: u64) {
-        self.add_atomic_reader(nodes, Reads::SingleShard, &mut Rng::with_seed(seed));
+        self.add_atomic_reader(nodes, Reads::SingleShard, true, &mut Rng::with_seed(seed));
     }
 
     /// Adds a client that repeatedly fills the memory quota and frees it again. The nodes must have a small quota.
@@ -116,8 +116,8 @@ impl Load {
         self.clients.spawn(ballast::run(context, client(nodes, ReadFrom::Rw).await));
     }
 
-    fn add_atomic_reader(&mut self, nodes: &[&Node], reads: Reads, rng: &mut Rng) {
-        let reader = Reader::new(self.context("reader", rng), nodes, reads);
+    fn add_atomic_reader(&mut self, nodes: &[&Node], reads: Reads, with_meta: bool, rng: &mut Rng) {
+        let reader = Reader::new(self.context("reader", rng), nodes, reads, with_meta);
         self.clients.spawn(reader.run(ReadPace::new(self.pace, self.outage_slowdown, self.progress.clone())));
     }
 

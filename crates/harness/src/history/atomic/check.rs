@@ -7,7 +7,9 @@ use headwater_protocol::commit::{Commit, Operation};
 use headwater_protocol::{Entry, Lsn, Seqno, Served, ShardInfo};
 
 use super::model::Model;
-use super::{APPENDED, Call, Counts, End, MODELLED, Rule, Seen, Violation, Watched, What, appends, watches};
+use super::{
+    APPENDED, Call, Counts, End, MODELLED, Rule, Seen, Violation, Watched, What, appends, metas, watches,
+};
 
 /// `calls` are in the order of their ends. `unsettled` has the start times of the writes without an outcome.
 pub(super) fn check(calls: &[Arc<Call>], unsettled: &[Duration]) -> (Counts, Vec<Violation>) {
@@ -22,6 +24,7 @@ pub(super) fn check(calls: &[Arc<Call>], unsettled: &[Duration]) -> (Counts, Vec
     };
     let mut violations = responses(&model, checked);
     violations.extend(watches::check(&model, checked));
+    violations.extend(metas::check(&model, checked));
     violations.extend(appends::check(calls, checked));
     (counts, violations)
 }
@@ -85,7 +88,7 @@ fn responses(model: &Model, calls: &[Arc<Call>]) -> Vec<Violation> {
             What::Read { follows, seen, reflects } => {
                 check_read(model, seen, reflects.lsn, follows.unwrap_or(floor))
             }
-            What::Append { .. } | What::Watch(_) => Ok(()),
+            What::Append { .. } | What::Watch(_) | What::Meta { .. } => Ok(()),
         };
         checked.err().map(|(rule, why)| call.violates(rule, why))
     };
@@ -222,6 +225,7 @@ pub(super) fn count(calls: &[Arc<Call>]) -> Counts {
             What::Watch(Watched::Entry(..)) => counts.watched_entries += 1,
             What::Watch(Watched::Resumed) => counts.watch_resumptions += 1,
             What::Watch(_) => {}
+            What::Meta { meta, .. } => counts.entries_with_meta += u64::from(meta.is_some()),
         }
     }
     counts

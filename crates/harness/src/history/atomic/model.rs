@@ -24,7 +24,7 @@ pub(crate) enum Failure {
 pub(super) struct Transition {
     pub(super) effects: Vec<Effect>,
     changed: BTreeMap<ShardName, ShardInfo>,
-    added: Vec<(ShardName, Seqno, Bytes)>,
+    added: Vec<(ShardName, Seqno, u16, Bytes)>,
 }
 
 #[derive(Default)]
@@ -40,6 +40,8 @@ struct Shard {
     states: Vec<ShardInfo>,
     /// Every entry ever written. A name's seqnos never repeat, even after a deletion.
     entries: BTreeMap<Seqno, Bytes>,
+    /// Each of those entries' LSN and step.
+    origins: BTreeMap<Seqno, (Lsn, u16)>,
 }
 
 impl Model {
@@ -77,6 +79,11 @@ impl Model {
         self.shards.get(shard)?.entries.get(&seqno)
     }
 
+    /// The LSN of the commit that wrote an entry, and the number of changes before it in that commit.
+    pub(super) fn origin(&self, shard: &ShardName, seqno: Seqno) -> Option<(Lsn, u16)> {
+        self.shards.get(shard)?.origins.get(&seqno).copied()
+    }
+
     /// When the commit with this LSN was first sent.
     pub(super) fn sent(&self, lsn: Lsn) -> Duration {
         self.commits[self.commits.partition_point(|(earlier, _)| *earlier < lsn)].1
@@ -106,8 +113,10 @@ impl Model {
             state.lsn = lsn;
             self.shards.entry(name).or_default().states.push(state);
         }
-        for (name, seqno, data) in transition.added {
-            self.shards.entry(name).or_default().entries.insert(seqno, data);
+        for (name, seqno, step, data) in transition.added {
+            let shard = self.shards.entry(name).or_default();
+            shard.entries.insert(seqno, data);
+            shard.origins.insert(seqno, (lsn, step));
         }
         self.commits.push((lsn, sent));
     }
@@ -135,8 +144,9 @@ impl Model {
     fn operation(&self, operation: &Operation, at: Lsn, transition: &mut Transition) -> Option<Effect> {
         let name = operation.shard();
         let before = transition.changed.get(name).or_else(|| self.state(name, at)).cloned();
+        let step = transition.effects.iter().filter(|effect| **effect != Effect::Removed(0)).count() as u16;
         let mut add = |lo, seqno, bytes: u64, data: &Bytes| {
-            transition.added.push((name.clone(), seqno, data.clone()));
+            transition.added.push((name.clone(), seqno, step, data.clone()));
             (ShardInfo::new(name.clone(), lo, seqno, at, bytes + data.len() as u64), Effect::Appended(seqno))
         };
         let (after, effect) = match (operation, &before) {
@@ -173,7 +183,7 @@ impl Model {
     fn bytes(&self, name: &ShardName, range: Range<Seqno>, at: Lsn, transition: &Transition) -> u64 {
         let stored = self.entries(name, range.start, at).take_while(|entry| entry.seqno < range.end);
         let added =
-            transition.added.iter().filter(|(shard, seqno, _)| shard == name && range.contains(seqno));
+            transition.added.iter().filter(|(shard, seqno, ..)| shard == name && range.contains(seqno));
         stored.map(|entry| entry.data.len()).chain(added.map(|(.., data)| data.len())).sum::<usize>() as u64
     }
 }

@@ -1,13 +1,13 @@
 //! Adds the atomic workload's calls to a [`History`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Consistency, Lsn, ShardName};
+use headwater_protocol::{Consistency, EntryMeta, Lsn, Seqno, ShardName};
 
 use super::{APPENDED, Call, Counts, MODELLED, Seen, Violation, Watched, What, check};
 use crate::history::{History, Recorded, Recorder, Sees};
@@ -17,6 +17,8 @@ pub(in crate::history) struct Calls {
     ended: Vec<Arc<Call>>,
     /// When each write without a definite outcome began.
     unsettled: BTreeMap<u64, Duration>,
+    /// The contents of each [`What::Meta`] in `ended`.
+    metas: BTreeSet<(ShardName, Seqno, Option<EntryMeta>)>,
 }
 
 /// A write in progress. If it is dropped, the write stays unsettled.
@@ -102,6 +104,14 @@ impl Recorder {
                 Sees::Scan { from, entries, more } => Seen::Scan { shard, from, entries, more },
             };
             self.saw(began, consistency, seen, reflects);
+        }
+    }
+
+    /// Records the metadata that a node reported for an entry.
+    pub(crate) fn saw_meta(&self, shard: &ShardName, seqno: Seqno, meta: Option<EntryMeta>) {
+        let mut recorded = self.history.lock();
+        if recorded.atomic.metas.insert((shard.clone(), seqno, meta)) {
+            self.push(&mut recorded, self.now(), What::Meta { shard: shard.clone(), seqno, meta });
         }
     }
 

@@ -303,3 +303,29 @@ fn calls_that_an_unsettled_write_may_have_affected_are_not_checked() {
     assert_eq!((counts.committed, counts.unsettled, violations), (2, 1, vec![]));
     assert_eq!(check::check(&calls, &[Duration::from_secs(4)]).1.len(), 1);
 }
+
+#[test]
+fn an_entry_always_has_the_metadata_of_its_commit() {
+    let report = |shard, number, meta| What::Meta { shard: name(shard), seqno: seqno(number), meta };
+    let meta = |lsn, step, time_ms| Some(EntryMeta::new(Lsn::new(lsn), step, time_ms));
+    let a1 = || report("a", 1, meta(20, 0, 7));
+    let after_no_change =
+        committed(Commit::new().truncate(&name("a"), seqno(0)).append(&name("a"), "a2"), 30);
+    let correct = vec![
+        report("a", 0, None),
+        a1(),
+        report("b", 1, meta(20, 1, 7)),
+        after_no_change,
+        report("a", 2, meta(30, 0, 6)),
+    ];
+    assert_eq!(rules(&history(correct)), []);
+    for wrong in [
+        report("a", 0, meta(20, 0, 7)),
+        report("b", 1, meta(20, 0, 7)),
+        report("a", 1, meta(20, 0, 8)),
+        report("a", 1, None),
+        report("b", 1, None),
+    ] {
+        assert_eq!(rules(&history(vec![wrong.clone(), a1()])), [Rule::Meta], "{wrong:?}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use headwater_client::{ClientError, Connection};
+use headwater_client::{ClientError, Connection, Scan, WithMeta};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
@@ -32,6 +32,8 @@ pub(super) enum Reads {
 pub(super) struct Reader {
     context: Context,
     reads: Reads,
+    /// Whether half of its reads of entries ask for metadata.
+    with_meta: bool,
     identity: Identity,
     nodes: Vec<(String, Option<Connection>)>,
     /// Each shard's last known head.
@@ -39,11 +41,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(context: Context, nodes: &[&Node], reads: Reads) -> Reader {
+    pub(super) fn new(context: Context, nodes: &[&Node], reads: Reads, with_meta: bool) -> Reader {
         let identity = identity(nodes);
         let nodes = nodes.iter().map(|node| (node.address().to_owned(), None)).collect();
         let shards = (0..WRITERS).map(private_shard).chain(shared_shards()).map(|shard| (shard, 0)).collect();
-        Reader { context, reads, identity, nodes, shards }
+        Reader { context, reads, with_meta, identity, nodes, shards }
     }
 
     pub(super) async fn run(mut self, mut pace: ReadPace) {
@@ -98,22 +100,43 @@ impl Reader {
         node: &Connection,
         level: Consistency,
     ) -> Result<(Seen, Reflects), ClientError> {
-        let rng = &mut self.context.rng;
+        let Context { rng, recorder, .. } = &mut self.context;
         let (shard, head) = rng.choice(&mut self.shards).expect("there are shards");
         let (shard, limit) = (shard.clone(), rng.u32(1..6));
+        let record_metas = |read: WithMeta<Scan>| {
+            read.entries().for_each(|(entry, meta)| recorder.saw_meta(&shard, entry.seqno, meta));
+            read.result
+        };
         Ok(match rng.u32(..5) {
             0 | 1 => {
-                let read = node.head(&shard, level, DEADLINE).await?;
+                let read = if self.with_meta && rng.bool() {
+                    let read = node.head_with_meta(&shard, level, DEADLINE).await?;
+                    read.result
+                        .entry
+                        .iter()
+                        .for_each(|entry| recorder.saw_meta(&shard, entry.seqno, read.meta()));
+                    read.result
+                } else {
+                    node.head(&shard, level, DEADLINE).await?
+                };
                 *head = read.entry.as_ref().map_or(*head, |entry| entry.seqno.get());
                 (Seen::Head { shard, entry: read.entry }, read.reflects)
             }
             2 | 3 => {
                 let from = Seqno::new(head.saturating_sub(rng.u64(..20))).expect("it is below a seqno");
-                let read = node.scan(&shard, from, limit, level, DEADLINE).await?;
+                let read = if self.with_meta && rng.bool() {
+                    record_metas(node.scan_with_meta(&shard, from, limit, level, DEADLINE).await?)
+                } else {
+                    node.scan(&shard, from, limit, level, DEADLINE).await?
+                };
                 (Seen::Scan { shard, from, entries: read.entries, more: read.more }, read.reflects)
             }
             _ => {
-                let read = node.tail(&shard, limit, level, DEADLINE).await?;
+                let read = if self.with_meta && rng.bool() {
+                    record_metas(node.tail_with_meta(&shard, limit, level, DEADLINE).await?)
+                } else {
+                    node.tail(&shard, limit, level, DEADLINE).await?
+                };
                 (Seen::Tail { shard, limit, entries: read.entries, more: read.more }, read.reflects)
             }
         })
@@ -124,11 +147,21 @@ impl Reader {
         node: &Connection,
         level: Consistency,
     ) -> Result<(Seen, Reflects), ClientError> {
-        let rng = &mut self.context.rng;
+        let Context { rng, recorder, .. } = &mut self.context;
         let mut names: Vec<_> = self.shards.keys().cloned().collect();
         rng.shuffle(&mut names);
         if rng.bool() {
-            let read = node.heads(&names, level, DEADLINE).await?;
+            let read = if self.with_meta && rng.bool() {
+                let read = node.heads_with_meta(&names, level, DEADLINE).await?;
+                for (state, meta) in read.shards() {
+                    if let Some(state) = state.filter(|state| !state.deleted) {
+                        recorder.saw_meta(&state.name, state.head, meta);
+                    }
+                }
+                read.result
+            } else {
+                node.heads(&names, level, DEADLINE).await?
+            };
             return Ok((Seen::Heads(names.into_iter().zip(read.shards).collect()), read.reflects));
         }
         let (after, limit) = if rng.u32(..4) == 0 { (names[0].as_str(), 2) } else { ("", 100) };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_client::{Client, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
-use headwater_protocol::{Consistency, Lsn};
+use headwater_protocol::{Consistency, EntryMeta, Lsn};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -44,7 +44,7 @@ impl Watcher {
             let event = tokio::select! {
                 biased;
                 _ = writers.recv() => break,
-                event = self.watch.next() => event,
+                event = self.watch.next_with_meta() => event,
             };
             self.step(event).await?;
         }
@@ -58,7 +58,7 @@ impl Watcher {
     async fn reach(&mut self, lsn: Lsn) -> Result<(), String> {
         let steps = async {
             while self.complete < Some(lsn) {
-                let event = self.watch.next().await;
+                let event = self.watch.next_with_meta().await;
                 self.step(event).await?;
             }
             Ok(())
@@ -67,11 +67,17 @@ impl Watcher {
         reached.unwrap_or_else(|_| Err(format!("it did not reach LSN {lsn} within {PATIENCE:?}")))
     }
 
-    async fn step(&mut self, event: Option<Result<PrefixEvent, PrefixWatchError>>) -> Result<(), String> {
+    async fn step(
+        &mut self,
+        event: Option<Result<(PrefixEvent, Option<EntryMeta>), PrefixWatchError>>,
+    ) -> Result<(), String> {
         let step = match event {
-            Some(Ok(PrefixEvent::Entry { shard, entry })) => Watched::Entry(shard, entry),
-            Some(Ok(PrefixEvent::Deleted { shard, head })) => Watched::Deleted(shard, head),
-            Some(Ok(PrefixEvent::Complete { lsn })) => {
+            Some(Ok((PrefixEvent::Entry { shard, entry }, meta))) => {
+                self.context.recorder.saw_meta(&shard, entry.seqno, meta);
+                Watched::Entry(shard, entry)
+            }
+            Some(Ok((PrefixEvent::Deleted { shard, head }, None))) => Watched::Deleted(shard, head),
+            Some(Ok((PrefixEvent::Complete { lsn }, None))) => {
                 self.complete = Some(lsn);
                 Watched::Complete(lsn)
             }
