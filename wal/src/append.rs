@@ -43,11 +43,20 @@ impl Appender {
     /// After an [`AppendError`], nothing was appended. A record larger than the ring buffer always fails with
     /// [`AppendError::Overloaded`], so the caller must limit the entry size.
     pub fn append_quietly(&mut self, record: &Prepared) -> Result<Lsn, AppendError> {
+        self.append_below(self.end_for(record), record)
+    }
+
+    /// Fails as an append of the record would now.
+    pub fn check(&self, record: &Prepared) -> Result<(), AppendError> {
+        self.check_below(self.end_for(record), record)
+    }
+
+    #[inline]
+    fn end_for(&self, record: &Prepared) -> Lsn {
         // A cluster that is bootstrapped on a full disk still starts in its format.
         let end = if record.kind() == AnyKind::Format { self.reserved_end() } else { self.wal.usable_end() };
         // The close record always finds room, so that the next RW can be told where the log will end.
-        let usable_end = end.get().saturating_sub(HEADER_BYTES as u64);
-        self.append_below(Lsn::new(usable_end), record)
+        Lsn::new(end.get().saturating_sub(HEADER_BYTES as u64))
     }
 
     /// The usable end, or on a full disk that of the current segment.
@@ -55,7 +64,8 @@ impl Appender {
         self.wal.usable_end().max(self.wal.layout.boundary(self.wal.appended()))
     }
 
-    fn append_below(&mut self, usable_end: Lsn, record: &Prepared) -> Result<Lsn, AppendError> {
+    #[inline]
+    fn check_below(&self, usable_end: Lsn, record: &Prepared) -> Result<(), AppendError> {
         let wal = &*self.wal;
         if self.closed || wal.flusher.ended.load(Ordering::Acquire) {
             return Err(AppendError::Closed);
@@ -69,11 +79,17 @@ impl Appender {
         if end.since(flushed) > wal.ring.bytes() {
             return Err(AppendError::Overloaded);
         }
+        Ok(())
+    }
+
+    fn append_below(&mut self, usable_end: Lsn, record: &Prepared) -> Result<Lsn, AppendError> {
+        self.check_below(usable_end, record)?;
+        let (wal, start) = (&*self.wal, self.wal.appended());
         let header = record.header(start, wal.epoch(), wal.published(), wal.clock.next_ms(), self.chain);
         wal.ring.append(&header.encode(), record.body());
         self.chain = header.chain;
-        debug_assert_eq!(wal.appended(), end);
-        Ok(end)
+        debug_assert_eq!(wal.appended(), header.lsn);
+        Ok(header.lsn)
     }
 
     /// The chained checksum at the log's end.

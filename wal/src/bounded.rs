@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::{Change, ShardLog, entries_memory};
+use headwater_shard_log::{Change, ShardLog, entries_memory, metas_memory};
 
 use crate::checkpoint;
 use crate::data_dir::DataDir;
@@ -73,17 +73,17 @@ impl Budget<'_> {
 }
 
 impl AnyRecord {
-    /// The memory of the entries that it adds.
+    /// The memory of the entries that it adds, if they keep their metadata.
     #[inline]
     pub fn entries_memory(&self) -> u64 {
         match self {
             AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
-                entries_memory(1, data.len() as u64)
+                entries_memory(1, data.len() as u64) + metas_memory(1)
             }
             AnyRecord::V1(_) | AnyRecord::Format => 0,
             AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
-                adding.map(|step| entries_memory(1, step.data.len() as u64)).sum()
+                adding.map(|step| entries_memory(1, step.data.len() as u64) + metas_memory(1)).sum()
             }
         }
     }

@@ -43,10 +43,14 @@ fn format_1_record(record: AnyRecord) -> Option<Record> {
     }
 }
 
+/// No other record has its size.
+fn is_format_record(start: Lsn, end: Lsn) -> bool {
+    end.since(start) == Prepared::format().log_bytes()
+}
+
 fn format_1_info(info: AnyRecordInfo) -> Option<RecordInfo> {
     let RecordInfo { kind, start, end, epoch, flushed, time_ms, chain } = info;
-    // Every commit record is longer.
-    let kind = kind.or_else(|| (end.since(start) == Prepared::format().log_bytes()).then_some(Kind::Close));
+    let kind = kind.or_else(|| is_format_record(start, end).then_some(Kind::Close));
     Some(RecordInfo { kind: kind?, start, end, epoch, flushed, time_ms, chain })
 }
 
@@ -88,7 +92,7 @@ impl AnyRecord {
 }
 
 impl DataDir {
-    #[deprecated(note = "use `recover_log`")]
+    #[deprecated(note = "use `recover_within` for the state, or `recover_log` for the records")]
     #[doc(hidden)]
     pub fn recover(
         &self,
@@ -105,7 +109,7 @@ impl DataDir {
         })
     }
 
-    #[deprecated(note = "use `recover_log`")]
+    #[deprecated(note = "use `recover_within` for the state, or `recover_log` for the records")]
     #[doc(hidden)]
     pub fn recover_v2(
         &self,
@@ -177,7 +181,12 @@ impl LogCopy {
     #[deprecated(note = "use `enqueue`")]
     #[doc(hidden)]
     pub fn push(&self, received: &Received, header: &[u64], body: &[u64]) {
-        self.enqueue(&received.clone().into(), header, body);
+        let mut received: Received<AnyRecord> = received.clone().into();
+        // The copy must raise its directory's format.
+        if is_format_record(received.start, received.end) {
+            received.record = AnyRecord::Format;
+        }
+        self.enqueue(&received, header, body);
     }
 
     #[deprecated(note = "use `enqueue`")]

@@ -99,7 +99,7 @@ impl Report {
     fn nodes(&self, out: Output) -> String {
         let numbers = ["epoch", "format", "shards", "entries", "data", "memory", "quota", "clients"];
         let header = [
-            "node", "address", "role", "epoch", "format", "uptime", "shards", "entries", "data", "memory",
+            "node", "address", "role", "epoch", "uptime", "format", "shards", "entries", "data", "memory",
             "quota", "clients", "state",
         ];
         let optional =
@@ -116,8 +116,8 @@ impl Report {
                         Cell::new(address),
                         Cell::new(role(status.role)),
                         Cell::new(status.epoch),
-                        Cell::new(status.log_format.map_or_else(|| "-".into(), |format| format.to_string())),
                         Cell::new(humantime::format_duration(Duration::from_secs(status.uptime_s))),
+                        Cell::new(status.log_format.map_or_else(|| "-".into(), |format| format.to_string())),
                         Cell::new(units::count(status.shards)),
                         Cell::new(units::count(status.entries)),
                         Cell::new(units::bytes(status.data_bytes)),

@@ -321,9 +321,9 @@ impl ShardLog {
         self.watches.prefixes()
     }
 
-    /// A digest of every shard's name, lowest seqno and entries, and of the tombstones, for comparing nodes at the same LSN. Equal
-    /// states have equal digests, whichever changes produced them. It reads the whole state, and is valid
-    /// only if nothing is applied meanwhile.
+    /// A digest of every shard's name, lowest seqno and entries with their metadata, and of the tombstones, for
+    /// comparing nodes at the same LSN. Equal states have equal digests, whichever changes produced them. It reads the
+    /// whole state, and is valid only if nothing is applied meanwhile.
     pub fn digest(&self) -> u64 {
         // A sum, because it is the same in whatever order the maps give their shards.
         let digest_of = |map: &RwLock<Map>| {

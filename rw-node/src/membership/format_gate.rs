@@ -103,7 +103,10 @@ impl State {
     /// Names the setting or the nodes that bar `format`, with the remedy for each.
     fn obstacles(&self, format: u32) -> Option<String> {
         if format > self.format_max {
-            return Some(format!("the RW has log_format_max = {} (raise it and restart)", self.format_max));
+            return Some(format!(
+                "the RW has log_format_max = {} (restart it with a higher value)",
+                self.format_max
+            ));
         }
         let members = older(&self.members, format).map(|Member { name, address, .. }| {
             format!(

@@ -406,21 +406,19 @@ impl State {
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
             return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));
         }
-        // After the other checks, because it cannot be undone.
-        match write {
-            Write::One(..) => {}
-            Write::Commit(_) => writer.gate.open(formats::COMMITS)?,
-            Write::Format => writer.gate.open(formats::ENTRY_META)?,
+        let format = match write {
+            Write::One(..) => formats::FIRST,
+            Write::Commit(_) => formats::COMMITS,
+            Write::Format => formats::ENTRY_META,
+        };
+        if format > formats::FIRST {
+            // After the other checks, because it cannot be undone.
+            self.appender.check(record).map_err(not_appended)?;
+            writer.gate.open(format)?;
         }
         writer.awaited.note(&condition, end);
         let start = wal.appended();
-        let lsn = self.appender.append_quietly(record).map_err(|error| match error {
-            AppendError::Overloaded => {
-                Error::Overloaded("the ring buffer is full of unflushed writes".into())
-            }
-            AppendError::DiskFull => Error::DiskFull,
-            AppendError::Closed => Error::Stopping,
-        })?;
+        let lsn = self.appender.append_quietly(record).map_err(not_appended)?;
         debug_assert!(self.in_flight.back().is_none_or(|last| last.lsn < lsn));
         let (wal, chain) = (self.appender.wal(), self.appender.chain());
         let last = LastRecord { lsn, start, chain, epoch: wal.epoch(), time_ms: wal.time_ms() };
@@ -428,6 +426,14 @@ impl State {
         writer.uncommitted.store(self.added.uncommitted(), Relaxed);
         self.in_flight.push_back(InFlight { write, lsn, last, condition, added });
         Ok(lsn)
+    }
+}
+
+fn not_appended(error: AppendError) -> Error {
+    match error {
+        AppendError::Overloaded => Error::Overloaded("the ring buffer is full of unflushed writes".into()),
+        AppendError::DiskFull => Error::DiskFull,
+        AppendError::Closed => Error::Stopping,
     }
 }
 

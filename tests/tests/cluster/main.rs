@@ -55,6 +55,7 @@ mod histories;
 mod http;
 mod launcher;
 mod linearizable;
+mod log_format;
 mod manual;
 mod memory;
 mod mixed_load;

@@ -57,7 +57,17 @@ fn format_1_readers_pass_the_format_record_of_a_new_cluster() {
     let mut log = Log::open(dir.path()).unwrap();
     log.appender.append(&Prepared::format()).unwrap();
     let end = log.append_and_flush(&change(1, 10));
-    drop(log);
+    let (ro, history) = (tempfile::tempdir().unwrap(), log.wal.history().clone());
+    let mut receiver = Receiver::new(log.words.clone(), FIRST_WORD, RING_BYTES, history, Lsn::ZERO, 0);
+    let (copied, start) = (Arc::new(DataDir::open(ro.path()).unwrap()), LastRecord::default());
+    let copy =
+        LogCopy::spawn(copied.clone(), log.wal.identity(), start, |_| {}, |error| panic!("{error}"), || true)
+            .unwrap();
+    while let Some(received) = receiver.next(end).unwrap() {
+        copy.push(&received, receiver.words().0, receiver.words().1);
+    }
+    drop((copy, log));
+    assert_eq!(copied.format(), 3);
 
     let (mut kinds, state) = (Vec::new(), headwater_shard_log::ShardLog::new());
     check(dir.path(), &mut |_, _, info, _| kinds.push(info.kind)).unwrap();

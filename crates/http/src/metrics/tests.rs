@@ -16,7 +16,7 @@ fn report(role: Role) -> NodeReport {
         "role": role, "name": "a \"node\"", "address": "a:1", "cluster": "c", "cluster_id": null, "version": "0.1.0",
         "uptime_s": 5, "epoch": 1, "shards": 1, "entries": 2, "data_bytes": 3, "connections": 4, "timed_out": 0,
         "strong_reads": 9, "fetches": 3, "served": { "page": 1200 }, "errors": { "overloaded": 7 },
-        "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local",
+        "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local", "log_format": 3,
         "memory": { "used_bytes": 512, "quota_bytes": 2048, "client_bytes": 64, "client_budget_bytes": 128 },
     });
     let embedded = |lag_bytes: u64, read_lease: bool| {

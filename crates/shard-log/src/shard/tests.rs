@@ -1,4 +1,3 @@
-
 use super::*;
 
 const LSN: Lsn = Lsn::new(8);

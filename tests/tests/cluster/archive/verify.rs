@@ -58,7 +58,7 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
         fs::read_to_string(&history).unwrap(),
         fs::read_to_string(cluster.rw.data_dir().join("node")).unwrap(),
     );
-    let (before, after) = json.rsplit_once(node.trim()).unwrap();
+    let (before, after) = json.rsplit_once(node.lines().next().unwrap()).unwrap();
     fs::write(&history, format!("{before}ffffffff-ffff-ffff-ffff-ffffffffffff{after}")).unwrap();
     assert_problem(&archive, &format!("{} is corrupt", history.display()), 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["lsn"], writer.end.get());

@@ -61,8 +61,8 @@ fn listed_copies(rw: &NodeStatus) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f3_the_copy_that_attaches_first_is_the_member() {
-    // The scripted ROs send no heartbeats, which a long lease tolerates.
-    let cluster = Cluster::start(&[("lease", "60s")], &[]).await;
+    // The scripted ROs send no heartbeats, which a long lease tolerates, and announce no log format.
+    let cluster = Cluster::start(&[("lease", "60s"), ("log-format-max", "1")], &[]).await;
     let rw = &cluster.rw;
     let (first, second) = (Handshake::begin(rw).await, Handshake::begin(rw).await);
     assert_eq!(listed_copies(&rw.status().await), [&second.address]);

@@ -206,3 +206,15 @@ fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
     assert!(replace("old").unwrap_err().is_memory_quota());
     assert!(matches!(replace("new"), Ok(Outcome::Committed { .. })));
 }
+
+#[test]
+fn a_record_that_the_log_refuses_does_not_raise_the_format() {
+    let test = unflushed(100, 64 << 10);
+    test.writer.close().unwrap();
+    assert_eq!(test.writer.upgrade_format(LOCAL).reply, Error::Stopping.into());
+    assert_eq!(
+        test.commit(Commit::new().append(&name("a"), "").append(&name("b"), "")).0,
+        Err(Error::Stopping)
+    );
+    assert_eq!(test.wal.dir().format(), 1);
+}

@@ -1,0 +1,158 @@
+//! Log format 3: how a cluster gets it, and that entries keep their LSN and time wherever they are stored.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use headwater_client::{ClientError, Commit, Consistency, EntryMeta, Lsn, Promotion, Seqno, ShardName};
+use headwater_protocol::ErrorKind;
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::promotion::promote;
+use serde_json::{Value, json};
+
+const PIN: &str = "log-format-max";
+const FIRST_SEGMENT: &str = "00000000000000000000.wal";
+
+fn shard() -> ShardName {
+    ShardName::new("s").unwrap()
+}
+
+fn headwater(args: &[&str]) -> (i32, Value) {
+    let output = Command::new(program("headwater")).arg("--json").args(args).output().unwrap();
+    (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap())
+}
+
+fn upgrade(node: &Node) -> (i32, Value) {
+    headwater(&["--deadline", "60s", "--nodes", node.address(), "upgrade-format"])
+}
+
+async fn metas(node: &Node) -> Vec<Option<EntryMeta>> {
+    let connection = node.open(PATIENCE).await.unwrap();
+    let scan = async || {
+        connection.scan_with_meta(&shard(), Seqno::ZERO, 10_000, Consistency::Strong, PATIENCE).await.ok()
+    };
+    eventually("the node serves strong reads", scan).await.metas
+}
+
+/// Commits two entries.
+async fn write(rw: &Node) -> Result<Lsn, ClientError> {
+    let commit = Commit::new().append(&shard(), vec![0; 4000]).append(&shard(), "");
+    Ok(rw.open(PATIENCE).await?.commit(&commit, PATIENCE).await?.lsn())
+}
+
+fn bars_older_releases(node: &Node) -> bool {
+    fs::read_to_string(node.data_dir().join("node")).unwrap().ends_with("\nlog format 3\n")
+}
+
+#[tokio::test]
+async fn a_new_cluster_starts_in_format_3_without_waiting_for_an_ro() {
+    let cluster = Cluster::start(&[("commit", "flushed 1")], &[]).await;
+    let report = cluster.rw.report().await;
+    assert_eq!((report.log_format, report.positions.visible), (Some(3), report.positions.appended));
+    assert!(bars_older_releases(&cluster.rw));
+}
+
+#[tokio::test]
+async fn a_bootstrap_that_lost_its_format_record_is_completed() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    let end = cluster.rw.status().await.positions.appended.unwrap().get();
+    cluster.rw.kill();
+    let segment = fs::File::options().write(true).open(cluster.rw.data_dir().join(FIRST_SEGMENT)).unwrap();
+    segment.write_all_at(&[0; 64], 4096 + end - 64).unwrap();
+    cluster.rw.start().await;
+    let lsn = write(&cluster.rw).await.unwrap();
+    assert_eq!(metas(&cluster.rw).await[0].map(|meta| meta.lsn), Some(lsn));
+}
+
+#[tokio::test]
+async fn the_setting_pins_the_format_and_only_the_command_raises_it() {
+    let mut cluster = Cluster::start(&[(PIN, "1")], &[]).await;
+    let error = write(&cluster.rw).await.unwrap_err();
+    assert!(error.is_upgrade_needed() && error.to_string().contains("log_format_max = 1"), "{error}");
+    let (code, refusal) = upgrade(&cluster.rw);
+    assert!(code == 1 && refusal.to_string().contains("log_format_max = 1"), "{code} {refusal}");
+
+    cluster.rw.unset(PIN);
+    cluster.crash_rw().await;
+    assert!(!bars_older_releases(&cluster.rw));
+    for previous in [1, 3] {
+        assert_eq!(upgrade(&cluster.rw), (0, json!({ "previous_format": previous, "format": 3 })));
+    }
+    cluster.rw.set(PIN, "1");
+    cluster.crash_rw().await;
+    cluster.rw.logged("already exceeds log_format_max").await;
+    write(&cluster.rw).await.unwrap();
+    assert!(metas(&cluster.rw).await[0].is_some());
+}
+
+#[tokio::test]
+async fn the_upgrade_waits_for_the_commit_quorum_and_can_be_repeated() {
+    let mut cluster = Cluster::start(&[(PIN, "2"), ("commit", "flushed 1")], &["tcp"]).await;
+    cluster.rw.unset(PIN);
+    cluster.crash_rw().await;
+    cluster.ros[0].kill();
+    let client = cluster.rw.client(PATIENCE).await;
+    let error = client.with_deadline(std::time::Duration::from_secs(2)).upgrade_format().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
+    assert_eq!(cluster.rw.report().await.log_format, Some(1));
+    cluster.ros[0].start().await;
+    cluster.ros[0].attached().await;
+    assert_eq!(client.upgrade_format().await.unwrap().format, 3);
+    assert!(bars_older_releases(&cluster.ros[0]));
+}
+
+#[tokio::test]
+async fn w11_metadata_survives_restarts_rebuilds_failovers_and_restores() {
+    let archive = tempfile::tempdir().unwrap();
+    let archive = archive.path().to_str().unwrap();
+    let flags = [
+        (PIN, "2"),
+        ("checkpoint-bytes", "64KiB"),
+        ("log-keep-bytes", "64MiB"),
+        ("archive", archive),
+        ("archive-every", "100ms"),
+    ];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    let before = write(&cluster.rw).await.unwrap();
+    cluster.rw.unset(PIN);
+    cluster.crash_rw().await;
+    assert_eq!(upgrade(&cluster.rw).0, 0);
+    let mut lsns = Vec::new();
+    let recycle = async || {
+        lsns.push(write(&cluster.rw).await.unwrap());
+        (!cluster.rw.data_dir().join(FIRST_SEGMENT).exists()).then_some(())
+    };
+    eventually("checkpoints have replaced the first segment", recycle).await;
+    cluster.add_ro("tcp").await;
+    cluster.ros[0].logged("rebuilt from a checkpoint").await;
+    assert!(bars_older_releases(&cluster.ros[0]));
+
+    let last = write(&cluster.rw).await.unwrap();
+    lsns.push(last);
+    let expected = metas(&cluster.rw).await;
+    let written = lsns.iter().flat_map(|lsn| [Some((*lsn, 0)), Some((*lsn, 1))]);
+    let positions = expected.iter().map(|meta| meta.map(|meta| (meta.lsn, meta.step)));
+    assert_eq!(Vec::from_iter(positions), Vec::from_iter([None, None].into_iter().chain(written)));
+    assert_eq!(metas(&cluster.ros[0]).await, expected);
+
+    cluster.rw.on_an_ros_disk(last).await;
+    cluster.ros[0].kill();
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    assert_eq!(metas(&cluster.rw).await, expected);
+    cluster.rw.until("the log is archived", |status| status.positions.archived >= Some(last)).await;
+    cluster.rw.kill();
+    cluster.ros[0].start().await;
+    promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
+    assert_eq!(metas(&cluster.ros[0]).await, expected);
+
+    for (lsn, entries, format) in [(before, 2, 2), (lsns[0], 4, 3), (last, expected.len(), 3)] {
+        let mut node = Node::rw(cluster.dir.path(), &format!("restored-{lsn}"));
+        let (lsn, to) = (lsn.to_string(), node.data_dir());
+        assert_eq!(headwater(&["restore", archive, "--lsn", &lsn, "--to", to.to_str().unwrap()]).0, 0);
+        assert_eq!(bars_older_releases(&node), format == 3);
+        node.start().await;
+        assert_eq!(metas(&node).await, expected[..entries]);
+        assert_eq!(node.report().await.log_format, Some(format));
+    }
+}
