@@ -61,6 +61,12 @@ async fn lists_and_ranges_keep_transactions_isolated() {
         0: SELECT shard FROM consensus WHERE shard IN ('a', 'b') => a; b
         0: ROLLBACK
 
+        0: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM consensus WHERE shard > 'a' => 3
+        1: DELETE FROM consensus WHERE shard < 'c' AND sequence_number < 1
+        0: SELECT count(*) FROM consensus WHERE shard > 'a' => 3
+        0: SELECT shard FROM consensus WHERE shard IN ('a', 'b') => 40001
+        0: ROLLBACK
+
         0: BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT shard FROM consensus WHERE shard IN ('c', 'e') => c
         1: INSERT INTO consensus VALUES ('d', 0, '')
         0: INSERT INTO consensus VALUES ('a', 2, ''); COMMIT => COMMIT
