@@ -18,6 +18,7 @@
 //! | Read one shard | [`head`](Client::head), [`scan`](Client::scan), [`tail`](Client::tail) |
 //! | Read several shards at one LSN | [`heads`](Client::heads), [`bounds`](Client::bounds) |
 //! | Read entries' LSNs and commit times | [`scan_with_meta`](Client::scan_with_meta) and others: see [`WithMeta`] |
+//! | Read a whole prefix at one LSN | [`SnapshotReader`] |
 //! | List | [`shards`](Client::shards), [`list`](Client::list) |
 //! | Watch one shard | [`watch`](Client::watch), [`watch_next`](Client::watch_next) |
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |

@@ -132,7 +132,7 @@ impl SnapshotReader {
         let expires = expiry(self.deadline);
         while let Ok(received) = timeout_at(expires, self.states.receive()).await {
             match received {
-                Ok(Received::Response(response)) => return Ok(response),
+                Ok(Received::Response(response)) => return Ok(response.split_meta().0),
                 // Unlike a watch, a reader gives a silent node the whole deadline, because moving is expensive.
                 Ok(Received::Status(_)) | Err(ClientError::Timeout { .. }) => {}
                 Err(error) => return Err(error),

@@ -105,7 +105,10 @@ async fn relay(mut client: TcpStream, node: String, held: Held) -> io::Result<()
             let mut frame = vec![0; length as usize];
             from_client.read_exact(&mut frame).await?;
             let id = u64::from_le_bytes(frame[1..9].try_into().unwrap());
-            let request = RequestFrame::decode(frame[0], id, frame[9..].to_vec().into()).unwrap().request;
+            let request =
+                RequestFrame::decode(RequestFrame::plain_kind(frame[0]), id, frame[9..].to_vec().into())
+                    .unwrap()
+                    .request;
             let (sender, action) = oneshot::channel();
             let _ = held.send((request, sender));
             match action.await.unwrap_or(Action::Disconnect) {

@@ -1,0 +1,77 @@
+//! Stored data of log format 3, and the upgrade of both releases' data to it.
+//!
+//! `format-3.tar.gz` has a killed `rw`, its `archive` and `expected.json`. The shard `mixed` has entries from before the
+//! format record, from before the checkpoint and from after it.
+
+use std::path::Path;
+use std::process::Command;
+
+use headwater_harness::cluster::{Node, PATIENCE, eventually};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::stored_data::{assert_shards, file_names, node, remove_files};
+use crate::support::{cli, command, fixture, read_json, succeed};
+
+fn unpack(name: &str) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    succeed(Command::new("tar").arg("-xzf").arg(fixture(name)).current_dir(&dir));
+    dir
+}
+
+fn json(dir: &Path, node: &Node, args: &str) -> Value {
+    serde_json::from_slice(&succeed(&mut cli(dir, node.address(), args))).unwrap()
+}
+
+#[tokio::test]
+async fn the_directory_and_the_archive_open_with_and_without_their_checkpoint() {
+    for has_checkpoint in [true, false] {
+        let dir = unpack("format-3.tar.gz");
+        let (dir, archive) = (dir.path(), dir.path().join("archive"));
+        for files in file_names(&archive).iter().map(|epoch| archive.join(epoch)).chain([dir.join("rw")]) {
+            // Without its first segment or object, the log needs the checkpoint.
+            let is_first = |file: &str| file.starts_with("00000000000000000000");
+            remove_files(
+                &files,
+                |file| if has_checkpoint { is_first(file) } else { file.ends_with(".checkpoint") },
+            );
+        }
+        succeed(&mut command(dir, "headwater restore archive --to restored"));
+        for name in ["rw", "restored"] {
+            let mut node = node(dir, name);
+            node.start().await;
+            for (shard, entries) in read_json(dir.join("expected.json"))["shards"].as_object().unwrap() {
+                assert_eq!(
+                    json(dir, &node, &format!("scan {shard}"))["entries"],
+                    *entries,
+                    "{shard} on {name}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
+    for name in ["format-1.tar.gz", "format-2-f1d3f16.tar.gz"] {
+        let dir = unpack(name);
+        let dir = dir.path();
+        succeed(&mut command(dir, "headwater restore archive --to restored"));
+        let mut node = node(dir, "restored");
+        node.start().await;
+        assert_ne!(json(dir, &node, "upgrade-format")["previous_format"], 3);
+        let (client, shard) = (node.client(PATIENCE).await, crate::client_protocol_2::shard("@new"));
+        let (before, mut last) = (file_names(&node.data_dir()), None);
+        let is_new = |file: &String| file.ends_with(".checkpoint") && !before.contains(file);
+        eventually("a checkpoint has format 3", async || {
+            last = Some(client.append(&shard, vec![0; 8000].into()).await.unwrap().1.get());
+            file_names(&node.data_dir()).into_iter().find(is_new)
+        })
+        .await;
+        node.kill();
+        node.start().await;
+        assert_shards(dir, &node, |name| !name.starts_with('@')).await;
+        assert_eq!(json(dir, &node, "head orders")["entry"].get("lsn"), Some(&Value::Null));
+        assert_eq!(json(dir, &node, "head @new")["entry"]["lsn"].as_u64(), last);
+    }
+}
