@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use benches::{append, filled, seqno, shard};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use headwater_protocol::Lsn;
 use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_shard_log::Change;
 

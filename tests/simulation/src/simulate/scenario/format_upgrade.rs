@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use headwater_harness::accidents::Testbed;
 use headwater_protocol::formats::NEWEST;
 use tokio::task::JoinSet;
 
