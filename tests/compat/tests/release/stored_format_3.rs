@@ -70,7 +70,7 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         .await;
         node.kill();
         node.start().await;
-        assert_shards(dir, &node, |name| !name.starts_with('@')).await;
+        assert_shards(dir, &node, |name| name != "@new" && !name.starts_with("@pg/")).await;
         assert_eq!(json(dir, &node, "head orders")["entry"].get("lsn"), Some(&Value::Null));
         assert_eq!(json(dir, &node, "head @new")["entry"]["lsn"].as_u64(), last);
     }
