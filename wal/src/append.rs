@@ -48,7 +48,7 @@ impl Appender {
 
     /// Fails as an append of the record would now.
     pub fn check(&self, record: &Prepared) -> Result<(), AppendError> {
-        self.check_below(self.end_for(record), record)
+        self.check_below(self.end_for(record), record).map(drop)
     }
 
     #[inline]
@@ -60,12 +60,14 @@ impl Appender {
     }
 
     /// The usable end, or on a full disk that of the current segment.
+    #[cold]
     fn reserved_end(&self) -> Lsn {
         self.wal.usable_end().max(self.wal.layout.boundary(self.wal.appended()))
     }
 
-    #[inline]
-    fn check_below(&self, usable_end: Lsn, record: &Prepared) -> Result<(), AppendError> {
+    /// Returns where the record would start.
+    #[inline(always)]
+    fn check_below(&self, usable_end: Lsn, record: &Prepared) -> Result<Lsn, AppendError> {
         let wal = &*self.wal;
         if self.closed || wal.flusher.ended.load(Ordering::Acquire) {
             return Err(AppendError::Closed);
@@ -79,12 +81,11 @@ impl Appender {
         if end.since(flushed) > wal.ring.bytes() {
             return Err(AppendError::Overloaded);
         }
-        Ok(())
+        Ok(start)
     }
 
     fn append_below(&mut self, usable_end: Lsn, record: &Prepared) -> Result<Lsn, AppendError> {
-        self.check_below(usable_end, record)?;
-        let (wal, start) = (&*self.wal, self.wal.appended());
+        let (wal, start) = (&*self.wal, self.check_below(usable_end, record)?);
         let header = record.header(start, wal.epoch(), wal.published(), wal.clock.next_ms(), self.chain);
         wal.ring.append(&header.encode(), record.body());
         self.chain = header.chain;

@@ -12,7 +12,7 @@
 //!
 //! # Memory
 //!
-//! A shard with a 25-byte name and one 16-byte entry takes 215 bytes of resident memory, measured with
+//! A shard with a 25-byte name and one 16-byte entry takes 232 bytes of resident memory, measured with
 //! 1,000,000 shards (`cargo run -p headwater-shard-log --release --example cost`). It has a slot in its
 //! map, and three allocations: the name, the entry and the name index.
 

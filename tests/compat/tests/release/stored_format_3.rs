@@ -53,7 +53,10 @@ async fn the_directory_and_the_archive_open_with_and_without_their_checkpoint() 
 
 #[tokio::test]
 async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
-    for name in ["format-1.tar.gz", "format-2-f1d3f16.tar.gz"] {
+    let all: fn(&str) -> bool = |shard| shard != "@new";
+    for (name, listed) in
+        [("format-1.tar.gz", all), ("format-2-f1d3f16.tar.gz", |shard| !shard.starts_with('@'))]
+    {
         let dir = unpack(name);
         let dir = dir.path();
         succeed(&mut command(dir, "headwater restore archive --to restored"));
@@ -70,7 +73,7 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         .await;
         node.kill();
         node.start().await;
-        assert_shards(dir, &node, |name| name != "@new" && !name.starts_with("@pg/")).await;
+        assert_shards(dir, &node, listed).await;
         assert_eq!(json(dir, &node, "head orders")["entry"].get("lsn"), Some(&Value::Null));
         assert_eq!(json(dir, &node, "head @new")["entry"]["lsn"].as_u64(), last);
     }
