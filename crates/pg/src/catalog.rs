@@ -3,10 +3,12 @@
 //!
 //! Its maps are persistent: a copy takes constant time, and a change copies only the path to the changed object.
 
+mod digest;
 pub(crate) mod format;
 mod replay;
 mod shared;
 
+pub(crate) use digest::Digest;
 pub(crate) use replay::Replay;
 pub(crate) use shared::{SharedCatalog, Version};
 

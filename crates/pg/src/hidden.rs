@@ -17,6 +17,7 @@ use crate::value::{Kind, Value};
 /// Their indexes in a row.
 pub(crate) const HIDDEN: Range<usize> = LSN..LSN + COLUMNS.len();
 pub(crate) const LSN: usize = 3;
+pub(crate) const STEP: usize = 4;
 pub(crate) const COLUMNS: [(&str, Kind); 3] =
     [("lsn", Kind::Number), ("commit_step", Kind::Integer), ("commit_time", Kind::Time)];
 

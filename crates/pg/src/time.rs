@@ -1,12 +1,15 @@
 //! The text of a `timestamptz`. As in the binary format, a value counts the microseconds since 2000 began in UTC.
 
-use jiff::Timestamp;
+use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
 
 use crate::error::{SqlError, sqlstate};
 
-/// The Unix time of the value 0.
+/// The value 0 in UTC. Unlike a [`Timestamp`], this type reaches the end of the year 9999.
+const EPOCH: DateTime = jiff::civil::datetime(2000, 1, 1, 0, 0, 0, 0);
+/// Its Unix time.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 const INFINITIES: [(&str, i64); 2] = [("-infinity", i64::MIN), ("infinity", i64::MAX)];
 const TEXT_BYTES_MAX: usize = 128;
@@ -33,8 +36,11 @@ fn with_offset(text: &str) -> Option<i64> {
     }
     let text = text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
     let pieces = Pieces::parse(&text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
-    let time = pieces.to_numeric_offset()?.to_timestamp(pieces.date().to_datetime(pieces.time()?)).ok()?;
-    Some((time.as_nanosecond() + 500).div_euclid(1000) as i64 - EPOCH_MICROS)
+    let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
+    // The parser reads second 60 as 59.
+    let is_leap = text.rsplit_once(['+', '-', 'Z', 'z'])?.0.split(['.', ',']).next()?.ends_with("60");
+    let seconds = i64::from(is_leap) - i64::from(pieces.to_numeric_offset()?.seconds());
+    Some((local.as_nanos() + 500).div_euclid(1000) as i64 + seconds * 1_000_000)
 }
 
 /// Formats a value in the date style `ISO`.
@@ -43,9 +49,10 @@ pub(crate) fn format(value: i64, zone: &TimeZone) -> Result<String, SqlError> {
         return Ok((*name).into());
     }
     let out_of_range = || SqlError::new(sqlstate::TIME_OUT_OF_RANGE, "timestamp out of range");
-    let time = Timestamp::from_microsecond(value.saturating_add(EPOCH_MICROS)).map_err(|_| out_of_range())?;
+    let time = Timestamp::from_microsecond(value.saturating_add(EPOCH_MICROS)).unwrap_or(Timestamp::MAX);
     let offset = zone.to_offset(time);
-    let local = Some(offset.to_datetime(time)).filter(|local| local.year() > 0).ok_or_else(out_of_range)?;
+    let local = EPOCH.checked_add(SignedDuration::from_micros(value) + offset.duration_since(Offset::UTC));
+    let local = local.ok().filter(|local| local.year() > 0).ok_or_else(out_of_range)?;
     Ok(format!("{} {}{offset}", local.date(), local.time()))
 }
 

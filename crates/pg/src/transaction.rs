@@ -28,7 +28,7 @@ use headwater_protocol::commit::ITEM_BYTES;
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Lsn, ShardName};
 
-use crate::catalog::{Catalog, Change, Located, Replay};
+use crate::catalog::{Catalog, Change, Digest, Located, Replay};
 use crate::error::{SqlError, sqlstate};
 use crate::node::{History, State};
 use crate::rows::Held;
@@ -48,13 +48,15 @@ pub(crate) struct Transaction {
     snapshot: Option<Lsn>,
     /// The log that `snapshot` refers to.
     history: History,
+    /// The tables at `snapshot`.
+    tables: Option<Arc<Digest>>,
     /// The first state in which each shard was read, under a snapshot or for validation.
     seen: BTreeMap<ShardName, State>,
     /// Prefixes whose shards at the snapshot are all in `seen`.
     fully_seen: Vec<String>,
     /// Prefixes that were read for validation, and at which LSN.
     listed: BTreeMap<String, Lsn>,
-    /// Covers `seen`, `fully_seen` and `listed`, from the first read on.
+    /// Covers `tables`, `seen`, `fully_seen` and `listed`, from the first read on.
     read_charge: Option<Held>,
     /// The undo log: for each write, in order, its shard, its size and how to reverse it.
     edits: Vec<(ShardName, usize, Undo)>,
@@ -137,6 +139,17 @@ impl Transaction {
             Some(Change::Use(used)) if used == table => Ok(()),
             _ => self.change(Change::Use(table.clone())),
         }
+    }
+
+    /// Fails if another transaction has given the name to a new table, which would look empty at the snapshot.
+    pub(crate) fn check_not_replaced(&self, table: &Located, schemas: &[String]) -> Result<(), SqlError> {
+        let creates = |change: &Change| matches!(change, Change::CreateTable { at, .. } if at == table);
+        if self.tables.as_ref().is_some_and(|tables| tables.is_replacement(table, schemas))
+            && !self.changes.iter().any(creates)
+        {
+            return Err(SqlError::conflict("a table that it uses"));
+        }
+        Ok(())
     }
 
     /// The catalog as this transaction sees it, given the newest committed one.

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 
 use crate::persist::connect;
 use crate::raw::Raw;
@@ -80,7 +81,11 @@ async fn queries_match_postgresql_with_older_entries_markers_and_uncommitted_row
         (ALL, "ORDER BY 1, 2"),
         (ALL, "ORDER BY 1 DESC, 2 DESC LIMIT 1"),
         (ALL, "ORDER BY 1, 2 DESC"),
+        (ALL, "ORDER BY 1, 2 LIMIT 2"),
         ("lsn", "ORDER BY lsn DESC LIMIT 2"),
+        ("lsn, commit_step", "ORDER BY 1, 2 LIMIT 2"),
+        ("lsn, commit_step", "ORDER BY 1 DESC, 2 DESC LIMIT 2"),
+        ("lsn, commit_step", "ORDER BY 1, 2 DESC LIMIT 2"),
         ("shard, sequence_number", "ORDER BY lsn, commit_step DESC, 1, 2"),
         ("coalesce(lsn + 1, 0)", "ORDER BY commit_time DESC NULLS LAST, lsn NULLS FIRST"),
         ("max(sequence_number)", ""),
@@ -112,6 +117,53 @@ async fn queries_match_postgresql_with_older_entries_markers_and_uncommitted_row
         same(&mut both, &format!("SET TIME ZONE {zone}; {times}")).await;
     }
     assert_eq!(both[0].execute(times, &[]).await, both[1].execute(times, &[]).await);
+}
+
+/// The sum overflows in a row that the query does not need.
+#[tokio::test]
+async fn a_page_reads_at_most_its_limit_from_each_shard() {
+    let cluster = unrecorded(0).await;
+    let max = i64::MAX;
+    let select = format!("SELECT shard, sequence_number + {max} FROM consensus WHERE");
+    let script = format!(
+        "0: INSERT INTO consensus VALUES ('b', 0, '')
+         0: INSERT INTO consensus VALUES ('a', 0, ''), ('a', 1, ''), ('b', 1, '')
+         0: {select} lsn > 0 ORDER BY lsn, commit_step LIMIT 2 => 22003
+         0: {select} lsn > 0 ORDER BY lsn, commit_step LIMIT 1 => b, {max}
+         0: INSERT INTO consensus VALUES ('c', -1, ''), ('c', 1, '')
+         0: {select} commit_step >= 0 ORDER BY shard, sequence_number LIMIT 1 => a, {max}
+         0: {select} commit_step >= 0 LIMIT 1 => a, {max}"
+    );
+    play(&mut sessions::<1>(&cluster).await, &script).await;
+}
+
+#[tokio::test]
+async fn the_last_day_and_leap_seconds_match_postgresql() {
+    let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
+    let [ours] = sessions(&cluster).await;
+    let mut both = [ours, Raw::connect(postgresql.address()).await.unwrap()];
+    same(&mut both, &format!("CREATE TABLE t {COLUMNS}; SET TIME ZONE -7")).await;
+    for time in [
+        "2016-12-31 23:59:60+00",
+        "20161231T120060.5Z",
+        "2016-12-31 23:59:59.60-01",
+        "9999-12-31 23:59:59+00",
+        "9999-12-31 23:59:59.999999-07",
+        "0001-01-01 07:00:00+00",
+    ] {
+        same(&mut both, &format!("SELECT count(*), '{time}'::timestamptz FROM t")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_parameter_without_a_time_zone_gets_a_hint() {
+    let cluster = unrecorded(0).await;
+    let client = connect(&door(&cluster.rw).await).await;
+    for declared in [Type::TIMESTAMP, Type::DATE] {
+        let sql = "SELECT * FROM consensus WHERE commit_time > $1";
+        let error = client.prepare_typed(sql, &[declared]).await.unwrap_err();
+        assert!(error.as_db_error().unwrap().hint().unwrap().contains("timestamptz"));
+    }
 }
 
 async fn same([ours, theirs]: &mut [Raw; 2], sql: &str) {

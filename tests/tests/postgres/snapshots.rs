@@ -1,13 +1,15 @@
 //! What a transaction's snapshot outlasts (R8), and what ends it.
 
 use headwater_client::Promotion;
+use headwater_tests::cluster::Cluster;
+use headwater_tests::proxy::Mode;
 use tokio_postgres::error::SqlState;
 
-use crate::door;
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::reads::{load, roomy};
 use crate::script::{COLUMNS, play, sessions, unrecorded};
+use crate::{DOOR, door};
 
 /// There are more shards than a transaction remembers.
 #[tokio::test(flavor = "multi_thread")]
@@ -66,6 +68,7 @@ async fn stale_writes_and_reads_of_removed_rows_conflict() {
         (repeatable, read, &cut, format!("{read} => 2\n0: SELECT data FROM t => 40001")),
         (repeatable, read, &cut, format!("{read} AND lsn > 0 => 40001")),
         (repeatable, begun, &format!("{delete}; {append}"), format!("{read} => 40001")),
+        (deleted, begun, &format!("{append}\n1: {delete}"), format!("{read} => 40001")),
         (deleted, begun, &append, format!("{read} => 0\n0: {}\n1: {delete}\n0: COMMIT => 40001", add(2))),
         (deleted, &add(5), &append, format!("{read} => 1\n0: COMMIT => 40001")),
     ] {
@@ -77,6 +80,77 @@ async fn stale_writes_and_reads_of_removed_rows_conflict() {
              0: ROLLBACK"
         );
         play(&mut both, &script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_table_that_was_replaced_after_the_snapshot_conflicts() {
+    let cluster = unrecorded(0).await;
+    let mut both: [Raw; 2] = sessions(&cluster).await;
+    let create = |name| format!("CREATE TABLE {name} {COLUMNS}; INSERT INTO {name} VALUES ('a', 0, '')");
+    let (replace, count) = (format!("DROP TABLE t; {}", create("b.t")), "SELECT count(*) FROM t");
+    let unrelated = format!("{}; INSERT INTO t VALUES ('a', 1, '')", create("u"));
+    let guarded =
+        "INSERT INTO t SELECT 'a', 1, '' WHERE (SELECT max(sequence_number) FROM t WHERE shard = 'a') = 0";
+    play(&mut both, "0: SET search_path = a, b\n1: SET search_path = a, b").await;
+    for (meanwhile, then) in [
+        (&replace, format!("{count} => 40001")),
+        (&replace, "DELETE FROM t => 40001".into()),
+        (&replace, format!("{guarded} => 40001")),
+        (&replace, "DROP TABLE t; COMMIT => 40001".into()),
+        (&replace, "INSERT INTO t VALUES ('b', 0, ''); COMMIT => COMMIT".into()),
+        (&format!("DROP TABLE t; CREATE TABLE b.t {COLUMNS}"), format!("{count} => 40001")),
+        (&create("a.t"), format!("SELECT count(*) FROM b.t => 1\n0: {count} => 40001")),
+        (&unrelated, format!("{count} => 1\n0: SELECT count(*) FROM u => 0")),
+        (&create("u"), format!("{replace}; {count}; COMMIT => 1")),
+    ] {
+        let script = format!(
+            "1: DROP SCHEMA IF EXISTS a, b CASCADE; CREATE SCHEMA a; CREATE SCHEMA b; {}
+             0: BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1
+             1: {meanwhile}
+             0: {then}
+             0: ROLLBACK",
+            create("b.t")
+        );
+        play(&mut both, &script).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts() {
+    let flags = [DOOR, ("checkpoint-bytes", "300KiB"), ("log-keep-bytes", "128KiB")];
+    let (cluster, proxy) = Cluster::start_behind_proxy(&flags).await;
+    cluster.history().waive("SQL clients write the entries");
+    let mut ro = cluster.ro("ro0", proxy.address(), "tcp");
+    ro.set(DOOR.0, DOOR.1);
+    ro.start().await;
+    ro.attached().await;
+    let [writer] = sessions(&cluster).await;
+    let mut both = [writer, Raw::connect(&door(&ro).await).await.unwrap()];
+    let read = "SELECT sequence_number FROM consensus WHERE shard";
+    let script = format!(
+        "0: INSERT INTO consensus VALUES ('same', 0, ''), ('seen', 0, ''), ('grown', 0, ''), ('cut', 0, ''), ('gone', 0, '')
+         1: BEGIN ISOLATION LEVEL REPEATABLE READ; {read} = 'seen'; SAVEPOINT s => 0"
+    );
+    play(&mut both, &script).await;
+
+    proxy.set(Mode::Cut);
+    let script = "
+        0: INSERT INTO consensus VALUES ('seen', 1, ''), ('grown', 1, ''), ('cut', 1, ''), ('new', 0, '')
+        0: DELETE FROM consensus WHERE shard IN ('cut', 'gone') AND sequence_number < 1";
+    play(&mut both, script).await;
+    let files = std::fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
+    let needed = files.filter(|path| path.extension().is_some_and(|it| it == "wal")).min().unwrap();
+    for seqno in (0..5_000).take_while(|_| needed.exists()) {
+        play(&mut both, &format!("0: INSERT INTO consensus VALUES ('filler', {seqno}, '{:8000}')", "")).await;
+    }
+    proxy.set(Mode::Open);
+    ro.logged("rebuilt from a checkpoint").await;
+    ro.attached().await;
+
+    play(&mut both, &format!("1: {read} IN ('same', 'seen') => 0; 0")).await;
+    for shards in ["= 'grown'", "= 'cut'", "= 'gone'", "= 'new'", "LIKE '%'"] {
+        play(&mut both, &format!("1: ROLLBACK TO s; {read} {shards} => 40001")).await;
     }
 }
 

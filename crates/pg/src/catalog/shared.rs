@@ -9,13 +9,15 @@ use headwater_node::offload;
 use headwater_node::reserved::catalog::{OBJECT_BYTES, Unreadable, objects_max};
 use headwater_protocol::{Entry, Seqno};
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 
-use super::{Catalog, format};
+use super::{Catalog, Digest, format};
+use crate::cost::offload_if;
 use crate::error::SqlError;
 
 /// Decoding or dropping a catalog with more JSON would delay other sessions.
 const DECODED_BYTES_MAX: usize = 8 << 10;
-/// So would encoding one with more objects.
+/// So would encoding or hashing one with more objects.
 const ENCODED_OBJECTS_MAX: u64 = 2_000;
 /// A smaller catalog is not worth an account.
 const UNCHARGED_BYTES: u64 = 64 << 10;
@@ -25,12 +27,18 @@ pub(crate) struct Version {
     /// `None` if the catalog was never written.
     pub(crate) entry: Option<Entry>,
     pub(crate) catalog: Arc<Catalog>,
+    digest: OnceCell<Arc<Digest>>,
     _charge: Option<BufferCharge>,
 }
 
 impl Version {
     pub(crate) fn seqno(&self) -> Option<Seqno> {
         self.entry.as_ref().map(|entry| entry.seqno)
+    }
+
+    pub(crate) async fn digest(&self) -> Arc<Digest> {
+        let is_large = self.catalog.objects > ENCODED_OBJECTS_MAX;
+        self.digest.get_or_init(|| offload_if(is_large, || Arc::new(Digest::of(&self.catalog)))).await.clone()
     }
 
     /// Takes constant time: reads share the stored bytes, whose address cannot be reused while `self` has them.
@@ -100,7 +108,8 @@ impl SharedCatalog {
                 }
                 (None, None) => Arc::default(),
             };
-            let version = Arc::new(Version { _charge: self.charge(&catalog), entry, catalog });
+            let version =
+                Arc::new(Version { _charge: self.charge(&catalog), entry, catalog, digest: OnceCell::new() });
             *self.newest.lock() = Some(version.clone());
             Ok(Some(version))
         };

@@ -15,12 +15,12 @@ use headwater_security::Role;
 use super::{Executor, Groups, Outcome};
 use crate::cost::offload_if;
 use crate::error::{SqlError, sqlstate};
-use crate::hidden::{HiddenSelection, Input};
+use crate::hidden::{HiddenSelection, Input, LSN, STEP};
 use crate::node::History;
 use crate::rows::{Cursor, HiddenTotals, Reading, Rows, SCAN_ROWS, Sorter, Stream, Totals};
-use crate::scalar::{Arguments, aggregate};
+use crate::scalar::{Arguments, Scalar, aggregate};
 use crate::statement::{Grouping, Order, Select, SortKey};
-use crate::table::{DATA, SEQNO, Shape, Table};
+use crate::table::{DATA, KEY, SEQNO, Shape, Table};
 use crate::transaction::Group;
 
 /// A query that is being executed.
@@ -86,11 +86,13 @@ impl Executor<'_> {
         Ok(cursor)
     }
 
-    /// Reads all groups, and computes the whole result.
+    /// Computes the whole result.
     async fn sorted(&mut self, query: &mut Query<'_>, reading: Reading) -> Result<Rows, SqlError> {
         let (&Query { table, select, limit, .. }, account) = (&*query, self.node.account.clone());
         let mut sorter =
             Sorter::new(sort_keys(select), &select.outputs.scalars, self.arguments, limit, &account);
+        let descends = descends_in_shard(select).filter(|_| limit < u64::MAX);
+        let reading = Reading { seqnos_descend: descends == Some(true), ..reading };
         let (mut cursor, mut totals) = (Cursor::new(table, reading, &account), Default::default());
         let push_totals = |sorter: &mut Sorter, (totals, hidden): &mut (Totals, HiddenTotals)| {
             if select.with_meta {
@@ -99,12 +101,23 @@ impl Executor<'_> {
                 sorter.push(&take(totals).row())
             }
         };
-        while let Some(group) = self.next(&mut query.groups).await? {
+        let keys_ascend =
+            sort_keys(select).first().is_none_or(|key| key.scalar == Scalar::Column(KEY) && !key.descends);
+        while !(keys_ascend && sorter.is_full())
+            && let Some(group) = self.next(&mut query.groups).await?
+        {
             let Some(range) = self.seqnos(query, &group).await? else { continue };
             if select.grouping == Grouping::None {
                 cursor.push(&group, range, self.transaction)?;
-                while let Some(row) = self.next_match(query, &mut cursor).await? {
+                let mut wanted = if descends.is_some() { limit } else { u64::MAX };
+                while wanted > 0
+                    && let Some(row) = self.next_match(query, &mut cursor, wanted).await?
+                {
+                    wanted -= 1;
                     offload_if(sorter.is_costly(&row), || sorter.push(&row)).await?;
+                }
+                if cursor.rows() > 0 {
+                    cursor = Cursor::new(table, reading, &account);
                 }
                 continue;
             }
@@ -144,7 +157,7 @@ impl Executor<'_> {
             cursor.push(&group, read, self.transaction)?;
         }
         let (mut first, mut last, mut rows) = (i64::MAX, 0, 0);
-        while let Some(row) = self.next_match(query, cursor).await? {
+        while let Some(row) = self.next_match(query, cursor, u64::MAX).await? {
             hidden.add(&row);
             last =
                 row[SEQNO].as_ref().filter(|_| shape == Shape::Log).map_or(0, |seqno| seqno.number() as i64);
@@ -172,8 +185,10 @@ impl Executor<'_> {
         &mut self,
         query: &Query<'_>,
         cursor: &mut Cursor,
+        wanted: u64,
     ) -> Result<Option<Input>, SqlError> {
-        while let Some(row) = cursor.next(self.node, u64::MAX, query.groups.pin()).await? {
+        let wanted = if query.select.filter.hidden.tests_rows() { u64::MAX } else { wanted };
+        while let Some(row) = cursor.next(self.node, wanted, query.groups.pin()).await? {
             if cursor.rows() % SCAN_ROWS == 1 {
                 self.node.check_interrupts()?;
             }
@@ -190,6 +205,20 @@ impl Executor<'_> {
 fn uses(select: &Select, test: impl Fn(usize) -> bool) -> bool {
     let keys = sort_keys(select).iter().map(|key| &key.scalar);
     select.outputs.scalars.iter().chain(keys).any(|scalar| scalar.uses(&test))
+}
+
+/// If the query sorts each shard's rows in the order of their seqnos, whether that order descends.
+fn descends_in_shard(select: &Select) -> Option<bool> {
+    let keys = Vec::from_iter(sort_keys(select).iter().filter(|key| key.scalar.uses(|column| column != KEY)));
+    let descends = keys.first().is_some_and(|key| key.descends);
+    let follows = |columns: &[usize]| {
+        keys.iter()
+            .zip(columns)
+            .all(|(key, column)| key.scalar == Scalar::Column(*column) && key.descends == descends)
+    };
+    // A condition on a hidden column selects either only NULLs or none.
+    let by_lsn = !select.filter.hidden.is_empty() && (follows(&[LSN, STEP, SEQNO]) || follows(&[LSN, SEQNO]));
+    (follows(&[SEQNO]) || by_lsn).then_some(descends)
 }
 
 fn sort_keys(select: &Select) -> &[SortKey] {

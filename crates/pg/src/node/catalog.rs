@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
-use headwater_protocol::{Consistency, Error, Seqno};
+use headwater_protocol::{Consistency, Error, Lsn, Seqno};
 use tokio::sync::MutexGuard;
 use tracing::debug;
 
@@ -76,20 +76,25 @@ impl Node {
 
     /// Reads the catalog, and decodes it unless another session has.
     pub(crate) async fn load_catalog(&mut self, consistency: Consistency) -> Result<Arc<Catalog>, SqlError> {
-        Ok(self.load_version(consistency).await?.catalog.clone())
+        Ok(self.load_version(consistency, false).await?.0.catalog.clone())
     }
 
-    async fn load_version(&mut self, consistency: Consistency) -> Result<Arc<Version>, SqlError> {
+    /// Also returns the LSN of its commit, or 0 if that is unknown or not requested.
+    pub(crate) async fn load_version(
+        &mut self,
+        consistency: Consistency,
+        with_lsn: bool,
+    ) -> Result<(Arc<Version>, Lsn), SqlError> {
         let read = Some((Instant::now(), self.catalog_changes()));
         let mut is_repeated = false;
-        let version = loop {
-            let (entry, _) = self.head(&catalog::SHARD, false, consistency).await?;
+        let (version, meta) = loop {
+            let (entry, meta) = self.head(&catalog::SHARD, with_lsn, consistency).await?;
             if let Some(version) = self.shared.catalog.get(entry.as_ref()) {
-                break version;
+                break (version, meta);
             }
             // If the cache is ahead, either another session overtook this read, or a failover lost that version.
             match Box::pin(self.shared.catalog.load(entry, is_repeated)).await? {
-                Some(version) => break version,
+                Some(version) => break (version, meta),
                 None => is_repeated = true,
             }
         };
@@ -99,7 +104,7 @@ impl Node {
             let is_own = version.catalog.databases.contains_key(&cache.requested);
             cache.is_own = (is_own || self.is_rw || consistency == Consistency::Strong).then_some(is_own);
         }
-        Ok(version)
+        Ok((version, meta.unwrap_or_default().lsn()))
     }
 
     /// Waits until no other session of this node commits DDL.
@@ -120,7 +125,7 @@ impl Node {
         match self.catalog.newest() {
             Some(version) if !has_ddl => Ok(version),
             // The RW's own state is current.
-            _ => self.load_version(Consistency::Eventual).await,
+            _ => Ok(self.load_version(Consistency::Eventual, false).await?.0),
         }
     }
 

@@ -49,6 +49,10 @@ impl<'a> Sorter<'a> {
         Sorter { keys, outputs, arguments, limit, inputs: 0, rows: BTreeMap::new(), held: Held::new(account) }
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.inputs >= self.limit
+    }
+
     /// Whether [`Sorter::push`] could delay other sessions.
     pub(crate) fn is_costly(&self, input: &[Option<Value>]) -> bool {
         self.keys.len() * payload(input) > INLINE_KEY_BYTES_MAX

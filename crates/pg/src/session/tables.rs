@@ -130,7 +130,7 @@ impl Session {
             (Statement::Table(access), Some((name, _))) => {
                 let catalog = executor.catalog().await?;
                 let located = catalog.locate(executor.node.catalog.database(), name, path)?;
-                let (table, name) = (&*located.table, &located.name);
+                let (table, schemas, name) = (&*located.table, name.schemas(path), &located.name);
                 if !run.prepared.fits(table) {
                     let why = "cached plan must not change result type";
                     return Err(SqlError::new(sqlstate::NOT_SUPPORTED, why)
@@ -143,6 +143,11 @@ impl Session {
                 }
                 // Otherwise the statement could wait for an LSN that a failover has lost.
                 executor.transaction.check_history(executor.node)?;
+                let only_inserts = matches!(access, Access::CopyIn(_))
+                    || matches!(access, Access::Insert(insert) if insert.guard.is_none());
+                if !only_inserts {
+                    executor.transaction.check_not_replaced(&located, schemas)?;
+                }
                 if needs_rw || executor.transaction.has_snapshot() {
                     executor.transaction.depend_on(&located)?;
                 }

@@ -47,7 +47,12 @@ impl<'a> Parameters<'a> {
         };
         if declared.is_some_and(|oid| !kind.takes(oid)) {
             let why = format!("the declared type of parameter {placeholder} does not match its use");
-            return Err(SqlError::new(sqlstate::WRONG_TYPE, why));
+            let hint = match kind {
+                Kind::Time => "Pass a timestamptz: a date and time with a time zone.".into(),
+                Kind::TextArray => "Declare it as text[].".into(),
+                _ => format!("Declare it as {}.", kind.to_type()),
+            };
+            return Err(SqlError::new(sqlstate::WRONG_TYPE, why).hint(hint));
         }
         self.kinds[index] = Some(kind);
         Ok((index, kind))

@@ -66,7 +66,12 @@ impl Transaction {
             let history = History::of(node);
             let (_, lsn) = node.states(&[], level).await?;
             history.check(node)?;
-            (self.snapshot, self.history) = (Some(lsn), history);
+            let (catalog, written) = node.load_version(Consistency::AtLeast(lsn), true).await?;
+            history.check(node)?;
+            let tables = catalog.digest().await;
+            self.read_charge.get_or_insert_with(|| Held::new(&node.account)).add(tables.bytes())?;
+            // The snapshot includes any DDL that committed between the two reads.
+            (self.snapshot, self.history, self.tables) = (Some(lsn.max(written)), history, Some(tables));
         }
         Ok(())
     }
