@@ -31,7 +31,9 @@ use cursor::Step;
 /// for which [`ClientError::is_history_changed`] holds.
 ///
 /// Dropping it ends the watch.
-pub struct PrefixWatch {
+///
+/// `META` says whether it requests entry metadata, as [`Client::watch_prefix_with_meta`] does.
+pub struct PrefixWatch<const META: bool = false> {
     batches: mpsc::Receiver<Result<Batch, ClientError>>,
     steps: VecDeque<(Step, Option<EntryMeta>)>,
     /// Has passed exactly the events that were returned, and the gaps that were skipped.
@@ -107,24 +109,13 @@ struct Batch {
     lsn: Lsn,
 }
 
-impl Drop for PrefixWatch {
+impl<const META: bool> Drop for PrefixWatch<META> {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl PrefixWatch {
-    pub(crate) fn start(client: Client, cursor: PrefixCursor) -> PrefixWatch {
-        let (out, batches) = mpsc::channel(1);
-        let task = tokio::spawn(follow::run(client.clone(), cursor.clone(), out));
-        PrefixWatch { batches, steps: VecDeque::new(), cursor, gap: None, client, task }
-    }
-
-    /// Waits for the next event; `None` after an error, except for a skipped gap. This method is cancel safe.
-    pub async fn next(&mut self) -> Option<Result<PrefixEvent, PrefixWatchError>> {
-        Some(self.next_with_meta().await?.map(|(event, _)| event))
-    }
-
+impl PrefixWatch<true> {
     /// Like [`PrefixWatch::next`], with the LSN and commit time of a [`PrefixEvent::Entry`]. Other events, and entries
     /// from before log format 3, have none.
     ///
@@ -132,6 +123,23 @@ impl PrefixWatch {
     pub async fn next_with_meta(
         &mut self,
     ) -> Option<Result<(PrefixEvent, Option<EntryMeta>), PrefixWatchError>> {
+        self.receive().await
+    }
+}
+
+impl<const META: bool> PrefixWatch<META> {
+    pub(crate) fn start(client: Client, cursor: PrefixCursor) -> Self {
+        let (out, batches) = mpsc::channel(1);
+        let task = tokio::spawn(follow::run(client.clone(), cursor.clone(), META, out));
+        PrefixWatch { batches, steps: VecDeque::new(), cursor, gap: None, client, task }
+    }
+
+    /// Waits for the next event; `None` after an error, except for a skipped gap. This method is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<PrefixEvent, PrefixWatchError>> {
+        Some(self.receive().await?.map(|(event, _)| event))
+    }
+
+    async fn receive(&mut self) -> Option<Result<(PrefixEvent, Option<EntryMeta>), PrefixWatchError>> {
         while self.gap.is_none() {
             let Some((step, meta)) = self.steps.pop_front() else {
                 match self.batches.recv().await? {

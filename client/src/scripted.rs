@@ -10,7 +10,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::status::{NodeStatus, Positions, ReplicaStatus, Role, UpstreamStatus};
-use headwater_protocol::{Entry, Epoch, Lsn, Seqno, Served, ShardName, v2};
+use headwater_protocol::{Entry, Epoch, Lsn, Seqno, Served, ShardName};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -130,9 +130,7 @@ impl Peer {
     pub(crate) async fn next(&mut self) -> Option<RequestFrame> {
         loop {
             if let Some(frame) = frame::split(&mut self.buffer, FRAME_BYTES_MAX).unwrap() {
-                // Its entries have no metadata, so its responses are plain.
-                let kind = v2::RequestFrame::plain_kind(frame.kind);
-                return Some(RequestFrame::decode(kind, frame.id, frame.body).unwrap());
+                return Some(RequestFrame::decode(frame.kind, frame.id, frame.body).unwrap());
             }
             if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
                 return None;

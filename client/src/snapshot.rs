@@ -8,6 +8,7 @@ use headwater_protocol::limits::SCAN_ENTRIES_MAX;
 use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, v2};
 use tokio::time::{Instant, timeout_at};
 
+use crate::client::Retries;
 use crate::socket::expiry;
 use crate::watch::subscription::{Received, Subscription};
 use crate::{Client, ClientError, Connection, operation};
@@ -32,7 +33,7 @@ pub struct Snapshot {
 /// Reads snapshots and their entries from one node.
 ///
 /// All results belong to one history: the reader never reconnects, and a node closes its connections before it
-/// discards any of its log. Open a new reader after an error or a cancelled [`SnapshotReader::advance`].
+/// discards applied records. Open a new reader after an error or a cancelled [`SnapshotReader::advance`].
 #[non_exhaustive]
 pub struct SnapshotReader {
     scans: Connection,
@@ -45,22 +46,33 @@ pub struct SnapshotReader {
 
 impl SnapshotReader {
     /// Takes a snapshot that has every acknowledged write, on the first node that grants a prefix watch.
+    ///
+    /// Transient errors are retried until the client's deadline. Each request to a node may also take that long.
     pub async fn open(client: &Client, prefix: &str) -> Result<(SnapshotReader, Snapshot), ClientError> {
         // Waits for a failover in progress.
         client.bounds(&[], Consistency::Strong).await?;
-        let mut result = Err(client.no_node());
-        for address in client.readers() {
-            result = SnapshotReader::open_on(client, &address, prefix).await;
-            if result.is_ok() {
-                break;
+        let expires = client.expiry();
+        let mut retries = Retries::until(expires);
+        loop {
+            let (began, mut errors) = (Instant::now(), Vec::new());
+            for address in client.readers() {
+                match SnapshotReader::open_on(client, &address, prefix).await {
+                    Ok(opened) => return Ok(opened),
+                    Err(error) => errors.push(error),
+                }
             }
+            let error =
+                errors.into_iter().max_by_key(ClientError::is_transient).unwrap_or_else(|| client.no_node());
+            if !error.is_transient() || !retries.pause().await {
+                return Err(error);
+            }
+            client.nodes().learn_since(began, expires).await;
         }
-        result
     }
 
     async fn open_on(client: &Client, address: &str, prefix: &str) -> Result<(Self, Snapshot), ClientError> {
         let deadline = client.expiry() - Instant::now();
-        let mut states = Subscription::open(client.identity(), address).await?;
+        let mut states = Subscription::open_with_timeout(client.identity(), address, deadline).await?;
         let watched = states.report().await?;
         client.nodes().pin().admit(address, watched.cluster_id)?;
         let scans = Connection::open_as(client.identity(), address, deadline).await?;
@@ -81,6 +93,9 @@ impl SnapshotReader {
     }
 
     /// Moves to a later snapshot. Fails if no shard changes within the client's deadline.
+    ///
+    /// Only this method reads the node's stream of changes. If writes fill the connection's buffers and it then stays
+    /// unread for 60 s, the node closes it, and the next call fails. [`SnapshotReader::scan`] is unaffected.
     pub async fn advance(&mut self) -> Result<Snapshot, ClientError> {
         // The response marks the end of the states that have queued up in the connection.
         self.states.send_call(operation::v2::heads(&[], false, Consistency::Eventual).request).await?;
@@ -114,7 +129,7 @@ impl SnapshotReader {
     }
 
     /// One page of the entries within `first..=last`. A snapshot retains nothing, so the page starts later, or is
-    /// empty, if entries were truncated or deleted since.
+    /// empty, if entries were truncated or deleted since. Retries an overloaded node until the client's deadline.
     pub async fn scan(
         &self,
         shard: &ShardName,
@@ -122,8 +137,13 @@ impl SnapshotReader {
         last: Seqno,
     ) -> Result<Vec<Entry>, ClientError> {
         let limit = (last.get().saturating_sub(first.get()) + 1).min(SCAN_ENTRIES_MAX.into()) as u32;
-        let mut page =
-            self.scans.scan(shard, first, limit, Consistency::AtLeast(self.lsn), self.deadline).await?;
+        let mut retries = Retries::until(expiry(self.deadline));
+        let mut page = loop {
+            match self.scans.scan(shard, first, limit, Consistency::AtLeast(self.lsn), self.deadline).await {
+                Err(ClientError::Refused(Error::Overloaded(_))) if retries.pause().await => {}
+                result => break result?,
+            }
+        };
         page.entries.retain(|entry| entry.seqno <= last);
         Ok(page.entries)
     }
@@ -131,11 +151,8 @@ impl SnapshotReader {
     async fn receive(&mut self) -> Result<v2::Response, ClientError> {
         let expires = expiry(self.deadline);
         while let Ok(received) = timeout_at(expires, self.states.receive()).await {
-            match received {
-                Ok(Received::Response(response)) => return Ok(response.split_meta().0),
-                // Unlike a watch, a reader gives a silent node the whole deadline, because moving is expensive.
-                Ok(Received::Status(_)) | Err(ClientError::Timeout { .. }) => {}
-                Err(error) => return Err(error),
+            if let Received::Response(response) = received? {
+                return Ok(response);
             }
         }
         let address = self.scans.address().into();

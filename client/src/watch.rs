@@ -40,7 +40,9 @@ use subscription::Subscription;
 /// initial head counts as delivered. It cannot detect a change that affects only older entries, truncated
 /// entries or entries before its start. If the history has changed, read the shard again and start a new
 /// watch.
-pub struct Watch {
+///
+/// `META` says whether it requests entry metadata, as [`Client::watch_with_meta`] does.
+pub struct Watch<const META: bool = false> {
     batches: mpsc::Receiver<Result<Batch, ClientError>>,
     entries: VecDeque<(Entry, Option<EntryMeta>)>,
     /// Whose session sees what is given out.
@@ -56,22 +58,28 @@ struct Batch {
 
 type Batches = mpsc::Sender<Result<Batch, ClientError>>;
 
-impl Drop for Watch {
+impl<const META: bool> Drop for Watch<META> {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Watch {
-    /// Waits for the next entry; `None` after an error. This method is cancel safe.
-    pub async fn next(&mut self) -> Option<Result<Entry, ClientError>> {
-        Some(self.next_with_meta().await?.map(|(entry, _)| entry))
-    }
-
+impl Watch<true> {
     /// Like [`Watch::next`], with the entry's LSN and commit time. Entries from before log format 3 have none.
     ///
     /// Resuming compares only data. If a lost entry is written again with the same data, its new LSN goes unnoticed.
     pub async fn next_with_meta(&mut self) -> Option<Result<(Entry, Option<EntryMeta>), ClientError>> {
+        self.receive().await
+    }
+}
+
+impl<const META: bool> Watch<META> {
+    /// Waits for the next entry; `None` after an error. This method is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Entry, ClientError>> {
+        Some(self.receive().await?.map(|(entry, _)| entry))
+    }
+
+    async fn receive(&mut self) -> Option<Result<(Entry, Option<EntryMeta>), ClientError>> {
         while self.entries.is_empty() {
             match self.batches.recv().await? {
                 Ok(batch) => {
@@ -85,18 +93,16 @@ impl Watch {
         }
         self.entries.pop_front().map(Ok)
     }
-}
 
-impl Watch {
     /// A watch on one node; lost with it.
     pub(crate) async fn on_node(
         identity: &Identity,
         address: &str,
         shard: &ShardName,
         from: Seqno,
-    ) -> Result<Watch, ClientError> {
+    ) -> Result<Self, ClientError> {
         let mut cursor = Cursor::at(shard, from);
-        let mut subscription = Subscription::open(identity, address).await?;
+        let mut subscription = Subscription::open(identity, address, META).await?;
         subscription.start(&cursor).await?;
         let (out, batches) = mpsc::channel(1);
         let task = tokio::spawn(async move {
@@ -112,9 +118,9 @@ impl Watch {
     }
 
     /// A watch on whichever node can be read from, resumed on the next one when that is lost.
-    pub(crate) fn on_cluster(client: Client, cursor: Cursor) -> Watch {
+    pub(crate) fn on_cluster(client: Client, cursor: Cursor) -> Self {
         let (out, batches) = mpsc::channel(1);
-        let task = tokio::spawn(follow::run(client.clone(), cursor, out));
+        let task = tokio::spawn(follow::run(client.clone(), cursor, META, out));
         Watch { batches, entries: VecDeque::new(), client: Some(client), task }
     }
 }

@@ -14,10 +14,10 @@ type Batches = mpsc::Sender<Result<Batch, ClientError>>;
 
 /// Forwards steps until the watch fails, or no node can serve it within the client's deadline. The consumer aborts
 /// this task when it is dropped.
-pub(super) async fn run(client: Client, cursor: PrefixCursor, out: Batches) {
+pub(super) async fn run(client: Client, cursor: PrefixCursor, with_meta: bool, out: Batches) {
     let batch = Batch { steps: Vec::new(), lsn: Lsn::ZERO };
     let mut follower = Follower { cursor, out, batch, batch_bytes: 0, moves: 0, completed_at: None };
-    if let Err(error) = Failover::run(client, &mut follower).await {
+    if let Err(error) = Failover::run(client, with_meta, &mut follower).await {
         let _ = follower.out.send(Err(error)).await;
     }
 }

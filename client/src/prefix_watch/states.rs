@@ -9,8 +9,7 @@ use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName, v2};
 
 use crate::ClientError;
-use crate::operation::meta::MetaRequest;
-use crate::operation::{self, Message};
+use crate::operation;
 use crate::watch::failover::Failover;
 use crate::watch::subscription::{Received, Subscription};
 
@@ -59,7 +58,8 @@ impl StateStream {
 
     /// Waits until the node has every acknowledged write.
     pub(super) async fn catch_up(&mut self) -> Result<(), ClientError> {
-        self.call(operation::v2::heads(&[], false, Consistency::Strong).request).await.map(drop)
+        self.subscription.send_call(operation::v2::heads(&[], false, Consistency::Strong).request).await?;
+        self.response().await.map(drop)
     }
 
     pub(super) async fn start(&self, prefix: &str) -> Result<(), ClientError> {
@@ -100,7 +100,8 @@ impl StateStream {
             bytes_max: PAGE_BYTES_MAX,
             consistency: Consistency::AtLeast(lsn),
         };
-        match self.call(MetaRequest(scan)).await? {
+        self.subscription.send_scan(scan).await?;
+        match self.response().await? {
             (v2::Response::V1(Response::Scan { mut entries, .. }), metas)
                 if entries.first().is_none_or(|entry| entry.seqno >= first)
                     && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
@@ -112,11 +113,8 @@ impl StateStream {
         }
     }
 
-    async fn call(
-        &mut self,
-        request: impl Message,
-    ) -> Result<(v2::Response, Vec<Option<EntryMeta>>), ClientError> {
-        self.subscription.send_call(request).await?;
+    /// The response to the call in flight.
+    async fn response(&mut self) -> Result<(v2::Response, Vec<Option<EntryMeta>>), ClientError> {
         loop {
             let received = self.subscription.receive_owed().await?;
             if let Some(response) = self.absorb(received) {

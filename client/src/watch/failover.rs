@@ -28,12 +28,17 @@ pub(crate) trait Resumable {
 pub(crate) struct Failover {
     client: Client,
     retries: Retries,
+    with_meta: bool,
 }
 
 impl Failover {
     /// Runs a watch until its consumer is gone, it fails, or no node can serve it within the client's deadline.
-    pub(crate) async fn run(client: Client, watch: &mut impl Resumable) -> Result<(), ClientError> {
-        let mut this = Failover { retries: Retries::until(client.expiry()), client };
+    pub(crate) async fn run(
+        client: Client,
+        with_meta: bool,
+        watch: &mut impl Resumable,
+    ) -> Result<(), ClientError> {
+        let mut this = Failover { retries: Retries::until(client.expiry()), client, with_meta };
         loop {
             let mut began = Instant::now();
             let mut last_error = this.client.no_node();
@@ -65,7 +70,7 @@ impl Failover {
     ///
     /// History checks must use this connection, which a node closes before it discards any of its log.
     pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Role), ClientError> {
-        let mut subscription = Subscription::open(self.client.identity(), address).await?;
+        let mut subscription = Subscription::open(self.client.identity(), address, self.with_meta).await?;
         let report = subscription.report().await?;
         self.check(address, &report)?;
         Ok((subscription, report.role))

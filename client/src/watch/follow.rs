@@ -9,9 +9,9 @@ use super::{Batches, Cursor};
 use crate::{Client, ClientError};
 
 /// Forwards entries until the consumer is gone, the watch fails, or no node can serve it within the client's deadline.
-pub(super) async fn run(client: Client, cursor: Cursor, out: Batches) {
+pub(super) async fn run(client: Client, cursor: Cursor, with_meta: bool, out: Batches) {
     let mut follower = Follower { cursor, out };
-    if let Err(error) = Failover::run(client, &mut follower).await {
+    if let Err(error) = Failover::run(client, with_meta, &mut follower).await {
         // The consumer may be gone.
         let _ = follower.out.send(Err(error)).await;
     }

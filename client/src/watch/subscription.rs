@@ -54,6 +54,9 @@ pub(crate) struct Subscription {
     address: String,
     /// The negotiated protocol version.
     version: u16,
+    /// Whether the watch and its scans request entry metadata.
+    with_meta: bool,
+    silence_max: Duration,
     frames: Frames,
     socket: Writer,
     /// When the next probe is due; none while one is in flight.
@@ -61,11 +64,34 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) async fn open(identity: &Identity, address: &str) -> Result<Subscription, ClientError> {
+    /// Opens a connection that gives up on a slow node quickly.
+    pub(crate) async fn open(
+        identity: &Identity,
+        address: &str,
+        with_meta: bool,
+    ) -> Result<Subscription, ClientError> {
+        let opened = Subscription::open_with_timeout(identity, address, OPEN_TIMEOUT).await?;
+        Ok(Subscription { with_meta, silence_max: SILENCE_MAX, ..opened })
+    }
+
+    /// Opens a connection on which the node has `timeout` for the set-up and for each response.
+    pub(crate) async fn open_with_timeout(
+        identity: &Identity,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Subscription, ClientError> {
         let Opened { reader, writer: socket, version, .. } =
-            socket::open(address, identity, OPEN_TIMEOUT, Progress::default()).await?;
+            socket::open(address, identity, timeout, Progress::default()).await?;
         let probe_at = Some(expiry(PROBE_INTERVAL));
-        Ok(Subscription { address: address.into(), version, frames: Frames::new(reader), socket, probe_at })
+        Ok(Subscription {
+            address: address.into(),
+            version,
+            with_meta: false,
+            silence_max: timeout,
+            frames: Frames::new(reader),
+            socket,
+            probe_at,
+        })
     }
 
     /// The node's status. Only before [`Subscription::start`].
@@ -166,7 +192,24 @@ impl Subscription {
         &self,
         request: impl Message + Into<v2::Request>,
     ) -> Result<(), ClientError> {
-        self.send(WATCH_ID, 0, MetaRequest(request)).await
+        self.send_read(WATCH_ID, 0, request).await
+    }
+
+    pub(crate) async fn send_scan(&self, scan: Request) -> Result<(), ClientError> {
+        self.send_read(CALL_ID, CALL_DEADLINE_MS, scan).await
+    }
+
+    async fn send_read(
+        &self,
+        id: u64,
+        deadline_ms: u32,
+        request: impl Message + Into<v2::Request>,
+    ) -> Result<(), ClientError> {
+        if self.with_meta {
+            self.send(id, deadline_ms, MetaRequest(request)).await
+        } else {
+            self.send(id, deadline_ms, request).await
+        }
     }
 
     pub(crate) async fn send_call(&self, request: impl Message) -> Result<(), ClientError> {
@@ -185,11 +228,11 @@ impl Subscription {
     }
 
     async fn owed_response(&mut self) -> Result<v2::Response, ClientError> {
-        match self.frames.next_unless_silent(SILENCE_MAX).await {
+        match self.frames.next_unless_silent(self.silence_max).await {
             Some(frame) => self.decode(frame),
             None => Err(ClientError::Timeout {
                 address: self.address.clone(),
-                after: SILENCE_MAX,
+                after: self.silence_max,
                 in_flight_write: false,
             }),
         }

@@ -46,14 +46,17 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
     let started = Instant::now();
     destination::check_empty(&args.dir)?;
     let client = cluster.client(ReadFrom::Replicas).await?;
+    let list = async || {
+        shards::all(&client, &args.prefix, Consistency::Strong)
+            .await
+            .map_err(Failure::of("cannot list shards"))
+    };
     let opened = SnapshotReader::open(&client, &args.prefix).await;
     let names = match &opened {
         Ok((_, first)) => {
             first.shards.values().filter(|state| !state.deleted).map(|state| state.name.clone()).collect()
         }
-        Err(_) => shards::all(&client, &args.prefix, Consistency::Strong)
-            .await
-            .map_err(Failure::of("cannot list shards"))?,
+        Err(_) => list().await?,
     };
     if names.is_empty() && !args.prefix.is_empty() {
         out.note("warning: no shard matches --prefix; the export is empty");
@@ -68,6 +71,12 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         Ok(opened) => copies.converge(&client, &args.prefix, opened, &destination, &progress).await,
         Err(error) => Err(error.into()),
     };
+    if copies.pending.values().any(|copy| copy.is_unconfirmed) {
+        // Another history can have other shards.
+        for name in list().await? {
+            copies.reopen(name, &destination);
+        }
+    }
     let done =
         stream::iter(copies.done.into_values()).map(ShardCopy::finish).buffer_unordered(SHARDS_AT_ONCE);
     let others = stream::iter(copies.pending.into_values())
@@ -84,9 +93,13 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         ));
     }
     let (mut shards, mut deleted) = (Vec::new(), Vec::new());
-    for Exported { name, result, .. } in exported {
+    for Exported { name, is_lost, result, .. } in exported {
         match result.transpose() {
             Some(result) => shards.push(ShardReport::new(&name, &result)),
+            None if is_lost => out.note(format_args!(
+                "warning: the cluster lost shard {} in a failover or rollback; it is left out",
+                Name(name.as_str())
+            )),
             None => {
                 out.note(format_args!(
                     "shard {} was deleted during the export, and is left out",

@@ -34,8 +34,8 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: WatchArgs) -> 
     let client = cluster.client(ReadFrom::Replicas).await?;
     let of = || Failure::shard(shard);
     let watch = match args.start {
-        Some(start) => client.watch(shard, start).await,
-        None => client.watch_next(shard).await,
+        Some(start) => client.watch_with_meta(shard, start).await,
+        None => client.watch_next_with_meta(shard).await,
     };
     let mut watch = watch.map_err(of())?;
     let mut abandoned = pin!(out.abandoned());

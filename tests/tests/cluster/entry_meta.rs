@@ -5,10 +5,11 @@ use std::time::UNIX_EPOCH;
 
 use headwater_client::Consistency::Strong;
 use headwater_client::{
-    Client, Commit, CommitMode, EntryMeta, Lsn, Options, PrefixCursor, PrefixEvent, PrefixWatch, Promotion,
-    ReadFrom, Seqno, Watch,
+    Client, Commit, CommitMode, Connection, EntryMeta, Lsn, Options, PrefixCursor, PrefixEvent, PrefixWatch,
+    Promotion, ReadFrom, Seqno, SnapshotReader, Watch,
 };
 use headwater_protocol::frame::OPENING_BYTES;
+use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
@@ -16,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::commits::support::{cli, client, command, committed, name, options, seqno};
+use crate::transfer::interleave::{Action, interleave};
 
 type Metas = Vec<Option<EntryMeta>>;
 
@@ -34,7 +36,7 @@ fn positions(metas: &[Option<EntryMeta>]) -> Vec<Option<(Lsn, u16)>> {
     metas.iter().map(|meta| meta.map(|meta| (meta.lsn, meta.step))).collect()
 }
 
-async fn watched(watch: &mut Watch, count: usize) -> Metas {
+async fn watched(watch: &mut Watch<true>, count: usize) -> Metas {
     let mut metas = Vec::new();
     for _ in 0..count {
         metas.push(timeout(PATIENCE, watch.next_with_meta()).await.unwrap().unwrap().unwrap().1);
@@ -43,7 +45,7 @@ async fn watched(watch: &mut Watch, count: usize) -> Metas {
 }
 
 /// The metadata and the shards of the entries up to the next complete position.
-async fn until_complete(watch: &mut PrefixWatch) -> (Metas, Vec<String>) {
+async fn until_complete(watch: &mut PrefixWatch<true>) -> (Metas, Vec<String>) {
     let mut entries = Vec::new();
     loop {
         match timeout(PATIENCE, watch.next_with_meta()).await.unwrap().unwrap().unwrap() {
@@ -61,7 +63,7 @@ async fn basic_reads(client: &Client) -> Metas {
     assert_eq!(scan.result.entries, client.scan(&shard, Seqno::ZERO, 100_000, Strong).await.unwrap().entries);
     let head = client.head_with_meta(&shard, Strong).await.unwrap();
     assert_eq!((head.result.entry.as_ref().unwrap(), head.meta()), scan.entries().last().unwrap());
-    let mut watch = client.watch(&shard, scan.result.entries[0].seqno).await.unwrap();
+    let mut watch = client.watch_with_meta(&shard, scan.result.entries[0].seqno).await.unwrap();
     assert_eq!(watched(&mut watch, scan.metas.len()).await, scan.metas);
     scan.metas
 }
@@ -73,7 +75,7 @@ async fn all_reads(client: &Client) -> Metas {
     assert_eq!(client.tail_with_meta(&name("s"), last as u32, Strong).await.unwrap().metas, metas[1..]);
     let heads = client.heads_with_meta(&["missing", "s", "deleted"].map(name), Strong).await.unwrap();
     assert_eq!(heads.metas, [None, metas[last], None]);
-    assert_eq!(until_complete(&mut client.watch_prefix(PrefixCursor::new("s"))).await.0, metas);
+    assert_eq!(until_complete(&mut client.watch_prefix_with_meta(PrefixCursor::new("s"))).await.0, metas);
     metas
 }
 
@@ -105,7 +107,7 @@ async fn entries_sort_into_commit_order_across_shards() {
     for shards in [&["1z"][..], &["1a"], &["1m"], &["0z", "0a", "0m"]] {
         append(&client, shards).await;
     }
-    let (metas, shards) = until_complete(&mut client.watch_prefix(PrefixCursor::new(""))).await;
+    let (metas, shards) = until_complete(&mut client.watch_prefix_with_meta(PrefixCursor::new(""))).await;
     let mut entries = Vec::from_iter(metas.into_iter().zip(shards));
     entries.sort();
     assert_eq!(
@@ -166,8 +168,8 @@ async fn watches_keep_their_metadata_across_a_failover() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
     let on_rw = connect(Options { read_from: ReadFrom::Rw, ..options(cluster.rw.address()) }).await;
     let before = append(&on_rw.with_commit(CommitMode::Flushed(1)), &["s"]).await;
-    let mut watch = on_rw.watch(&name("s"), Seqno::ZERO).await.unwrap();
-    let mut prefix = on_rw.watch_prefix(PrefixCursor::new(""));
+    let mut watch = on_rw.watch_with_meta(&name("s"), Seqno::ZERO).await.unwrap();
+    let mut prefix = on_rw.watch_prefix_with_meta(PrefixCursor::new(""));
     let mut seen = [watched(&mut watch, 1).await, until_complete(&mut prefix).await.0];
 
     cluster.rw.kill();
@@ -210,4 +212,37 @@ async fn a_node_with_an_older_protocol_receives_plain_requests() {
     assert!(first.tail_with_meta(&name("s"), 1, Strong).await.unwrap_err().is_upgrade_needed());
     assert_eq!(all_reads(&speaking(2).await).await, [None, None]);
     assert_eq!(positions(&all_reads(&speaking(3).await).await), [Some((lsn, 0)), Some((lsn, 1))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_watches_that_opt_in_request_metadata() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (rw, shard) = (cluster.rw.address(), &name("s"));
+    let plain_reads = async |relay: &str| {
+        let (client, node) = (reader(relay).await, Connection::open(relay, PATIENCE).await.unwrap());
+        let watches = [
+            client.watch_next(shard).await,
+            client.watch(shard, Seqno::ZERO).await,
+            node.watch(shard, Seqno::ZERO).await,
+        ];
+        // Two entries, so that the prefix watch scans.
+        append(&client, &["s", "s"]).await;
+        for watch in watches {
+            watch.unwrap().next().await.unwrap().unwrap();
+        }
+        client.watch_prefix(PrefixCursor::new("")).next().await.unwrap().unwrap();
+        SnapshotReader::open(&client, "").await.unwrap();
+    };
+    let check = async |request| {
+        assert!(!matches!(request, Request::WithMeta(_)), "{request:?}");
+        Action::Forward
+    };
+    timeout(PATIENCE, interleave(rw, plain_reads, check)).await.unwrap();
+
+    let (client, node) = (reader(rw).await, Connection::open(rw, PATIENCE).await.unwrap());
+    let watches = [client.watch_next_with_meta(shard).await, node.watch_with_meta(shard, seqno(2)).await];
+    let lsn = append(&client, &["s"]).await;
+    for watch in watches {
+        assert_eq!(positions(&watched(&mut watch.unwrap(), 1).await), [Some((lsn, 0))]);
+    }
 }

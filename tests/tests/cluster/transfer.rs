@@ -3,7 +3,7 @@
 mod corruption;
 mod delta;
 mod fallback;
-mod interleave;
+pub(crate) mod interleave;
 mod round_trip;
 mod snapshot;
 

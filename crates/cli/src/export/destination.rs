@@ -53,7 +53,7 @@ impl<'a> Destination<'a> {
     pub(super) fn commit(self, exported: &[Exported]) -> Result<(), Failure> {
         self.flush()?;
         let (mut shards, mut failed) = (Vec::new(), Vec::new());
-        for Exported { name, dir, result } in exported {
+        for Exported { name, dir, result, .. } in exported {
             let name = name.as_str().to_owned();
             match result {
                 Ok(Some(written)) => shards.push(manifest::Shard {

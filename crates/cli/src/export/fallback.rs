@@ -12,7 +12,14 @@ use super::shard::{Exported, ShardCopy};
 use crate::failure::Failure;
 
 /// Replaces whatever was copied of the shard.
-pub(super) async fn export(client: &Client, ShardCopy { name, dir, .. }: ShardCopy) -> Exported {
+pub(super) async fn export(client: &Client, shard: ShardCopy) -> Exported {
+    if shard.is_unconfirmed
+        && let Ok(bounds) = client.bounds(std::slice::from_ref(&shard.name), Consistency::Strong).await
+        && bounds.shards == [None]
+    {
+        return shard.finish().await;
+    }
+    let ShardCopy { name, dir, .. } = shard;
     let result = copy(client, &name, &dir).await;
     Exported::new(name, dir, result).await
 }

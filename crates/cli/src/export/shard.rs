@@ -15,7 +15,11 @@ use crate::failure::Failure;
 pub(super) struct ShardCopy {
     pub(super) name: ShardName,
     pub(super) dir: PathBuf,
-    /// The lowest seqno and the head to export; none if the shard is deleted.
+    /// Whether the shard is known only from a history that the cluster may have lost.
+    pub(super) is_unconfirmed: bool,
+    /// The number of pages scanned so far.
+    pub(super) pages: u64,
+    /// The lowest seqno and the head to export; none if the shard is deleted or unconfirmed.
     goal: Option<(Seqno, Seqno)>,
     /// Files below the goal stay until the copy is finished.
     written: Result<Option<Written>, Failure>,
@@ -27,7 +31,9 @@ pub(super) struct ShardCopy {
 pub(super) struct Exported {
     pub(super) name: ShardName,
     pub(super) dir: PathBuf,
-    /// None if the shard was deleted.
+    /// Whether the cluster no longer has the shard or its tombstone.
+    pub(super) is_lost: bool,
+    /// None if the shard was deleted or lost.
     pub(super) result: Result<Option<Written>, Failure>,
 }
 
@@ -41,13 +47,21 @@ impl Exported {
         if !matches!(result, Ok(Some(_))) {
             files::discard(&dir).await;
         }
-        Exported { name, dir, result }
+        Exported { name, dir, is_lost: false, result }
     }
 }
 
 impl ShardCopy {
     pub(super) fn new(name: ShardName, dir: PathBuf) -> ShardCopy {
-        ShardCopy { name, dir, goal: None, written: Ok(None), buffered: Vec::new() }
+        ShardCopy {
+            name,
+            dir,
+            is_unconfirmed: false,
+            pages: 0,
+            goal: None,
+            written: Ok(None),
+            buffered: Vec::new(),
+        }
     }
 
     /// Forgets the goal and all entries.
@@ -57,6 +71,7 @@ impl ShardCopy {
 
     /// `state` must be of the same history as the previous goal, and not older.
     pub(super) fn set_goal(&mut self, state: ShardInfo) {
+        self.is_unconfirmed = false;
         if state.deleted {
             return self.reset();
         }
@@ -99,6 +114,7 @@ impl ShardCopy {
                 Some(entry) if entry.seqno != first => self.buffered.clear(),
                 Some(_) => {}
             }
+            self.pages += 1;
             added = memory(&page);
             // A copy, because the original keeps a whole receive buffer alive.
             let detach = |entry: Entry| Entry { data: Bytes::copy_from_slice(&entry.data), ..entry };
@@ -118,10 +134,11 @@ impl ShardCopy {
             }
             (written, _) => written,
         };
-        Exported::new(name, dir, result).await
+        Exported { is_lost: self.is_unconfirmed, ..Exported::new(name, dir, result).await }
     }
 
-    async fn write(&mut self) {
+    /// Moves the buffered entries to the disk.
+    pub(super) async fn write(&mut self) {
         let page = mem::take(&mut self.buffered);
         if !page.is_empty()
             && let Ok(so_far) = &mut self.written

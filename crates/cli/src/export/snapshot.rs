@@ -21,7 +21,8 @@ use crate::output::Progress;
 const BUFFER_BYTES_MAX: usize = 128 << 20;
 /// Consecutive rounds that may fail to lower the number of pending shards.
 const STALLS_MAX: u32 = 100;
-/// How many of those may be slow, because they wrote to the disk or lost their node.
+/// How many of those may be slow, because they wrote to the disk or lost their node. A round that copies a
+/// page before it loses its node restarts this count.
 const SLOW_STALLS_MAX: u32 = 4;
 
 /// Why an export is not a snapshot.
@@ -55,6 +56,8 @@ impl Copies {
     }
 
     /// Runs rounds until no shard is pending. Returns the LSN of the last snapshot.
+    ///
+    /// After an error, copies remain done only if the cluster still has their history.
     pub(super) async fn converge(
         &mut self,
         client: &Client,
@@ -66,7 +69,7 @@ impl Copies {
         let (mut fewest, mut stalls, mut slow_stalls) = (usize::MAX, 0, 0);
         let room = Cell::new(0);
         loop {
-            let lsn = snapshot.lsn;
+            let (lsn, pages) = (snapshot.lsn, self.pages());
             self.set_goals(snapshot, destination);
             let error = self.fetch(&reader, &room, progress).await;
             if self.pending.is_empty() {
@@ -76,28 +79,64 @@ impl Copies {
             slow_stalls += u32::from(error.is_some() || room.get() == 0);
             if self.pending.len() < fewest {
                 (fewest, stalls, slow_stalls) = (self.pending.len(), 0, 0);
-            } else if stalls == STALLS_MAX || slow_stalls == SLOW_STALLS_MAX {
+            } else if error.is_some() && self.pages() > pages {
+                slow_stalls = 0;
+            }
+            if stalls == STALLS_MAX || slow_stalls == SLOW_STALLS_MAX {
+                self.reconnect(client, prefix, &reader, &room).await?;
                 return Err(error.map_or(NoSnapshot::Overtaken, NoSnapshot::Client));
             }
-            room.set(BUFFER_BYTES_MAX.saturating_sub(self.all().map(|copy| copy.buffered_bytes()).sum()));
+            // Before the next snapshot, so that these writes do not delay its scans.
+            room.set(self.make_room(BUFFER_BYTES_MAX).await);
             if error.is_none()
                 && let Ok(later) = reader.advance().await
             {
                 snapshot = later;
-                continue;
-            }
-            let lost = reader;
-            (reader, snapshot) = SnapshotReader::open(client, prefix).await?;
-            if !reader.continues(&lost) {
-                // A failover may have replaced entries that are already copied.
-                self.all().for_each(ShardCopy::reset);
-                room.set(0);
+            } else {
+                (reader, snapshot) = self.reconnect(client, prefix, &reader, &room).await?;
             }
         }
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut ShardCopy> {
-        self.done.values_mut().chain(self.pending.values_mut())
+    /// Opens a new reader. Unless it confirms the history of `earlier`, all copies start again: a failover may have
+    /// replaced their entries.
+    async fn reconnect(
+        &mut self,
+        client: &Client,
+        prefix: &str,
+        earlier: &SnapshotReader,
+        room: &Cell<usize>,
+    ) -> Result<(SnapshotReader, Snapshot), ClientError> {
+        let opened = SnapshotReader::open(client, prefix).await;
+        if !opened.as_ref().is_ok_and(|(reader, _)| reader.continues(earlier)) {
+            self.pending.append(&mut self.done);
+            for copy in self.pending.values_mut() {
+                copy.reset();
+                copy.is_unconfirmed = true;
+            }
+            room.set(0);
+        }
+        opened
+    }
+
+    /// Writes out the completed copies if the buffer is more than half full. Returns its free bytes.
+    pub(super) async fn make_room(&mut self, capacity: usize) -> usize {
+        if self.buffered_bytes() > capacity / 2 {
+            stream::iter(self.done.values_mut()).for_each_concurrent(SHARDS_AT_ONCE, ShardCopy::write).await;
+        }
+        capacity.saturating_sub(self.buffered_bytes())
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.all().map(ShardCopy::buffered_bytes).sum()
+    }
+
+    fn pages(&self) -> u64 {
+        self.all().map(|copy| copy.pages).sum()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &ShardCopy> {
+        self.done.values().chain(self.pending.values())
     }
 
     fn set_goals(&mut self, snapshot: Snapshot, destination: &Destination) {

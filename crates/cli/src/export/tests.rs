@@ -1,10 +1,11 @@
 use std::fs;
 
-use headwater_protocol::{Entry, Seqno, ShardName};
+use headwater_protocol::{Entry, Lsn, Seqno, ShardInfo, ShardName};
 
 use super::destination::{Destination, check_empty};
 use super::files::write_page;
 use super::shard::Exported;
+use super::snapshot::Copies;
 use crate::failure::Failure;
 use crate::logs;
 
@@ -19,7 +20,7 @@ fn write(destination: &Destination, index: usize, seqnos: &[u64]) -> Exported {
         let page = [Entry { seqno: Seqno::new(*seqno).unwrap(), data: "x".into() }];
         written = Some(write_page(&name, &dir, written, &page).unwrap());
     }
-    Exported { name, dir, result: Ok(written) }
+    Exported { name, dir, is_lost: false, result: Ok(written) }
 }
 
 #[test]
@@ -66,4 +67,18 @@ fn the_directory_must_be_new_or_empty() {
     fs::create_dir(&new).unwrap();
     check_empty(&new).unwrap();
     assert!(check_empty(dir.path()).unwrap_err().to_string().contains("new exists"));
+}
+
+#[tokio::test]
+async fn completed_copies_leave_the_buffer_when_room_runs_short() {
+    let (dir, [name, _]) = (tempfile::tempdir().unwrap(), shards());
+    let (destination, mut copies) = (Destination::create(dir.path(), &[]).unwrap(), Copies::default());
+    let mut state = ShardInfo::new(name.clone(), Seqno::ZERO, Seqno::ZERO, Lsn::ZERO, 600);
+    state.head_data = Some(vec![7; 600].into());
+    copies.reopen(name, &destination).set_goal(state);
+    copies.done.append(&mut copies.pending);
+    let file = destination.shard_dir(0).join(logs::file_name(Seqno::ZERO));
+    assert!(copies.make_room(2000).await <= 1400 && !file.exists());
+    assert_eq!(copies.make_room(1000).await, 1000);
+    assert_eq!(fs::read(file).unwrap(), [7; 600]);
 }

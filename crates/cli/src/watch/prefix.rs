@@ -42,7 +42,7 @@ pub(super) async fn run(out: Output, cluster: &ClusterArgs, args: PrefixArgs) ->
     let prefix = args.prefix.unwrap_or_default();
     let initial = if args.existing { PrefixCursor::new(&prefix) } else { PrefixCursor::from_now(&prefix) };
     let (mut file, cursor) = CursorFile::open(args.cursor, initial)?;
-    let mut watch = cluster.client(ReadFrom::Replicas).await?.watch_prefix(cursor);
+    let mut watch = cluster.client(ReadFrom::Replicas).await?.watch_prefix_with_meta(cursor);
     let stdout = stdout_identity();
     let mut signals = Signals::listen()?;
     let mut abandoned = pin!(out.abandoned());

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use headwater_protocol::frame::OPENING_BYTES;
 use headwater_protocol::request::Request as V1;
 use headwater_protocol::v2::{Request, RequestFrame};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
@@ -96,7 +96,11 @@ async fn relay(mut client: TcpStream, node: String, fault: Fault, progress: Arc<
                 trigger(&request) && !progress.is_triggered.swap(true, Ordering::Relaxed)
             }
             // As version 0.1.0 does.
-            Fault::OldProtocol if RequestFrame::is_new(frame[4]) => return Ok(()),
+            Fault::OldProtocol
+                if RequestFrame::is_new(frame[4]) || matches!(request, Request::WithMeta(_)) =>
+            {
+                return Ok(());
+            }
             Fault::OldProtocol => false,
         };
         if is_hit && matches!(fault, Fault::Hold(_)) {
@@ -114,7 +118,7 @@ async fn relay(mut client: TcpStream, node: String, fault: Fault, progress: Arc<
     }
 }
 
-async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = stream.read_u32_le().await?;
     let mut frame = length.to_le_bytes().to_vec();
     frame.resize(4 + length as usize, 0);

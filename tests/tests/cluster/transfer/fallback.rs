@@ -1,5 +1,9 @@
 //! An export that cannot be a snapshot succeeds, and says so.
 
+use std::fs;
+use std::process::Command;
+
+use headwater_client::Commit;
 use headwater_protocol::Error;
 use headwater_protocol::request::Request as V1;
 use headwater_protocol::v2::Request;
@@ -24,7 +28,7 @@ async fn a_node_of_protocol_1() {
     let cluster = Cluster::start(&[], &[]).await;
     committed(&connect(&cluster).await, pairs(&["a", "b/c"])).await;
     let old = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    assert_fell_back(&Export::run(&old.address).await, &cluster, "upgrade that node").await;
+    assert_fell_back(&Export::run(&old.address, "export .").await, &cluster, "upgrade that node").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,10 +36,10 @@ async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() 
     let cluster = Cluster::start(&[], &[]).await;
     let client = connect(&cluster).await;
     committed(&client, pairs(&["before-head", "before-scan", "kept"])).await;
-    let why = "this node already serves 1024 prefix watches";
+    let why = "no prefix watches";
     let export = Export::interleaved(cluster.rw.address(), async |request| {
         let shard = match request {
-            Request::WatchPrefix { .. } => return Action::Refuse(Error::Overloaded(why.into())),
+            Request::WatchPrefix { .. } => return Action::Refuse(Error::InvalidArgument(why.into())),
             Request::V1(V1::Head { shard, .. }) if shard.as_str() == "before-head" => shard,
             Request::V1(V1::Scan { shard, .. }) if shard.as_str() == "before-scan" => shard,
             _ => return Action::Forward,
@@ -83,4 +87,60 @@ async fn a_connection_that_is_lost_at_every_snapshot() {
     })
     .await;
     assert_fell_back(&export, &cluster, "was lost").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_does_not_mix_two_histories() {
+    // The export either finds no new reader, or has lost its node too often.
+    for (last_scan, refuses_watch, why) in [(1, true, "no prefix watches"), (5, false, "was lost")] {
+        let mut cluster = Cluster::start(&[], &[]).await;
+        let [a, deleted, lost, revived, z] = &["a", "deleted", "lost", "revived", "z"].map(name);
+        committed(&connect(&cluster).await, pairs(&["revived", "z"]).append(deleted, "x")).await;
+        cluster.rw.kill();
+        let (data, backup) = (cluster.rw.data_dir(), cluster.dir.path().join("backup"));
+        assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+        cluster.rw.start().await;
+        let write = |data: &'static str| Commit::new().append(a, data).append(z, data);
+        committed(&connect(&cluster).await, write("old").append(lost, "old").delete(revived)).await;
+        let (rw, mut scans) = (cluster.rw.address().to_owned(), 0);
+        let export = Export::interleaved(&rw, async |request| {
+            if refuses_watch && scans > 0 && matches!(request, Request::WatchPrefix { .. }) {
+                return Action::Refuse(Error::InvalidArgument(why.into()));
+            }
+            if scanned(&request).is_none() || scans == last_scan {
+                return Action::Forward;
+            }
+            scans += 1;
+            if scans == last_scan {
+                cluster.rw.kill();
+                fs::remove_dir_all(&data).unwrap();
+                fs::rename(&backup, &data).unwrap();
+                cluster.rw.start().await;
+                committed(&connect(&cluster).await, write("new").delete(deleted)).await;
+                // Starts a later epoch, as a failover does.
+                cluster.crash_rw().await;
+            }
+            Action::Disconnect
+        })
+        .await;
+        assert_fell_back(&export, &cluster, why).await;
+        assert_eq!(export.report["deleted"], json!(["deleted"]));
+        assert!(export.stderr.contains("warning: the cluster lost shard lost "), "{}", export.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_selects_the_same_shards_with_and_without_a_snapshot() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let client = connect(&cluster).await;
+    committed(&client, pairs(&["p/a", "p/b"])).await;
+    let expected = contents(&cluster).await;
+    committed(&client, pairs(&["a", "p", "q"])).await;
+    let old = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    for (node, is_snapshot) in [(cluster.rw.address(), true), (&old.address, false)] {
+        let export = Export::run(node, "export . --prefix p/").await;
+        assert_eq!(!export.report["lsn"].is_null(), is_snapshot);
+        assert_eq!(export.contents().await, expected);
+        assert!(Export::run(node, "export . --prefix x").await.stderr.contains("no shard matches --prefix"));
+    }
 }

@@ -1,4 +1,4 @@
-//! Runs an export through a relay, so that a test can act before each of its requests.
+//! Runs an export or another client through a relay, so that a test can act before each of its requests.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -15,17 +15,18 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{LARGE_RECORDS, contents, succeed};
+use crate::commits::relay::read_frame;
 use crate::commits::support::command;
 
 /// What the relay does with a request.
-pub(super) enum Action {
+pub(crate) enum Action {
     Forward,
     Disconnect,
-    /// Responds with the error, and disconnects. No other request may be in flight.
+    /// Responds with the error in place of the node.
     Refuse(Error),
 }
 
@@ -37,9 +38,9 @@ pub(super) struct Export {
 }
 
 impl Export {
-    pub(super) async fn run(node: &str) -> Export {
+    pub(super) async fn run(node: &str, args: &str) -> Export {
         let dir = tempfile::tempdir().unwrap();
-        let mut command = command(node, "export .");
+        let mut command = command(node, args);
         command.current_dir(&dir).stderr(Stdio::piped());
         let output = spawn_blocking(move || command.output().unwrap()).await.unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -47,21 +48,9 @@ impl Export {
         Export { dir, report, stderr: String::from_utf8(output.stderr).unwrap() }
     }
 
-    /// Holds each request to `node` until `before` returns.
-    pub(super) async fn interleaved(node: &str, mut before: impl AsyncFnMut(Request) -> Action) -> Export {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let ((held, mut requests), mut connections) = (mpsc::unbounded_channel(), JoinSet::new());
-        let mut export = std::pin::pin!(Export::run(&address));
-        loop {
-            tokio::select! {
-                export = &mut export => return export,
-                Ok((client, _)) = listener.accept() => {
-                    connections.spawn(relay(client, node.into(), held.clone()));
-                }
-                Some((request, action)) = requests.recv() => drop(action.send(before(request).await)),
-            }
-        }
+    /// Exports all shards through [`interleave`].
+    pub(super) async fn interleaved(node: &str, before: impl AsyncFnMut(Request) -> Action) -> Export {
+        interleave(node, async |relay| Export::run(relay, "export .").await, before).await
     }
 
     /// What an import restores. Checks the report's totals, and that no other files are left.
@@ -90,6 +79,27 @@ pub(super) fn scanned(request: &Request) -> Option<(&str, u64)> {
     }
 }
 
+/// Runs `client` with the relay's address. Holds each request to `node` until `before` returns.
+pub(crate) async fn interleave<T>(
+    node: &str,
+    client: impl AsyncFnOnce(&str) -> T,
+    mut before: impl AsyncFnMut(Request) -> Action,
+) -> T {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let ((held, mut requests), mut connections) = (mpsc::unbounded_channel(), JoinSet::new());
+    let mut client = std::pin::pin!(client(&address));
+    loop {
+        tokio::select! {
+            result = &mut client => return result,
+            Ok((socket, _)) = listener.accept() => {
+                connections.spawn(relay(socket, node.into(), held.clone()));
+            }
+            Some((request, action)) = requests.recv() => drop(action.send(before(request).await)),
+        }
+    }
+}
+
 type Held = mpsc::UnboundedSender<(Request, oneshot::Sender<Action>)>;
 
 async fn relay(mut client: TcpStream, node: String, held: Held) -> io::Result<()> {
@@ -97,36 +107,35 @@ async fn relay(mut client: TcpStream, node: String, held: Held) -> io::Result<()
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;
     let ((mut from_client, mut to_client), (mut from_node, mut to_node)) = (client.split(), node.split());
-    let mut refusal = Outgoing::default();
+    tokio::io::copy(&mut (&mut from_client).take(OPENING_BYTES as u64), &mut to_node).await?;
+    tokio::io::copy(&mut (&mut from_node).take(OPENING_BYTES as u64), &mut to_client).await?;
+    let to_client = Mutex::new(to_client);
     let requests = async {
-        tokio::io::copy(&mut (&mut from_client).take(OPENING_BYTES as u64), &mut to_node).await?;
         loop {
-            let length = from_client.read_u32_le().await?;
-            let mut frame = vec![0; length as usize];
-            from_client.read_exact(&mut frame).await?;
-            let id = u64::from_le_bytes(frame[1..9].try_into().unwrap());
-            let request =
-                RequestFrame::decode(RequestFrame::plain_kind(frame[0]), id, frame[9..].to_vec().into())
-                    .unwrap()
-                    .request;
+            let frame = read_frame(&mut from_client).await?;
+            let id = u64::from_le_bytes(frame[5..13].try_into().unwrap());
+            let request = RequestFrame::decode(frame[4], id, frame[13..].to_vec().into()).unwrap().request;
             let (sender, action) = oneshot::channel();
             let _ = held.send((request, sender));
             match action.await.unwrap_or(Action::Disconnect) {
-                Action::Forward => to_node.write_all(&[&length.to_le_bytes(), &frame[..]].concat()).await?,
-                Action::Disconnect => return io::Result::Ok(()),
+                Action::Forward => to_node.write_all(&frame).await?,
+                Action::Disconnect => return Ok(()),
                 Action::Refuse(error) => {
+                    let mut refusal = Outgoing::default();
                     Response::Error(error).encode(id, &mut refusal);
-                    return Ok(());
+                    to_client.lock().await.write_all_buf(&mut refusal).await?;
                 }
             }
         }
     };
+    let responses = async {
+        loop {
+            let frame = read_frame(&mut from_node).await?;
+            to_client.lock().await.write_all(&frame).await?;
+        }
+    };
     tokio::select! {
-        _ = requests => {}
-        _ = tokio::io::copy(&mut from_node, &mut to_client) => {}
+        result = requests => result,
+        result = responses => result,
     }
-    to_client.write_all_buf(&mut refusal).await?;
-    to_client.shutdown().await?;
-    // Closing with unread requests would reset the connection, and could lose the refusal.
-    tokio::io::copy(&mut from_client, &mut tokio::io::sink()).await.map(drop)
 }

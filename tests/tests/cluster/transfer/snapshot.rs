@@ -1,14 +1,17 @@
 //! An export is the state at one LSN, whatever happens meanwhile.
 
 use std::process::Command;
+use std::time::Duration;
 
-use headwater_client::{Commit, CommitMode, Consistency, Promotion};
+use headwater_client::{Commit, CommitMode, Consistency, Promotion, SnapshotReader};
+use headwater_protocol::Error;
 use headwater_protocol::v2::Request;
-use headwater_tests::cluster::{self, Cluster, program};
+use headwater_tests::cluster::{self, Cluster, PATIENCE, program};
 use headwater_tests::proxy::{Mode, Proxy};
 use serde_json::json;
+use tokio::time::timeout;
 
-use super::interleave::{Action, Export, scanned};
+use super::interleave::{Action, Export, interleave, scanned};
 use super::{LARGE_RECORDS, connect, contents};
 use crate::commits::support::{client, committed, name, options, seqno};
 
@@ -175,4 +178,63 @@ async fn a_failover_with_data_loss_does_not_mix_two_histories() {
     assert_eq!(export.report["lsn"], json!(lsn.unwrap()), "{}", export.stderr);
     let data = Vec::from_iter(export.contents().await.into_values().flatten().map(|entry| entry.data));
     assert_eq!(data, ["new", "one", "second", "new"]);
+    assert_eq!(export.report["deleted"], json!([]));
+    assert!(export.stderr.contains("warning: the cluster lost shard lost "), "{}", export.stderr);
+}
+
+fn overloaded() -> Action {
+    Action::Refuse(Error::Overloaded("this node is busy".into()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overloaded_node_is_retried() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let lsn = committed(&connect(&cluster).await, pairs(&["a"])).await;
+    let (mut watches, mut scans) = (0, 0);
+    let export = Export::interleaved(cluster.rw.address(), async |request| {
+        let count = match request {
+            Request::WatchPrefix { .. } => &mut watches,
+            _ if scanned(&request).is_some() => &mut scans,
+            _ => return Action::Forward,
+        };
+        *count += 1;
+        if *count < 7 { overloaded() } else { Action::Forward }
+    })
+    .await;
+    assert_eq!((&export.report["lsn"], watches, scans), (&json!(lsn), 7, 7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_stops_retrying_at_its_deadline() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let open = async |relay: &str| {
+        let client = cluster::connect(options(relay)).await.with_deadline(Duration::from_millis(200));
+        timeout(PATIENCE, SnapshotReader::open(&client, "")).await.unwrap().err().unwrap()
+    };
+    let refuse = async |request| match request {
+        Request::WatchPrefix { .. } => overloaded(),
+        _ => Action::Forward,
+    };
+    let error = interleave(cluster.rw.address(), open, refuse).await;
+    assert!(error.is_transient(), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_page_counts_as_progress_between_lost_connections() {
+    let cluster = Cluster::start(LARGE_RECORDS, &[]).await;
+    let client = connect(&cluster).await;
+    for byte in 0..10 {
+        client.append(&name("large"), vec![byte; 1_000_000].into()).await.unwrap();
+    }
+    let mut scans = Vec::new();
+    let export = Export::interleaved(cluster.rw.address(), async |request| {
+        let Some((_, from)) = scanned(&request) else { return Action::Forward };
+        scans.push(from);
+        if scans.len() % 4 == 0 { Action::Forward } else { Action::Disconnect }
+    })
+    .await;
+    assert_eq!(
+        (&export.report["lsn"], &scans[..]),
+        (&json!(client.position()), &[0, 0, 0, 0, 8, 8, 8, 8][..])
+    );
 }

@@ -18,7 +18,7 @@ const STEPS_PER_WATCH: u32 = 150;
 pub(super) struct Watcher {
     context: Context,
     client: Client,
-    watch: PrefixWatch,
+    watch: PrefixWatch<true>,
     /// The LSN of the last [`PrefixEvent::Complete`].
     complete: Option<Lsn>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Watcher {
 impl Watcher {
     /// Returns once the watch has a position.
     pub(super) async fn start(context: Context, client: Client) -> Watcher {
-        let watch = client.watch_prefix(PrefixCursor::new(MODELLED));
+        let watch = client.watch_prefix_with_meta(PrefixCursor::new(MODELLED));
         let mut watcher = Watcher { context, client, watch, complete: None };
         watcher.reach(Lsn::ZERO).await.expect("a prefix watch starts on an available cluster");
         watcher
@@ -104,7 +104,7 @@ impl Watcher {
         let cursor = serde_json::to_string(self.watch.cursor()).and_then(|json| serde_json::from_str(&json));
         let cursor = cursor.map_err(|error| format!("the cursor does not survive serialization: {error}"))?;
         // A new session, as in another process.
-        self.watch = self.client.session().watch_prefix(cursor);
+        self.watch = self.client.session().watch_prefix_with_meta(cursor);
         self.context.recorder.watched(Watched::Resumed);
         Ok(())
     }
