@@ -79,7 +79,7 @@ const TARGETS: &[Target] = &[
 pub(crate) fn main(Args { rounds, baseline, only }: &Args) -> Result {
     let results = Run::new("target/measure-recovery.jsonl", raw::plain)?.execute(None, async |run| {
         if matches!(only, None | Some(Part::Restart)) {
-            let cluster = data::filled_cluster(run, only.is_some()).await?;
+            let cluster = data::filled_cluster(run, only.is_some(), baseline.is_some()).await?;
             restarts::measure(run, cluster, baseline.as_deref(), rounds.get()).await?;
         }
         match only {
