@@ -5,7 +5,6 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use headwater_client::{ClientError, Commit, Consistency, EntryMeta, Lsn, Promotion, Seqno, ShardName};
-use headwater_protocol::ErrorKind;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
 use headwater_tests::promotion::promote;
 use serde_json::{Value, json};
@@ -86,18 +85,19 @@ async fn the_setting_pins_the_format_and_only_the_command_raises_it() {
 }
 
 #[tokio::test]
-async fn the_upgrade_waits_for_the_commit_quorum_and_can_be_repeated() {
+async fn the_upgrade_waits_for_the_commit_quorum() {
     let mut cluster = Cluster::start(&[(PIN, "2"), ("commit", "flushed 1")], &["tcp"]).await;
     cluster.rw.unset(PIN);
     cluster.crash_rw().await;
     cluster.ros[0].kill();
     let client = cluster.rw.client(PATIENCE).await;
-    let error = client.with_deadline(std::time::Duration::from_secs(2)).upgrade_format().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
-    assert_eq!(cluster.rw.report().await.log_format, Some(1));
-    cluster.ros[0].start().await;
-    cluster.ros[0].attached().await;
-    assert_eq!(client.upgrade_format().await.unwrap().format, 3);
+    let before = cluster.rw.status().await.positions.appended;
+    let (upgrade, ()) = tokio::join!(client.upgrade_format(), async {
+        cluster.rw.until("the record is flushed", |status| status.positions.flushed > before).await;
+        assert_eq!(cluster.rw.report().await.log_format, Some(1));
+        cluster.ros[0].start().await;
+    });
+    assert_eq!(upgrade.unwrap().format, 3);
     assert!(bars_older_releases(&cluster.ros[0]));
 }
 
