@@ -47,6 +47,7 @@ use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_replica::{Held, SeedAddresses};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
+use headwater_wal::layers::{Progress, Worker};
 use headwater_wal::{AnyRecord, DataDir, OpenError, Standing};
 use thiserror::Error;
 use uuid::Uuid;
@@ -164,6 +165,10 @@ pub fn run(
         runtime: host.control().handle().clone(),
     };
     let held = Held { applied: beginning.applied, pending: beginning.tail };
+    // Before the follower, which waits for evictions.
+    let observed = state.clone();
+    let layers = Worker::new(&state.log, move || Some(progress(&observed)));
+    let layers = layers.map(Worker::spawn).transpose().map_err(OpenError::from)?;
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
@@ -186,6 +191,7 @@ pub fn run(
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
     let stopped = follower.stop();
+    drop(layers);
     // Only now: the follower has closed the read queue, so no read depends on its timer.
     fetcher.abort();
     // A promise whose request has timed out may still be on its way to the disk, where the next role reads it.
@@ -215,6 +221,15 @@ pub fn run(
     }
 }
 
+/// The positions of the state.
+fn progress(state: &State) -> Progress {
+    let (applied, on_disk) = state.place();
+    // `place` is behind for a moment when a link ends, and both are during a rebuild.
+    let applied = applied.lsn.max(state.positions.applied.get());
+    let whole = Lsn::new(state.positions.whole.load(Ordering::Acquire));
+    Progress::new(applied, applied.max(whole), on_disk.max(whole))
+}
+
 /// Writes checkpoints of what is applied, and keeps the log from the older of them on.
 fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<Checkpointer, OpenError> {
     let (place, whole, recycled) = (state.clone(), state.clone(), dir.clone());
@@ -223,11 +238,7 @@ fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<C
     let keep = host.common.archive().map(|_| host.common.log_keep_bytes.as_u64());
     let sources = Sources {
         about: Box::new(move || about(&place)),
-        // The first is behind for a moment when a link ends, and both are during a rebuild.
-        whole: Box::new(move || {
-            let applied = whole.place().0.lsn.max(whole.positions.applied.get());
-            applied.max(Lsn::new(whole.positions.whole.load(Ordering::Acquire)))
-        }),
+        whole: Box::new(move || progress(&whole).newest),
         recycle: Box::new(move |before| match &*retaining.identity.lock() {
             Some(identity) => {
                 let kept = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));

@@ -22,6 +22,7 @@ use headwater_security::Wire;
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::Nanos;
 use headwater_wal::flushing_is_off;
+use headwater_wal::layers::LayerStore;
 use tracing::debug;
 use uuid::Uuid;
 
@@ -48,7 +49,7 @@ impl Service for Ro {
         let (log, Origin { deadline, account, .. }) = (&self.state.log, origin);
         let replies = match operation {
             Operation::Read(read, consistency) => {
-                return read.execute(log, account, |lookup| self.read(lookup, consistency, origin));
+                return read.execute(log, origin, |lookup| self.read(lookup, consistency, origin));
             }
             Operation::Write(..) => return self.not_writable().into(),
             Operation::Status => return Handled::Now(self.status()),
@@ -281,6 +282,7 @@ impl Ro {
         report.read_lease = Some(lease);
         report.health = Some(health);
         report.log_format = Some(state.log.format());
+        report.history = LayerStore::status(&state.log);
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
         let failover = report.failover.insert(state.failover_status());

@@ -43,6 +43,7 @@
 //! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
 //! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
 //! | `checkpoint` | Writes checkpoints. | A timer |
+//! | `history-*` | Write, compact and read [history files](headwater_wal::layers). | Timers and queues |
 //! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
 //! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |
 //! | `rdma-verbs`, per verbs link | Handles doorbells, fetches and a lost peer. | Socket and completions |
@@ -80,6 +81,7 @@ use headwater_rdma::verbs::Request;
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::Table;
 use headwater_wal::checkpoint::{Checkpointer, Sources};
+use headwater_wal::layers::{Maintenance, Progress, Worker};
 use headwater_wal::{Appender, Flusher, OpenError, ReignOptions, Standing, Wal, spawn_flusher};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -175,6 +177,7 @@ pub fn run(
     // Not on the control thread: the archiver's work grows with the clients' writes.
     let archiving = archive.clone().map(|keeper| host.runtime.spawn(async move { keeper.run().await }));
     let checkpointer = start_checkpointer(host, &wal, &commit, archive.clone())?;
+    let layers = start_layers(&commit)?;
 
     // Opening the WAL waited for the previous epoch's leases to expire (E3), so listeners may open now.
     let stop = host.role_stop();
@@ -225,7 +228,7 @@ pub fn run(
     host.serve(server, service, entry_bytes_max, &stop)?;
 
     // The close record must reach the disk and the ROs before the listeners close.
-    drop(checkpointer);
+    drop((checkpointer, layers));
     tasks.abort();
     let drained = drain_and_close_wal(host, &wal, &commit);
     // Only now: draining may have to wait for a read lease to expire.
@@ -359,6 +362,16 @@ fn start_checkpointer(
     };
     let log_bytes = host.common.checkpoint_bytes.as_u64();
     Ok(Checkpointer::spawn(wal.dir().clone(), commit.log.clone(), log_bytes, sources)?)
+}
+
+/// Evicts and compacts in the background. Whatever the RW has committed is on its disk.
+fn start_layers(commit: &Arc<Commit>) -> Result<Option<Maintenance>, OpenError> {
+    let shown = commit.clone();
+    let progress = move || {
+        let committed = shown.is_confirmed().then(|| shown.published_as_shown())?;
+        Some(Progress::new(committed, committed, committed))
+    };
+    Ok(Worker::new(&commit.log, progress).map(Worker::spawn).transpose()?)
 }
 
 /// The UNIX socket over which ROs of this host get shared memory; without it they use tcp, and are told why.

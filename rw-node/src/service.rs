@@ -18,6 +18,7 @@ use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, 
 use headwater_protocol::{Consistency, Error, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::{Query, ShardLog};
+use headwater_wal::layers::LayerStore;
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
@@ -54,7 +55,7 @@ impl Service for Rw {
         let (log, Origin { deadline, account, .. }) = (&self.commit.log, origin);
         match operation {
             Operation::Read(read, consistency) => {
-                read.execute(log, account, |lookup| self.guarded_read(lookup, consistency, deadline))
+                read.execute(log, origin, |lookup| self.guarded_read(lookup, consistency, deadline))
             }
             Operation::Write(write, mode) => self.write(write, mode, deadline),
             Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.commit.is_confirmed() => {
@@ -218,6 +219,7 @@ impl Rw {
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
         report.embedded = Some(self.commit.replicas.embedded.status(self.commit.visible().get(), holders));
         report.log_format = Some(self.commit.log.format());
+        report.history = LayerStore::status(&self.commit.log);
         report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();

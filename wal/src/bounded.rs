@@ -14,8 +14,12 @@ use headwater_shard_log::{Change, ShardLog, entries_memory, metas_memory};
 use crate::checkpoint;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
+use crate::layers::{LayerStore, Limits};
 use crate::record::{AnyRecord, Record};
 use crate::recovered::{Recovered, replay_each};
+
+/// The least growth between two evictions during replay.
+const EVICTED_BYTES_MIN: u64 = 4 << 20;
 
 /// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
 pub type RecoveredState = (ShardLog, Recovered<AnyRecord>, Lsn);
@@ -104,9 +108,21 @@ impl DataDir {
         bytes_max: u64,
         observe: &dyn Fn(u64),
     ) -> Result<Option<RecoveredState>, OpenError> {
+        self.recover_evicting(cluster, None, lean_above, bytes_max, observe)
+    }
+
+    /// Like [`DataDir::recover_within`]. With `limits`, the state has a [`LayerStore`], and evicted entries stay on disk.
+    pub fn recover_evicting(
+        &self,
+        cluster: &str,
+        limits: Option<Limits>,
+        lean_above: u64,
+        bytes_max: u64,
+        observe: &dyn Fn(u64),
+    ) -> Result<Option<RecoveredState>, OpenError> {
         if lean_above > 0 {
             let budget = Budget { bytes_max: lean_above.min(bytes_max), observe, cuts: HashMap::new() };
-            match self.recover_state(cluster, &budget) {
+            match self.recover_state(cluster, limits, &budget) {
                 Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
                     tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
                     observe(0);
@@ -114,11 +130,23 @@ impl DataDir {
                 recovered => return recovered,
             }
         }
-        self.recover_state(cluster, &Budget { bytes_max, observe, cuts: self.cuts(cluster)? })
+        self.recover_state(cluster, limits, &Budget { bytes_max, observe, cuts: self.cuts(cluster)? })
     }
 
-    fn recover_state(&self, cluster: &str, budget: &Budget<'_>) -> Result<Option<RecoveredState>, OpenError> {
-        let (mut log, checkpoint) = self.load_checkpoint_within(budget)?;
+    fn recover_state(
+        &self,
+        cluster: &str,
+        limits: Option<Limits>,
+        budget: &Budget<'_>,
+    ) -> Result<Option<RecoveredState>, OpenError> {
+        let new_log = || match limits {
+            Some(limits) => Ok(ShardLog::with_store(LayerStore::open(self.path(), limits)?)),
+            None => Ok(ShardLog::new()),
+        };
+        let (mut log, checkpoint) = self.load_checkpoint_within(budget, &new_log)?;
+        let store = LayerStore::of(&log).unwrap_or_default();
+        // Replay adds entries that the layers already have. Each eviction visits all shards, so it waits for some growth.
+        let mut evict_at = if store.end() == Lsn::ZERO { u64::MAX } else { 0 };
         let (origin, whole) = checkpoint.unzip();
         // Kept apart from the callback's errors, which mean that the log is corrupt.
         let mut fits = Ok(());
@@ -128,15 +156,35 @@ impl DataDir {
                 budget.drop_needless_data(&mut record);
                 let applier = log.record(lsn, Some(time_ms)).replaying();
                 record.apply_with(applier).map_err(|violation| violation.to_string())?;
+                if log.memory_bytes() > evict_at {
+                    log.evict(store.end());
+                    let used = log.memory_bytes();
+                    evict_at = used
+                        + (used / 4).max(EVICTED_BYTES_MIN).min(budget.bytes_max.saturating_sub(used) / 2);
+                }
                 fits = budget.check(log.memory_bytes(), self.path());
                 fits.as_ref().copied().map_err(ToString::to_string)
             })
         });
         fits?;
-        let Some(recovered) = recovered? else { return Ok(None) };
+        let Some(recovered) = recovered? else {
+            if store.end() == Lsn::ZERO {
+                return Ok(None);
+            }
+            // A new log would reuse their LSNs.
+            let what = format!(
+                "{} has history files, but their log is missing; restore it, or remove them",
+                store.dir().display()
+            );
+            return Err(OpenError::Replay { lsn: store.end(), what });
+        };
+        if store.end() > Lsn::ZERO {
+            log.evict(store.end());
+        }
+        store.clean_up()?;
         let tail: u64 = recovered.tail.iter().map(|received| received.record.entries_memory()).sum();
         budget.check(log.memory_bytes() + tail, self.path())?;
-        Ok(Some((log, recovered, whole.unwrap_or_default())))
+        Ok(Some((log, recovered, whole.unwrap_or_default().max(store.horizon()))))
     }
 
     /// Collects the removals among the committed records after the newest readable checkpoint.

@@ -1,4 +1,4 @@
-//! Checkpoints: the whole state in one file, so that recovery need not replay the log from its start.
+//! Checkpoints: the state in one file, so that recovery need not replay the log from its start.
 //!
 //! A checkpoint is fuzzy: it is written shard by shard while changes are applied, and each shard has its own
 //! last LSN. It contains everything up to `from`, the log's last record when writing began. `whole`, the
@@ -29,7 +29,8 @@
 //! | 104 | 64 | cluster's name, then zeros |
 //! | 168 | 8 | format 3: the LSN of the format record |
 //! | 176 | 8 | format 3: 1 if the log has had an atomic commit, or 0 |
-//! | 184 | 3,904 | zeros |
+//! | 184 | 8 | format 3: 1 if evicted entries are left to the [layers](crate::layers), or 0 |
+//! | 192 | 3,896 | zeros |
 //! | 4,088 | 8 | XXH3-64 of the bytes before it |
 //!
 //! The history has 56 bytes per epoch, oldest first: the epoch, start, previous end, previous chain and lease
@@ -46,11 +47,11 @@
 //! | 16 | 8 | seqno of the run's first entry |
 //! | 24 | 4 | entries, 1 to 16,384; 0 for a tombstone (format 2) |
 //! | 28 | 2 | bytes of the shard's name; 0 in a run that continues the previous run's shard |
-//! | 30 | 2 | zeros |
-//! | 32 | ... | name; then for each entry its [metadata](headwater_protocol::PackedMeta) (format 3), u32 bytes of data, data |
+//! | 30 | 2 | words that describe the [evicted entries](headwater_shard_log::Cold) below the run |
+//! | 32 | ... | name; those words; then for each entry its [metadata](headwater_protocol::PackedMeta) (format 3), u32 bytes of data, data |
 //!
 //! A shard's last run ends with its head. If a run starts past the end of the previous one, the shard was
-//! truncated in between: the earlier runs are discarded, and this run's first seqno is the shard's lowest.
+//! truncated or evicted in between: the earlier runs are discarded, and the shard starts with this one.
 //!
 //! | byte | size | trailer |
 //! | --- | --- | --- |
@@ -62,6 +63,8 @@
 //! | 40 | 8 | bytes of data in them |
 //! | 48 | 8 | the last block's checksum (without blocks: the header's) |
 //! | 56 | 8 | XXH3-64 of the bytes before it in the trailer, seeded with the header's checksum |
+//!
+//! With layers, the trailer has one more word before its checksum: the LSN up to which they are needed.
 //!
 //! The file has the suffix `.creating` until it is complete and durable.
 
@@ -115,7 +118,7 @@ pub struct Info {
     pub bytes: u64,
     /// The number of shards.
     pub shards: u64,
-    /// The number of entries.
+    /// The number of entries in the file, which omits evicted ones.
     pub entries: u64,
     /// The total size of the entries' data.
     pub data_bytes: u64,
@@ -151,6 +154,11 @@ pub fn set_aside(path: &Path, why: &OpenError) -> Result<(), FileError> {
 pub fn inspect(path: &Path) -> Result<(About, Info), OpenError> {
     let opened = layout::Opened::open(path)?;
     Ok((opened.about, opened.info))
+}
+
+/// The LSN up to which a checkpoint needs layers; zero if it has all entries itself.
+pub fn layers_end(path: &Path) -> Result<Lsn, OpenError> {
+    Ok(layout::Opened::open(path)?.layers_end.unwrap_or_default())
 }
 
 /// The log format of a checkpoint.

@@ -10,6 +10,7 @@
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
 //! | `<from LSN>.adopting` | such a checkpoint while it replaces the log (`data_dir/adopt.rs`) |
+//! | `history/` | the evicted entries (`layers.rs`) |
 //! | `log.origin` | where the log starts after such a checkpoint |
 //! | `log.copied` | how much of an RO's log is durable (`marker.rs`) |
 //! | `reserve.*` | disk space for a failover (`reserve.rs`) |
@@ -43,6 +44,7 @@ use self::node_file::NodeFile;
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
+use crate::layers;
 use crate::reserve::{self, Reserve};
 use crate::segment::{BLOCK_BYTES, SEGMENT_EXTENSION, UNNAMED, remove_unnamed, sync_dir};
 
@@ -313,7 +315,12 @@ const KEPT_OF_A_LOG: [&str; 8] =
     [SEGMENT_EXTENSION, UNNAMED, "checkpoint", DAMAGED, "partial", ADOPTING, "origin", "copied"];
 
 fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
-    files_with(dir, &KEPT_OF_A_LOG)
+    let mut files = files_with(dir, &KEPT_OF_A_LOG)?;
+    let history = dir.join(layers::DIRECTORY);
+    if !layers::list(&history)?.is_empty() {
+        files.push(history);
+    }
+    Ok(files)
 }
 
 /// What is in a folder under a name with one of these extensions, sorted.

@@ -1,5 +1,5 @@
-//! The write-ahead log, checkpoints and recovery. The crate uses no network: the caller supplies the ring
-//! buffer's memory, and may share it. After a disk error it writes nothing more (W5).
+//! The write-ahead log, checkpoints, history files and recovery. The crate uses no network: the caller supplies
+//! the ring buffer's memory, and may share it. After a disk error it writes nothing more (W5).
 //!
 //! A change is encoded as a [`Prepared`] record. The [`Appender`] assigns its LSN and copies it into the
 //! [`Ring`], and the [`Flusher`] writes it to segment files. [`DataDir::recover_log`] and [`check_log`] read it
@@ -40,6 +40,7 @@ mod segment_reader;
 mod range_verifier;
 mod copy;
 pub mod checkpoint;
+pub mod layers;
 mod compat;
 
 pub use append::Appender;

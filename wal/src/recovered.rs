@@ -12,6 +12,7 @@ use crate::bounded::Budget;
 use crate::checkpoint::{self, About};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
+use crate::layers;
 use crate::receive::Received;
 use crate::record::{AnyRecord, Record};
 use crate::recover::Found;
@@ -108,16 +109,17 @@ impl DataDir {
     /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
     /// older one or the complete log can replace it. Otherwise its error is returned.
     pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(About, Lsn)>), OpenError> {
-        self.load_checkpoint_within(&Budget::unlimited())
+        self.load_checkpoint_within(&Budget::unlimited(), &|| Ok(ShardLog::new()))
     }
 
     pub(crate) fn load_checkpoint_within(
         &self,
         budget: &Budget<'_>,
+        new_log: &dyn Fn() -> Result<ShardLog, FileError>,
     ) -> Result<(ShardLog, Option<(About, Lsn)>), OpenError> {
         let (mut loaded, mut damaged) = (None, Vec::new());
         for (_, path) in checkpoint::list(self.path())? {
-            let log = ShardLog::new();
+            let log = new_log()?;
             match checkpoint::load_within(&path, &log, budget) {
                 Ok((about, info)) => {
                     loaded = Some((log, Some((about, info.whole))));
@@ -141,7 +143,7 @@ impl DataDir {
             }
             checkpoint::set_aside(&path, &error)?;
         }
-        Ok(loaded.unwrap_or_default())
+        loaded.map_or_else(|| Ok((new_log()?, None)), Ok)
     }
 
     /// Deletes the segments that end at or before `lsn`. A checkpoint must cover them.
@@ -187,10 +189,13 @@ impl DataDir {
         let mut tail = VecDeque::<Received<R>>::new();
         let mut largest = (0, Lsn::ZERO);
         let mut batch = Vec::new();
+        // A layer's horizon was committed, even if no later record says so.
+        let layers = layers::list(&self.path().join(layers::DIRECTORY))?;
+        let horizon = layers.iter().map(|layer| layer.horizon).max().unwrap_or_default();
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
             tail.push_back(Received::new(convert(record)?, &info));
-            while tail.front().is_some_and(|received| received.end <= info.flushed)
+            while tail.front().is_some_and(|received| received.end <= info.flushed.max(horizon))
                 && let Some(received) = tail.pop_front()
             {
                 applied = received.last_record();

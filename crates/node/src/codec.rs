@@ -118,7 +118,9 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Acknowledged(json) => Response::Obeyed(json),
         Reply::Error(error) => Response::Error(error),
         Reply::WithMeta(reply, metas) => return v2::Response::WithMeta(Box::new(response(*reply)), metas),
-        Reply::Passed(_) => Response::Error(Error::InvalidArgument("a barrier has no response".into())),
+        Reply::Passed(_) | Reply::Planned(_) => {
+            Response::Error(Error::InvalidArgument("an unfinished read has no response".into()))
+        }
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
         Reply::Commit(outcome) => return v2::Response::Commit(outcome),

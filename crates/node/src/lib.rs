@@ -63,7 +63,7 @@ pub use operation::{Operation, Read, Reply, Write};
 pub use pace::{next_slice, offload, pace, slice_is_over};
 pub use prefix::Prefix;
 pub use prefix_watch::stream_changes;
-pub use read::Lookup;
+pub use read::{Lookup, PlannedScan};
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
 pub use service::{Handled, Origin, Service};
 pub use session::HeadRun;

@@ -1,7 +1,7 @@
 //! The memory quota: how much a node may store, and what happens at that bound.
 //!
-//! Usage is [`ShardLog::memory_bytes`](headwater_shard_log::ShardLog::memory_bytes), which is the same on every node
-//! at the same LSN. [`Plan`] has the bounds that apply to it.
+//! Usage is [`ShardLog::memory_bytes`](headwater_shard_log::ShardLog::memory_bytes), which omits evicted entries.
+//! [`Plan`] has the bounds that apply to it.
 //!
 //! # The default quota
 //!
@@ -108,8 +108,13 @@ impl Memory {
     /// Whether `added` bytes certainly fit beside the `stored` ones and those of `uncommitted` writes.
     #[inline]
     pub fn has_room(&self, stored: u64, uncommitted: u64, added: u64) -> bool {
-        let reclaimer = &self.0.reclaimer;
-        stored + uncommitted + added + reclaimer.excess() <= self.0.plan.quota && !reclaimer.is_cramped()
+        self.is_within_quota(stored + uncommitted + added) && !self.0.reclaimer.is_cramped()
+    }
+
+    /// Whether the quota allows the usage `used`, beside the heap's fragmentation.
+    #[inline]
+    pub fn is_within_quota(&self, used: u64) -> bool {
+        used + self.0.reclaimer.excess() <= self.0.plan.quota
     }
 
     /// Decides a write for which there may be no [room](Memory::has_room).

@@ -9,7 +9,7 @@ use headwater_protocol::{
 };
 use headwater_security::{Principal, Role};
 
-use crate::Prefix;
+use crate::{PlannedScan, Prefix};
 
 /// A request. The messages of [`headwater_protocol`] with the same names document the fields.
 #[derive(Debug)]
@@ -121,6 +121,8 @@ pub enum Reply {
     },
     /// The state has passed a [barrier](crate::Lookup::Barrier). No client receives this.
     Passed(Reflects),
+    /// A scan that has yet to read evicted entries. No client receives this.
+    Planned(Box<PlannedScan>),
     Committed {
         seqno: Seqno,
         lsn: Lsn,

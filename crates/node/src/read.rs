@@ -3,19 +3,23 @@
 //! A role serves only [`Lookup`]s, which are short and read one instant. Any other read first passes a barrier at
 //! its consistency level, and then reads the state, which is at least as new.
 
+mod cold;
 mod entries;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::FutureExt;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, PackedMeta, Seqno, Served, ShardInfo, ShardName};
-use headwater_shard_log::{Bounds, Query, Scope, Shard, ShardLog};
+use headwater_shard_log::{Bounds, Query, Scan, Scope, Shard, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
-use crate::{Handled, Prefix, Read, Reply, next_slice, pace};
+use crate::{Handled, Origin, Prefix, Read, Reply, next_slice, pace};
+pub(crate) use cold::read_cold;
+pub use entries::PlannedScan;
 use entries::{Range, Start};
 
 /// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
@@ -83,14 +87,28 @@ impl Query for Lookup {
                 (reply.with_meta(Vec::from_iter(meta)), bounds)
             }
             Lookup::Scan { shard, from, limit, bytes_max, with_meta } => {
-                let scan = |shard: &Shard| {
-                    let scan = shard.scan(*from, *limit, *bytes_max);
-                    let metas = if *with_meta { shard.metas(&scan.entries).collect() } else { Vec::new() };
-                    (scan.entries, metas, scan.more, Some(scan.bounds))
+                let scan = |now: &Shard| {
+                    let bounds = Some(now.bounds());
+                    let reflects = log.reflects(bounds, position, served);
+                    if now.cold_from(*from).is_some() {
+                        let range =
+                            Range::new(shard.clone(), Start::From(*from), *limit, *bytes_max, *with_meta);
+                        return (Reply::Planned(Box::new(PlannedScan::new(range, now, reflects))), bounds);
+                    }
+                    let Scan { entries, more, .. } = now.scan(*from, *limit, *bytes_max);
+                    let metas = if *with_meta { now.metas(&entries).collect() } else { Vec::new() };
+                    (Reply::Scan { entries, more, reflects }.with_meta(metas), bounds)
                 };
-                let (entries, metas, more, bounds) = log.read(shard.as_str(), scan).unwrap_or_default();
-                let reply = Reply::Scan { entries, more, reflects: log.reflects(bounds, position, served) };
-                (reply.with_meta(metas), bounds)
+                log.read(shard.as_str(), scan).unwrap_or_else(|| {
+                    (
+                        Reply::Scan {
+                            entries: Vec::new(),
+                            more: false,
+                            reflects: log.reflects(None, position, served),
+                        },
+                        None,
+                    )
+                })
             }
             Lookup::Names { prefix, after, limit } => {
                 let (names, more) = log.shards(prefix, Some(after), *limit);
@@ -110,7 +128,7 @@ impl Read {
     pub fn execute(
         self,
         log: &Arc<ShardLog>,
-        account: &Account,
+        origin: Origin<'_>,
         serve: impl FnOnce(Lookup) -> Handled,
     ) -> Handled {
         let lookup = match self {
@@ -120,7 +138,12 @@ impl Read {
                 if entries::is_short(log, &shard, from, limit) =>
             {
                 let (limit, bytes_max) = (limit.min(SCAN_ENTRIES_MAX), bytes_max.min(SCAN_BYTES_MAX));
-                Lookup::Scan { shard, from, limit, bytes_max, with_meta }
+                return match serve(Lookup::Scan { shard, from, limit, bytes_max, with_meta }) {
+                    served @ (Handled::Later(_) | Handled::Now(Reply::Planned(_))) => {
+                        complete(served, log, origin)
+                    }
+                    served => served,
+                };
             }
             Read::Names { prefix, after, limit }
                 if prefix.parts().len() == 1
@@ -131,7 +154,7 @@ impl Read {
             Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. } if shards.len() > HEADS_MAX => {
                 return too_many_heads().into();
             }
-            read => return read.behind_barrier(log, account, serve),
+            read => return read.behind_barrier(log, origin, serve),
         };
         serve(lookup)
     }
@@ -140,7 +163,7 @@ impl Read {
     fn behind_barrier(
         self,
         log: &Arc<ShardLog>,
-        account: &Account,
+        Origin { account, deadline, .. }: Origin<'_>,
         serve: impl FnOnce(Lookup) -> Handled,
     ) -> Handled {
         // A checkpoint's shards are at different LSNs. Only entries and names without atomic commits allow that (R7).
@@ -161,7 +184,7 @@ impl Read {
                 // Thousands of a connection's reads can pass their barriers at once.
                 pace().await;
             }
-            let reply = self.read(&log, barrier, &account).await.unwrap_or_else(Reply::Error);
+            let reply = self.read(&log, barrier, &account, deadline).await.unwrap_or_else(Reply::Error);
             let is_valid = loads == log.loads() || !(needs_one_lsn || log.features().has_commits);
             if is_valid { reply } else { loading(barrier.lsn).into() }
         }
@@ -173,16 +196,22 @@ impl Read {
     }
 
     /// `log` must contain every record up to `barrier`.
-    async fn read(self, log: &Arc<ShardLog>, barrier: Reflects, account: &Account) -> Result<Reply, Error> {
+    async fn read(
+        self,
+        log: &Arc<ShardLog>,
+        barrier: Reflects,
+        account: &Account,
+        deadline: Instant,
+    ) -> Result<Reply, Error> {
         let shards = match self {
             Read::Scan { shard, from, limit, bytes_max, with_meta } => {
                 return Range::new(shard, Start::From(from), limit, bytes_max, with_meta)
-                    .read(log, barrier, account)
+                    .read(log, barrier, account, deadline)
                     .await;
             }
             Read::Tail { shard, limit, bytes_max, with_meta } => {
                 return Range::new(shard, Start::Head, limit, bytes_max, with_meta)
-                    .read(log, barrier, account)
+                    .read(log, barrier, account, deadline)
                     .await;
             }
             Read::Heads { ref shards, .. } | Read::HeadsWithMeta { ref shards, .. } => shards.len() as u32,
@@ -249,6 +278,20 @@ impl Read {
             Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),
         }
     }
+}
+
+/// Completes a scan whose entries may be evicted before it is served.
+#[inline(never)]
+fn complete(served: Handled, log: &Arc<ShardLog>, Origin { account, deadline, .. }: Origin<'_>) -> Handled {
+    let (log, account) = (log.clone(), account.clone());
+    Handled::Later(Box::pin(async move {
+        match served.reply().await {
+            Reply::Planned(scan) => {
+                Box::pin(scan.read(&log, &account, deadline)).await.unwrap_or_else(Reply::Error)
+            }
+            reply => reply,
+        }
+    }))
 }
 
 /// An upper bound on the size of a listing. It is close enough to choose where the listing runs.

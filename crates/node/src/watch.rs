@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::{Error, Seqno, ShardName};
-use headwater_shard_log::{Shard, ShardLog};
+use headwater_shard_log::{ColdRead, Shard, ShardLog};
 
 use crate::Reply;
 use crate::memory::Account;
+use crate::read::read_cold;
 
 /// The entries in one reply, and their data. The first entry is sent whatever its size.
 const ENTRIES_MAX: u64 = 1000;
 const DATA_BYTES_MAX: u64 = 1 << 20;
 
 /// Streams the entries of `shard` from `from` on, in order and without gaps, as they are applied to `log`.
-/// Ends with an error if the next entry was truncated, or the shard is deleted.
+/// Ends with an error if the next entry was truncated or is unreadable, or the shard is deleted.
 pub fn stream_entries(
     log: Arc<ShardLog>,
     shard: ShardName,
@@ -31,14 +32,31 @@ pub fn stream_entries(
             // When memory is short, the replies get smaller.
             let bytes_max = (account.room() / 8).min(DATA_BYTES_MAX);
             let limit = (bytes_max / 16).clamp(1, ENTRIES_MAX);
-            let scan = |shard: &Shard| {
-                let scan = shard.scan(from, limit as u32, bytes_max as u32);
-                let metas = if with_meta { shard.metas(&scan.entries).collect() } else { Vec::new() };
-                (scan, metas)
+            let scan = |now: &Shard| {
+                let seqnos = from.get()..from.get() + limit;
+                let cold = now
+                    .cold_from(from)
+                    .map(|cold| Box::new(ColdRead::new(&shard, cold, seqnos, false, bytes_max)));
+                let scan = now.scan(from, if cold.is_some() { 0 } else { limit as u32 }, bytes_max as u32);
+                let metas = if with_meta { now.metas(&scan.entries).collect() } else { Vec::new() };
+                (scan, metas, cold)
             };
-            if let Some((scan, metas)) = log.read(shard.as_str(), scan) {
+            if let Some((mut scan, mut metas, cold)) = log.read(shard.as_str(), scan) {
                 if scan.bounds.lo > from {
                     return Some((Error::TooFarBack { lo: scan.bounds.lo }.into(), None));
+                }
+                if let Some(read) = cold {
+                    // Boxed, because every idle watch would carry the space.
+                    let entries = Box::pin(async {
+                        let _turn = account.cold_turn().await;
+                        read_cold(&log, *read, &account, scan.bounds.lsn).await
+                    });
+                    (scan.entries, metas) = match entries.await {
+                        Ok(entries) if entries.is_empty() => continue,
+                        Ok(entries) => entries.into_iter().unzip(),
+                        Err(error) => return Some((error.into(), None)),
+                    };
+                    metas.retain(|_| with_meta);
                 }
                 if let Some(last) = scan.entries.last() {
                     let next = last.seqno.next().map(|next| (log, shard, account, changes, next));

@@ -60,7 +60,7 @@ impl Service for Node {
     fn handle(self: &Arc<Self>, request: Request, origin: Origin<'_>) -> Handled {
         Handled::Now(match request {
             Request::Read(read, consistency) => {
-                return read.execute(&self.log, origin.account, |lookup| self.read(&lookup, consistency));
+                return read.execute(&self.log, origin, |lookup| self.read(&lookup, consistency));
             }
             Request::Write(Write::Commit(commit), _) => self.commit(commit.operations),
             Request::Status => {

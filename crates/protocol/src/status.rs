@@ -5,6 +5,7 @@ mod diagnose;
 mod embedded;
 mod failover;
 mod health;
+mod history;
 mod memory;
 mod problem;
 mod report;
@@ -21,6 +22,7 @@ pub use diagnose::cluster_problems;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
 pub use failover::{FailoverStatus, LogPosition};
 pub use health::{ClockJump, HealthStatus};
+pub use history::HistoryStatus;
 pub use memory::MemoryStatus;
 pub use problem::{Problem, ProblemKind, Severity};
 pub use report::{

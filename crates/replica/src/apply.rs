@@ -160,6 +160,10 @@ impl Applier {
         self.copy.as_ref().is_none_or(LogCopy::has_room)
     }
 
+    pub(crate) fn awaits_eviction(&self) -> bool {
+        self.quota.awaits_eviction()
+    }
+
     /// Ends it: nothing is taken any more. What is held is on disk once the copy is dropped.
     pub(crate) fn close(&mut self) -> (Held, Option<LogCopy>) {
         let held = Held { applied: self.held.applied, pending: std::mem::take(&mut self.held.pending) };

@@ -55,6 +55,8 @@ pub(crate) struct Stepped {
     pub(crate) moved: bool,
     /// Whether more can be received; not while too much waits for this node's disk.
     pub(crate) has_room: bool,
+    /// Whether reception continues after an eviction, which rings no doorbell.
+    pub(crate) awaits_eviction: bool,
     /// Where the next record begins.
     pub(crate) received: Lsn,
     /// The end of the last record applied.
@@ -136,8 +138,8 @@ impl ApplyPipeline {
         }
         let (received, applied) = (inner.applier.received(), inner.applier.applied().lsn);
         let persisted = inner.applier.persisted();
-        let has_room = inner.applier.has_room();
-        Ok(Stepped { moved, has_room, received, applied, persisted, echo_us })
+        let (has_room, awaits_eviction) = (inner.applier.has_room(), inner.applier.awaits_eviction());
+        Ok(Stepped { moved, has_room, awaits_eviction, received, applied, persisted, echo_us })
     }
 
     fn word(&self, word: usize) -> u64 {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use headwater_shard_log::ShardLog;
+use headwater_shard_log::{Relief, ShardLog};
 use thiserror::Error;
 
 /// How long reception may wait for the received records to commit. The RW may in turn be waiting for this RO.
@@ -54,11 +54,21 @@ pub(crate) struct Quota {
     bound: u64,
     paused_since: Option<Instant>,
     exceeded: bool,
+    /// What eviction can do for a state above its bound.
+    relief: Relief,
 }
 
 impl Quota {
     pub(crate) fn new(memory: impl Budget + 'static, pending: u64) -> Quota {
-        Quota { memory: Box::new(memory), pending, stored: 0, bound: 0, paused_since: None, exceeded: false }
+        Quota {
+            memory: Box::new(memory),
+            pending,
+            stored: 0,
+            bound: 0,
+            paused_since: None,
+            exceeded: false,
+            relief: Relief::None,
+        }
     }
 
     /// Starts a step.
@@ -66,13 +76,19 @@ impl Quota {
     pub(crate) fn begin(&mut self, log: &ShardLog, is_consistent: bool) -> Result<(), TooSmall> {
         self.bound = self.memory.bound(is_consistent);
         self.stored = log.memory_bytes();
+        self.relief = if self.stored + self.pending > self.bound { log.relieve(0) } else { Relief::None };
         if self.exceeded { Err(TooSmall) } else { Ok(()) }
     }
 
     /// Whether another record may be received. The pending ones may free memory, so they are applied first.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
-        self.pending == 0 || self.stored + self.pending <= self.bound
+        (self.pending == 0 && self.relief == Relief::None) || self.stored + self.pending <= self.bound
+    }
+
+    /// Whether reception is paused until an eviction ends (H6).
+    pub(crate) fn awaits_eviction(&self) -> bool {
+        self.relief == Relief::Coming
     }
 
     /// Counts the memory of a received record's entries.
@@ -86,13 +102,23 @@ impl Quota {
     #[inline]
     pub(crate) fn end(&mut self, log: &ShardLog, moved: bool) {
         if moved {
-            let stored = log.memory_bytes();
-            self.exceeded =
-                stored > self.stored && (stored > self.bound || self.memory.lacks_address_space());
+            let stored = log.observe_memory();
+            self.exceeded = stored > self.stored
+                && (stored > self.bound || self.memory.lacks_address_space())
+                && !self.can_evict(log);
             self.paused_since = None;
             self.memory.observe(stored);
-        } else if !self.has_room() && self.memory.is_awaited() {
+        } else if !self.has_room() && self.relief == Relief::None && self.memory.is_awaited() {
             self.exceeded = self.paused_since.get_or_insert_with(Instant::now).elapsed() > PAUSE_MAX;
         }
+    }
+
+    /// Whether eviction may bring the state within its bound.
+    #[cold]
+    fn can_evict(&self, log: &ShardLog) -> bool {
+        // An eviction may just have ended.
+        let fits_now = || log.memory_bytes() <= self.bound && !self.memory.lacks_address_space();
+        log.store().is_some_and(|store| store.unevictable() <= self.bound)
+            && (log.relieve(0) != Relief::None || fits_now())
     }
 }

@@ -96,6 +96,7 @@ pub struct LogStream<'a> {
     received: Lsn,
     applied: Lsn,
     persisted: Lsn,
+    awaits_eviction: bool,
     /// Progress words as last written.
     reported: [u64; progress::PROGRESS_WORDS],
     /// Positions when the RW's bell was last rung.
@@ -129,6 +130,7 @@ impl<'a> LogStream<'a> {
             received,
             applied,
             persisted: Lsn::ZERO,
+            awaits_eviction: false,
             reported: [0; progress::PROGRESS_WORDS],
             rung: [received.get(), applied.get(), 0],
             ring_bytes,
@@ -191,7 +193,8 @@ impl<'a> LogStream<'a> {
                 looks -= 1;
                 std::thread::yield_now();
             } else {
-                self.region.sleep(seen, self.until_next_report().max(Duration::from_millis(1)));
+                let pause = if self.awaits_eviction { Duration::ZERO } else { self.until_next_report() };
+                self.region.sleep(seen, pause.max(Duration::from_millis(1)));
             }
         }
     }
@@ -263,7 +266,7 @@ impl<'a> LogStream<'a> {
             self.applied = stepped.applied;
             if stepped.moved {
                 moved_at = Instant::now();
-            } else if stepped.has_room {
+            } else if stepped.has_room && !stepped.awaits_eviction {
                 // What is left is part of a record.
                 break;
             } else {
@@ -283,6 +286,7 @@ impl<'a> LogStream<'a> {
         self.upstream.renew(stepped.echo_us);
         (self.received, self.applied, self.persisted) =
             (stepped.received, stepped.applied, stepped.persisted);
+        self.awaits_eviction = stepped.awaits_eviction;
         let due = self.until_progress_is_due().is_zero();
         // What is only received is worth a word when it makes room in the ring.
         let makes_room = self.received.get().saturating_sub(self.reported[0]) >= self.ring_bytes / ROOM_PARTS;

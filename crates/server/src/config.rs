@@ -26,6 +26,7 @@ pub(crate) struct Config {
     #[serde(flatten)]
     pub(crate) ro: headwater_ro_node::Config,
     pub(crate) memory_quota: Quota,
+    pub(crate) evict_above: Quota,
     #[serde(deserialize_with = "session_threads")]
     pub(crate) session_threads: Option<NonZero<usize>>,
     #[serde(deserialize_with = "rdma_tos")]
@@ -94,7 +95,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 11] = [
+    const SETTINGS: [Setting; 12] = [
         Setting(
             "session_threads",
             "N|auto",
@@ -112,10 +113,19 @@ impl Config {
              off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
         ),
         Setting(
+            "evict_above",
+            "SIZE|auto|off",
+            "Memory for the entries below the heads; above it, the oldest move to history files. auto is \
+             half of what shards and heads leave of memory_quota\n\n\
+             A size must be at least 64KiB, and counts up to 3/4 of what they leave. A lower one shortens \
+             checkpoints and restarts, and sends more scans to the disk. off writes no more history files, \
+             so memory_quota limits the history. Eviction needs a data directory and log format 3.",
+        ),
+        Setting(
             "memory_quota",
             "SIZE|auto|off",
-            "Memory for shards and entries; at this size the RW rejects appends, and well above it an RO \
-             stops replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
+            "Memory for shards and entries; if eviction cannot keep them below it, the RW rejects appends, \
+             and an RO soon stops replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
              A size must be at least 64KiB. Give all nodes the same quota. An entry counts as its data \
              plus 112 bytes. A shard counts as its name plus 320 bytes, or plus 112 once it is deleted. \
              The RW adds its uncommitted writes. `headwater status` shows the usage.\n\n\
@@ -202,6 +212,7 @@ impl Config {
             rw: Default::default(),
             ro: Default::default(),
             memory_quota: Quota::Auto,
+            evict_above: Quota::Auto,
             session_threads: None,
             rdma_tos: None,
             direct_io: DirectIo::On,

@@ -31,6 +31,7 @@ use headwater_protocol::{Epoch, EpochStart, LastRecord};
 use headwater_ro_node::{Beginning, Ended, Kept, RoError};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
+use headwater_wal::layers::LayerStore;
 use headwater_wal::{
     AnyRecord, DataDir, LogIdentity, OpenError, Recovered, RecoveredState, ReignOptions, Standing,
     turn_direct_io_off, turn_flushing_off,
@@ -316,7 +317,7 @@ impl Node {
             if !self.may_reign(&identity, Epoch::NONE) && !self.host.stop.is_stopped() {
                 return Err(RunError::AlreadyBootstrapped);
             }
-            let (log, end) = (Arc::default(), LastRecord::default());
+            let (log, end) = (self.empty_log(), LastRecord::default());
             return Ok(Role::Rw(
                 Standing { dir: dir.clone(), identity, log, end, published: end.lsn },
                 options,
@@ -371,8 +372,9 @@ impl Node {
         // The previous role's state is gone.
         memory.observe(0);
         let loading = Loading::new(memory, &self.limits);
-        dir.recover_within(
+        dir.recover_evicting(
             &self.config.common.cluster,
+            Some(memory::eviction(&self.config, memory)),
             memory.plan().lean_recovery_above(),
             memory.plan().startup_max,
             &|used| loading.observe(used),
@@ -381,7 +383,15 @@ impl Node {
 
     /// An RO that has nothing.
     fn anew(&self) -> Beginning<AnyRecord> {
-        Beginning::anew(self.dir.clone().map(|dir| Kept { dir, identity: None }), self.archive.clone()).into()
+        let kept = self.dir.clone().map(|dir| Kept { dir, identity: None });
+        Beginning { log: self.empty_log(), ..Beginning::anew(kept, self.archive.clone()).into() }
+    }
+
+    /// The state of an empty log. Without a data directory, it keeps all entries in memory.
+    fn empty_log(&self) -> Arc<ShardLog> {
+        let limits = memory::eviction(&self.config, self.host.memory());
+        let with_store = |dir: &Arc<DataDir>| ShardLog::with_store(LayerStore::empty(dir.path(), limits));
+        Arc::new(self.dir.as_ref().map(with_store).unwrap_or_default())
     }
 
     fn set_aside(&self, what: &str, why: &str) -> Result<(), OpenError> {

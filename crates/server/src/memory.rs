@@ -1,6 +1,7 @@
 //! Sets up the process's memory budget.
 
-use headwater_node::memory::{Limits, Memory, Needs, Plan};
+use headwater_node::memory::{Limits, Memory, Needs, Plan, Quota};
+use headwater_wal::layers;
 use tracing::{info, warn};
 
 use crate::config::Config;
@@ -18,4 +19,13 @@ pub(crate) fn budget(config: &Config, limits: &Limits) -> Memory {
         warn!(why, "the memory quota may not prevent an abort");
     }
     Memory::new(plan)
+}
+
+/// When the node evicts entries.
+pub(crate) fn eviction(config: &Config, memory: &Memory) -> layers::Limits {
+    match config.evict_above {
+        Quota::Off => layers::Limits::default(),
+        Quota::Bytes(bytes) => layers::Limits::new(memory.plan().quota, Some(bytes)),
+        _ => layers::Limits::new(memory.plan().quota, None),
+    }
 }

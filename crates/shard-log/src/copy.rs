@@ -23,7 +23,7 @@ use headwater_protocol::embedded::Selection;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use crate::{Bounds, Entries, ShardLog, entries_memory};
+use crate::{ColdRead, Entries, Shard, ShardLog, entries_memory};
 
 const ENTRY: u64 = 1;
 const SHARD: u64 = 2;
@@ -47,7 +47,7 @@ pub fn write(
         loop {
             let (mut names, more) = log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE as u32);
             for name in &names {
-                let (head, lsn) = write_entries(log, name.as_str(), newest, out)?;
+                let (head, lsn) = write_entries(log, name, newest, out)?;
                 write_bytes(out, SHARD, name.as_str().as_bytes())?;
                 write_numbers(out, [head.get(), lsn.get()])?;
             }
@@ -64,13 +64,20 @@ pub fn write(
 ///
 /// Entries never change and seqnos never repeat (W10), so later slices extend the first. Entries that are removed
 /// meanwhile are left out: replay removes them before the consistency point.
-fn write_entries(log: &ShardLog, name: &str, newest: u64, out: &mut impl Write) -> io::Result<(Seqno, Lsn)> {
+fn write_entries(
+    log: &ShardLog,
+    name: &ShardName,
+    newest: u64,
+    out: &mut impl Write,
+) -> io::Result<(Seqno, Lsn)> {
     let (bounds, mut entries) = loop {
-        if let Some(first) = log.visit(name, Seqno::ZERO, |bounds, all| (bounds, slice(all, 0, newest))) {
+        if let Some(first) =
+            log.visit(name.as_str(), Seqno::ZERO, |bounds, all| (bounds, slice(all, 0, newest)))
+        {
             break first;
         }
         // Without a tombstone, the shard has just been recreated.
-        if let Some(tombstone) = log.tombstone(name) {
+        if let Some(tombstone) = log.tombstone(name.as_str()) {
             return Ok((tombstone.head, tombstone.lsn));
         }
     };
@@ -78,10 +85,20 @@ fn write_entries(log: &ShardLog, name: &str, newest: u64, out: &mut impl Write) 
     while !entries.is_empty() {
         written += entries.len() as u64;
         entries.into_iter().try_for_each(|data| write_bytes(out, ENTRY, &data))?;
-        let next = |now: Bounds, all: Entries<'_>| {
-            slice(all, now.head.get() - bounds.head.get() + written, newest - written)
+        let end = bounds.head.get() + 1 - written;
+        let next = |now: &Shard| {
+            let resident =
+                slice(now.entries_from(Seqno::ZERO), now.bounds().head.get() + 1 - end, newest - written);
+            let wanted = end.saturating_sub(newest - written)..end;
+            let cold = now.cold().filter(|_| resident.is_empty());
+            (resident, cold.map(|cold| ColdRead::new(name, cold, wanted, true, SLICE_BYTES as u64)))
         };
-        entries = log.visit(name, Seqno::ZERO, next).unwrap_or_default();
+        entries = match (log.read(name.as_str(), next).unwrap_or_default(), log.store()) {
+            ((_, Some(read)), Some(store)) => {
+                store.read(&read)?.into_iter().map(|(entry, _)| entry.data).collect()
+            }
+            ((resident, _), _) => resident,
+        };
     }
     Ok((bounds.head, bounds.lsn))
 }

@@ -1,12 +1,13 @@
 //! The shard log's state machine, shared by the primary (RW) and the read replicas (ROs).
 //!
-//! A [`ShardLog`] holds all shards in memory, with every [`Change`] and every commit of [`Step`]s up to some
+//! A [`ShardLog`] holds all shards, with every [`Change`] and every commit of [`Step`]s up to some
 //! LSN applied. One thread applies them in log order, and any number of threads read. It uses no disk,
 //! network, clock or timestamps.
 //!
 //! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
 //!   replaces it with a [`Tombstone`].
 //! - From log format 3 on, each new entry keeps the LSN and time of its record.
+//! - A log with a [`ColdStore`] can evict a shard's oldest entries. Heads and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
@@ -19,6 +20,8 @@
 mod change;
 mod format;
 mod step;
+mod cold;
+mod store;
 mod shard;
 mod map;
 mod names;
@@ -30,12 +33,14 @@ mod query;
 pub mod copy;
 
 pub use change::Change;
+pub use cold::Cold;
 pub use format::LogFormat;
-pub use log::{Applied, Pin, RecordApplier, ShardLog, Snapshot};
+pub use log::{Applied, Census, Pin, RecordApplier, ShardLog, Snapshot};
 pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
 pub use query::{Query, Scope};
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
+pub use store::{ColdEntries, ColdRead, ColdStore, Relief};
 pub use watch::Watch;

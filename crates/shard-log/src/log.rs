@@ -1,5 +1,6 @@
 mod busy;
 mod commit;
+mod evict;
 mod pin;
 mod prefetch;
 mod record;
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName, formats};
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
@@ -21,8 +22,11 @@ use crate::memory::{entries_memory, metas_memory, shard_memory, tombstone_memory
 use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
 use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
+use crate::store::ColdStore;
 use crate::watch::{Watch, Watches};
 use busy::Busy;
+pub use evict::Census;
+use evict::Evicted;
 pub use pin::Pin;
 use pin::Pins;
 pub use record::RecordApplier;
@@ -41,8 +45,9 @@ const FREED_HERE: usize = 50_000;
 ///
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
-/// - Locks are taken in the order `names`, `changed`, then `maps` by ascending index.
-/// - `shard_count`, `entries`, `data_bytes` and `metas` count the contents of `maps`, except possibly a change in progress.
+/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `evicted`.
+/// - `shard_count`, `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change
+///   in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
 /// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
@@ -68,6 +73,10 @@ pub struct ShardLog {
     watches: Arc<Watches>,
     pins: Pins,
     busy: Busy,
+    store: Option<Arc<dyn ColdStore>>,
+    evicted: Mutex<Evicted>,
+    /// Set before the first evicted entry's shard is unlocked.
+    has_evicted: AtomicBool,
 }
 
 /// The effect of a change.
@@ -107,6 +116,9 @@ impl ShardLog {
             watches: Arc::default(),
             pins: Pins::default(),
             busy: Busy::default(),
+            store: None,
+            evicted: Mutex::default(),
+            has_evicted: AtomicBool::new(false),
         }
     }
 
@@ -157,7 +169,7 @@ impl ShardLog {
         if self.has_reached(name.as_str(), lsn) {
             return false;
         }
-        self.count(shard.size());
+        self.count_shard(&shard);
         let hash = hash_of(name.as_str());
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
@@ -171,7 +183,9 @@ impl ShardLog {
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change, names));
-        self.uncount(replaced.as_ref().map(Shard::size).unwrap_or_default());
+        if let Some(replaced) = &mut replaced {
+            self.uncount_shard(replaced);
+        }
         if watched {
             self.watches.wake(&name);
         }
@@ -273,18 +287,20 @@ impl ShardLog {
 
     /// The number of entries in all shards.
     pub fn entries(&self) -> u64 {
-        self.entries.load(Ordering::Relaxed)
+        let evicted = self.evicted.lock();
+        self.entries.load(Ordering::Relaxed).wrapping_add(evicted.entries)
     }
 
     /// The total size of all entries' data.
     pub fn data_bytes(&self) -> u64 {
-        self.data_bytes.load(Ordering::Relaxed)
+        let evicted = self.evicted.lock();
+        self.data_bytes.load(Ordering::Relaxed).wrapping_add(evicted.data_bytes)
     }
 
-    /// The memory of all entries, shards and tombstones, including their overhead. It takes no lock.
+    /// The memory of all resident entries, shards and tombstones, including their overhead. It takes no lock.
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
-        entries_memory(self.entries(), self.data_bytes())
+        entries_memory(self.entries.load(Ordering::Relaxed), self.data_bytes.load(Ordering::Relaxed))
             + metas_memory(self.metas.load(Ordering::Relaxed))
             + self.names_memory.load(Ordering::Relaxed)
     }
@@ -418,20 +434,18 @@ impl ShardLog {
             return Err(Violation::NeverWritten { shard: name });
         };
         self.pins.save(&name, 1, || (Some(shard), None));
-        let (removed, size) = match shard.truncate(cut, lsn) {
+        let (removed, count) = match self.cut(shard, cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
-        let count = removed.len();
-        self.uncount(size);
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));
         if watched {
             self.watches.wake(&name);
         }
-        free(count, removed);
-        Ok(Applied { removed: count as u64 })
+        free(removed.len(), removed);
+        Ok(Applied { removed: count })
     }
 
     /// Whether the shard or its tombstone is at `lsn` or later. For the applying thread.

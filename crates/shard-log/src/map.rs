@@ -71,7 +71,7 @@ impl Map {
         Some(shard)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &(ShardName, Shard)> {
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, (ShardName, Shard)> {
         self.shards.iter()
     }
 

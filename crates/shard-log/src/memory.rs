@@ -1,6 +1,6 @@
 //! The memory that entries and shards take, as the memory quota counts it.
 //!
-//! The figures are upper bounds for a 64-bit glibc heap. They depend only on the contents, so all nodes agree.
+//! The figures are upper bounds for a 64-bit glibc heap. They depend only on what is in memory.
 
 use headwater_protocol::ShardName;
 

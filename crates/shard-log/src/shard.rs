@@ -1,3 +1,4 @@
+mod evict;
 mod older;
 
 use std::collections::{VecDeque, vec_deque};
@@ -11,6 +12,7 @@ use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName};
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::Cold;
 use older::Older;
 
 /// Where a shard begins and ends, at one instant.
@@ -82,7 +84,7 @@ pub enum Earlier {
     Live(Bounds),
 }
 
-/// The contents of a shard, as its log counts them.
+/// The resident contents of a shard, as its log counts them.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Size {
     pub(crate) entries: u64,
@@ -104,7 +106,7 @@ impl Size {
 
 /// One shard that was written.
 ///
-/// - Its seqnos are the interval `[lo, head]`: `older[i]` is the entry at `lo + i`, and `newest` the one at `head`.
+/// - Its seqnos are the interval `[lo, head]`: those of `cold`, then of `older`, then of `newest`.
 /// - `head` is at most [`Seqno::MAX`].
 /// - `lo`, `head` and `horizon` never fall.
 /// - Every change after `horizon` appended an entry with metadata. The shard's LSN and its states since then
@@ -113,18 +115,19 @@ impl Size {
 /// There may be millions of these with one entry each: it has no redundant field, and allocates nothing for a single
 /// entry.
 pub struct Shard {
-    lo: Seqno,
+    head: Seqno,
     horizon: Lsn,
     newest: Bytes,
     newest_meta: PackedMeta,
     older: Older,
+    cold: Option<Box<Cold>>,
 }
 
 impl Shard {
     /// A shard whose first write is at `seqno`. `deleted` is the LSN of the tombstone that it replaces, or 0.
     pub(crate) fn new(seqno: Seqno, data: Bytes, lsn: Lsn, meta: PackedMeta, deleted: Lsn) -> Shard {
         let horizon = if meta.is_none() { lsn } else { deleted };
-        Shard { lo: seqno, horizon, newest: data, newest_meta: meta, older: Older::default() }
+        Shard { head: seqno, horizon, newest: data, newest_meta: meta, older: Older::default(), cold: None }
     }
 
     /// A shard as of its change at `lsn`, with `entries` from `lo` on. `metas` belongs to the last of them.
@@ -139,7 +142,8 @@ impl Shard {
             "{} entries starting at {lo} exceed the largest seqno",
             older.len() + 1
         );
-        Shard { lo, horizon: lsn, newest, newest_meta, older }
+        let head = valid(lo.get() + older.len() as u64);
+        Shard { head, horizon: lsn, newest, newest_meta, older, cold: None }
     }
 
     /// Adds the entry at `seqno` and returns its size. The error is the head.
@@ -151,7 +155,7 @@ impl Shard {
         lsn: Lsn,
         meta: PackedMeta,
     ) -> Result<Size, Seqno> {
-        let head = self.head();
+        let head = self.head;
         if head.next() != Some(seqno) {
             return Err(head);
         }
@@ -161,31 +165,33 @@ impl Shard {
         if meta.is_none() {
             self.horizon = lsn;
         }
+        self.head = seqno;
         self.older.push(replace(&mut self.newest, data), replace(&mut self.newest_meta, meta));
         Ok(size)
     }
 
-    /// Takes out the entries below `cut`, for the caller to drop without a lock. The error is the head.
+    /// Takes out the resident entries below `cut`, for the caller to drop without a lock. The error is the head.
+    /// [`Shard::truncate_cold`] must follow.
     #[inline(always)]
     pub(crate) fn truncate(&mut self, cut: Seqno, lsn: Lsn) -> Result<(VecDeque<Bytes>, Size), Seqno> {
-        let (head, before) = (self.head(), self.size());
+        let (head, before) = (self.head, self.size());
         if cut > head {
             return Err(head);
         }
         debug_assert!(lsn >= self.lsn(), "a change at LSN {lsn} after one at {}", self.lsn());
         let removed = self.older.remove(self.index(cut));
-        (self.lo, self.horizon) = (self.lo.max(cut), lsn);
+        self.horizon = lsn;
         Ok((removed, before.minus(self.size())))
     }
 
     /// Its bounds.
     #[inline]
     pub fn bounds(&self) -> Bounds {
-        Bounds { lo: self.lo, head: self.head(), lsn: self.lsn() }
+        Bounds { lo: self.lo(), head: self.head, lsn: self.lsn() }
     }
 
     /// Its state at `lsn`. `None` if that is unknown: it has since lost entries, gained one without metadata, or was
-    /// loaded in a later state (R8).
+    /// loaded in a later state (R8). From its [horizon](Shard::horizon) on, `None` means that evicted entries decide.
     pub fn at(&self, lsn: Lsn) -> Option<Earlier> {
         if lsn < self.horizon {
             return None;
@@ -193,7 +199,12 @@ impl Shard {
         let later = self.older.count_after(lsn) + usize::from(self.newest_meta.lsn() > lsn);
         Some(match self.older.len().checked_sub(later).map(|index| self.seqno(index)) {
             Some(head) => {
-                Earlier::Live(Bounds { lo: self.lo, head, lsn: self.horizon.max(self.meta(head).lsn()) })
+                Earlier::Live(Bounds { lo: self.lo(), head, lsn: self.horizon.max(self.meta(head).lsn()) })
+            }
+            None if self.cold().is_some_and(|cold| *cold.lsn_of(self.lo().get()).start() <= lsn) => {
+                let cold = self.cold().filter(|cold| cold.last_lsn() <= lsn)?;
+                let head = Seqno::new(cold.seqnos().end - 1).ok()?;
+                Earlier::Live(Bounds { lo: self.lo(), head, lsn: self.horizon.max(cold.last_lsn()) })
             }
             None if self.horizon == Lsn::ZERO => Earlier::Unwritten,
             // A truncate would have left an entry.
@@ -201,10 +212,15 @@ impl Shard {
         })
     }
 
-    /// The metadata of the entry `seqno`, which must be within the bounds.
+    /// The LSN since which it has only gained entries with metadata.
+    pub fn horizon(&self) -> Lsn {
+        self.horizon
+    }
+
+    /// The metadata of the entry `seqno`, which must be resident.
     #[inline]
     pub fn meta(&self, seqno: Seqno) -> PackedMeta {
-        debug_assert!((self.lo..=self.head()).contains(&seqno));
+        debug_assert!((self.first_resident()..=self.head).contains(&seqno));
         let index = self.index(seqno);
         if index < self.older.len() { self.older.meta(index) } else { self.newest_meta }
     }
@@ -216,7 +232,7 @@ impl Shard {
 
     /// The seqno below which its entries take no memory for metadata.
     pub fn meta_start(&self) -> u64 {
-        self.head().get() + 1 - self.size().metas
+        self.head.get() + 1 - self.size().metas
     }
 
     /// Drops the head, and returns the other entries.
@@ -242,10 +258,10 @@ impl Shard {
     /// The entry with the largest seqno.
     #[inline]
     pub fn head_entry(&self) -> Entry {
-        Entry { seqno: self.head(), data: self.newest.clone() }
+        Entry { seqno: self.head, data: self.newest.clone() }
     }
 
-    /// The data of the entries from `from` on, or from `lo` on if that is later.
+    /// The data of the resident entries from `from` on.
     pub fn entries_from(&self, from: Seqno) -> Entries<'_> {
         let first = self.index(from);
         let newest = (first <= self.older.len()).then_some(&self.newest);
@@ -261,7 +277,7 @@ impl Shard {
         }
     }
 
-    /// At most `limit` entries from `from` on, and no more than `bytes_max` bytes of data unless the first alone
+    /// At most `limit` resident entries from `from` on, and no more than `bytes_max` bytes of data unless the first alone
     /// has more.
     pub fn scan(&self, from: Seqno, limit: u32, bytes_max: u32) -> Scan {
         let first = self.index(from);
@@ -287,8 +303,8 @@ impl Shard {
             digest.update(bytes);
         };
         part(name.as_bytes());
-        part(&self.lo.get().to_le_bytes());
-        self.entries_from(self.lo).for_each(|data| part(data));
+        part(&self.lo().get().to_le_bytes());
+        self.entries_from(Seqno::ZERO).for_each(|data| part(data));
         let metas = (0..self.len()).map(|index| self.meta(self.seqno(index)));
         metas.skip_while(|meta| meta.is_none()).for_each(|meta| digest.update(&meta.to_bytes()));
         digest.digest()
@@ -298,18 +314,25 @@ impl Shard {
         self.older.len() + 1
     }
 
-    fn head(&self) -> Seqno {
-        self.seqno(self.older.len())
+    #[inline]
+    fn lo(&self) -> Seqno {
+        valid(self.cold().map_or_else(|| self.first(), |cold| cold.seqnos().start))
     }
 
-    /// The seqno of the entry with that many before it.
+    /// The seqno of the first resident entry.
+    #[inline]
+    fn first(&self) -> u64 {
+        self.head.get() - self.older.len() as u64
+    }
+
+    /// The seqno of the entry with `i` resident ones before it.
     fn seqno(&self, i: usize) -> Seqno {
-        Seqno::new(self.lo.get() + i as u64).expect("no entry was accepted past the largest seqno")
+        valid(self.first() + i as u64)
     }
 
-    /// The number of entries below `seqno`.
+    /// The number of resident entries below `seqno`.
     fn index(&self, seqno: Seqno) -> usize {
-        let below = seqno.get().saturating_sub(self.lo.get());
+        let below = seqno.get().saturating_sub(self.first());
         usize::try_from(below).map_or(self.len(), |below| below.min(self.len()))
     }
 
@@ -320,6 +343,11 @@ impl Shard {
     fn has_metas(&self) -> bool {
         !self.newest_meta.is_none() || self.older.metas() > 0
     }
+}
+
+#[inline]
+fn valid(seqno: u64) -> Seqno {
+    Seqno::new(seqno).expect("no entry was accepted past the largest seqno")
 }
 
 #[cfg(test)]

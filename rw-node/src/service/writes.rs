@@ -5,18 +5,25 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_node::{Handled, Write, offload, pace, slice_is_over};
-use headwater_protocol::commit::Commit;
-use headwater_protocol::{CommitMode, Error};
+use headwater_protocol::commit::{Commit, Operation};
+use headwater_protocol::{CommitMode, Error, ShardName};
+use headwater_shard_log::{entries_memory, metas_memory, shard_memory};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
-use crate::write::writer::{Decided, PrefixChecks, Writer};
+use crate::write::writer::{Decided, EVICTION_BEHIND, PrefixChecks, Writer};
 
 /// A write with more data, or with more conditions and operations, is offloaded.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 const INLINE_ITEMS_MAX: usize = 1000;
-/// How often a write checks a busy writer lock.
+/// How often a write checks a busy writer lock, or a full quota.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
+
+/// An upper bound on the memory that an append adds.
+#[inline]
+fn memory_of(shard: &ShardName, data: &[u8]) -> u64 {
+    entries_memory(1, data.len() as u64) + metas_memory(1) + shard_memory(shard)
+}
 
 impl Rw {
     /// Executes a write. Its reply waits for the commit.
@@ -28,19 +35,25 @@ impl Rw {
     ) -> Handled {
         match write {
             Write::Commit(commit) => self.atomic(commit, mode, deadline),
-            Write::CompareAndSet { shard, expected, data } => {
-                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
-                    writer.compare_and_set(shard, expected, data, condition)
+            Write::CompareAndSet { shard, expected, data } => self.sized(
+                data.len() > INLINE_BYTES_MAX,
+                memory_of(&shard, &data),
+                mode,
+                deadline,
+                move |writer, condition| writer.compare_and_set(shard, expected, data, condition),
+            ),
+            Write::Begin { shard, seqno, data } => self.sized(
+                data.len() > INLINE_BYTES_MAX,
+                memory_of(&shard, &data),
+                mode,
+                deadline,
+                move |writer, condition| writer.begin(shard, seqno, data, condition),
+            ),
+            Write::Truncate { shard, cut } => {
+                self.sized(false, 0, mode, deadline, move |writer, condition| {
+                    writer.truncate(shard, cut, condition)
                 })
             }
-            Write::Begin { shard, seqno, data } => {
-                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
-                    writer.begin(shard, seqno, data, condition)
-                })
-            }
-            Write::Truncate { shard, cut } => self.sized(false, mode, deadline, move |writer, condition| {
-                writer.truncate(shard, cut, condition)
-            }),
             _ => Handled::unsupported(),
         }
     }
@@ -86,7 +99,16 @@ impl Rw {
             || commit.bytes() > INLINE_BYTES_MAX
             // Each prefix is compared with every shard that has an uncommitted write.
             || prefixes.count() as u64 * self.wal.appended().since(self.wal.published()) > INLINE_BYTES_MAX as u64;
-        self.sized(is_large, mode, deadline, move |writer, condition| {
+        let adds = |operation: &&Operation| {
+            !matches!(operation, Operation::Truncate { .. } | Operation::Delete { .. })
+        };
+        let added = commit
+            .operations
+            .iter()
+            .filter(adds)
+            .map(|operation| memory_of(operation.shard(), operation.data()))
+            .sum();
+        self.sized(is_large, added, mode, deadline, move |writer, condition| {
             writer.commit(commit, prefixes, condition)
         })
     }
@@ -95,24 +117,37 @@ impl Rw {
     fn sized(
         self: &Arc<Self>,
         is_large: bool,
+        added: u64,
         mode: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
-        if is_large || self.commit.writer.is_busy() {
-            return Handled::Preparing(self.clone().decide_later(is_large, mode, deadline, decide).boxed());
+        if is_large || self.commit.writer.is_busy() || self.commit.writer.awaits_eviction(added) {
+            return Handled::Preparing(
+                self.clone().decide_later(is_large, added, mode, deadline, decide).boxed(),
+            );
         }
         self.decide(mode, deadline, decide)
     }
 
-    /// Offloads a large write, and lets a small one wait for the writer lock without blocking its thread.
+    /// Waits for room, then offloads a large write, or lets a small one wait for the writer lock without blocking.
     async fn decide_later(
         self: Arc<Self>,
         is_large: bool,
+        added: u64,
         mode: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send,
     ) -> Handled {
+        while self.commit.writer.awaits_eviction(added) && !self.stop.is_stopped() {
+            if Instant::now() >= deadline {
+                return Error::Overloaded(EVICTION_BEHIND.into()).into();
+            }
+            // Only committed entries can be evicted.
+            self.wal.wake_flusher();
+            tokio::time::sleep(BUSY_PAUSE).await;
+            self.commit.log.ready().await;
+        }
         let decide = || {
             if Instant::now() >= deadline {
                 return Error::Overloaded("timed out behind large requests; nothing was written".into())

@@ -22,6 +22,7 @@ use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 
+pub(crate) use self::quota::EVICTION_BEHIND;
 use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
 pub(crate) use prefixes::PrefixChecks;
@@ -348,7 +349,7 @@ impl Writer {
 
     /// Says that these records are visible: what was decided by them is now in the shard log.
     pub(crate) fn made_visible(&self, records: &[(ShardName, Lsn)]) {
-        self.memory.observe(self.log.memory_bytes());
+        self.memory.observe(self.log.observe_memory());
         let mut state = self.state.lock();
         state.added.visible = state.added.taken;
         self.uncommitted.store(state.added.uncommitted(), Relaxed);

@@ -35,6 +35,7 @@ mod chaos;
 mod check_rdma;
 mod checkpoints;
 mod cli;
+mod cold;
 mod commit_losses;
 mod commit_modes;
 mod commits;

@@ -29,6 +29,7 @@ const HISTORY_HASH_AT: usize = EPOCHS_AT + WORD_BYTES;
 const NAME_AT: usize = HISTORY_HASH_AT + WORD_BYTES;
 const META_SINCE_AT: usize = NAME_AT + CLUSTER_NAME_BYTES_MAX;
 const HAS_COMMITS_AT: usize = META_SINCE_AT + WORD_BYTES;
+const HAS_LAYERS_AT: usize = HAS_COMMITS_AT + WORD_BYTES;
 const CHECKSUM_AT: usize = HEADER_BYTES - WORD_BYTES;
 const _: () = assert!(NAME_AT == 104 && META_SINCE_AT == 168 && CHECKSUM_AT == 4088);
 
@@ -61,7 +62,12 @@ pub(super) fn flawed(path: &Path, offset: u64, what: CheckpointFlaw) -> OpenErro
 
 /// Header and history as they go into a file, and the header's checksum, with which the blocks' begin. Panics if
 /// the cluster's name is no name.
-pub(super) fn encode_head(about: &About, created: u64, format: LogFormat) -> (Vec<u8>, u64) {
+pub(super) fn encode_head(
+    about: &About,
+    created: u64,
+    format: LogFormat,
+    has_layers: bool,
+) -> (Vec<u8>, u64) {
     assert!(
         (1..=CLUSTER_NAME_BYTES_MAX).contains(&about.cluster.len()),
         "invalid cluster name {:?}",
@@ -82,7 +88,7 @@ pub(super) fn encode_head(about: &About, created: u64, format: LogFormat) -> (Ve
     put(HISTORY_HASH_AT, &xxh3_64(&history).to_le_bytes());
     put(NAME_AT, about.cluster.as_bytes());
     if let Some(since) = format.meta_since {
-        put(META_SINCE_AT, &words([since.get(), format.has_commits.into()]));
+        put(META_SINCE_AT, &words([since.get(), format.has_commits.into(), has_layers.into()]));
     }
     let checksum = xxh3_64(&head[..CHECKSUM_AT]);
     head[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
@@ -97,17 +103,23 @@ fn encode_epoch(start: &EpochStart) -> Vec<u8> {
 }
 
 /// The trailer of a file with these contents.
-pub(super) fn encode_trailer(info: &Info, chain: u64, header_checksum: u64) -> Vec<u8> {
+pub(super) fn encode_trailer(
+    info: &Info,
+    chain: u64,
+    layers_end: Option<Lsn>,
+    header_checksum: u64,
+) -> Vec<u8> {
     let Info { whole, bytes, shards, entries, data_bytes, .. } = *info;
     let magic = u64::from_le_bytes(TRAILER_MAGIC);
     let mut trailer = words([magic, bytes, whole.get(), shards, entries, data_bytes, chain]);
+    trailer.extend(layers_end.into_iter().flat_map(|end| end.get().to_le_bytes()));
     trailer.extend(xxh3_64_with_seed(&trailer, header_checksum).to_le_bytes());
     trailer
 }
 
 /// Bytes of a file in which `blocks_end` bytes come before the trailer.
-pub(super) const fn file_bytes(blocks_end: u64) -> u64 {
-    blocks_end + TRAILER_BYTES as u64
+pub(super) const fn file_bytes(blocks_end: u64, has_layers: bool) -> u64 {
+    blocks_end + (TRAILER_BYTES + if has_layers { WORD_BYTES } else { 0 }) as u64
 }
 
 /// What comes before a run's entries, without the name.
@@ -118,24 +130,26 @@ pub(super) struct RunHeader {
     pub(super) first: u64,
     pub(super) entries: u32,
     pub(super) name_bytes: u16,
+    pub(super) cold_words: u16,
 }
 
 impl RunHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let lengths = u64::from(self.entries) | u64::from(self.name_bytes) << 32;
+        let lengths =
+            u64::from(self.entries) | u64::from(self.name_bytes) << 32 | u64::from(self.cold_words) << 48;
         words([self.lsn.get(), self.head, self.first, lengths])
     }
 
-    /// None if bytes that must be zero are not.
-    pub(super) fn decode(bytes: &[u8; RUN_HEADER_BYTES]) -> Option<RunHeader> {
+    pub(super) fn decode(bytes: &[u8; RUN_HEADER_BYTES]) -> RunHeader {
         let lengths = word(bytes, 24);
-        (lengths >> 48 == 0).then(|| RunHeader {
+        RunHeader {
             lsn: Lsn::new(word(bytes, 0)),
             head: word(bytes, 8),
             first: word(bytes, 16),
             entries: lengths as u32,
             name_bytes: (lengths >> 32) as u16,
-        })
+            cold_words: (lengths >> 48) as u16,
+        }
     }
 }
 
@@ -143,6 +157,7 @@ impl RunHeader {
 pub(super) struct Opened {
     pub(super) file: File,
     pub(super) format: LogFormat,
+    pub(super) layers_end: Option<Lsn>,
     pub(super) about: About,
     pub(super) info: Info,
     /// The header's checksum.
@@ -170,10 +185,13 @@ impl Opened {
         read(&mut block, 0)?;
         let header = Header::decode(&block, path)?;
 
-        let trailer_at = bytes - TRAILER_BYTES as u64;
-        let mut trailer = [0; TRAILER_BYTES];
+        let mut trailer = vec![0; file_bytes(0, header.has_layers) as usize];
+        let trailer_at = bytes - trailer.len() as u64;
+        if trailer_at < HEADER_BYTES as u64 {
+            return Err(bad(bytes, CheckpointFlaw::Short));
+        }
         read(&mut trailer, trailer_at)?;
-        let (content, checksum) = trailer.split_at(TRAILER_BYTES - WORD_BYTES);
+        let (content, checksum) = trailer.split_at(trailer.len() - WORD_BYTES);
         if content[..TRAILER_MAGIC.len()] != TRAILER_MAGIC
             || xxh3_64_with_seed(content, header.checksum) != word(checksum, 0)
         {
@@ -194,9 +212,14 @@ impl Opened {
         let mut history = vec![0; history_bytes as usize];
         read(&mut history, history_at)?;
         let Header { format, from, created, checksum, .. } = header;
+        let layers_end = header.has_layers.then(|| Lsn::new(field(7)));
         let about = header.with_history(&history, path)?;
         let whole = Lsn::new(field(2));
-        if !from.lsn.is_possible() || !whole.is_possible() || format.meta_since > Some(whole) {
+        if !from.lsn.is_possible()
+            || !whole.is_possible()
+            || format.meta_since > Some(whole)
+            || layers_end.is_some_and(|end| end > whole || !end.is_possible())
+        {
             return Err(bad(
                 FROM_AT as u64,
                 CheckpointFlaw::Content("invalid start LSN or consistency point"),
@@ -205,6 +228,7 @@ impl Opened {
         Ok(Opened {
             file,
             format,
+            layers_end,
             about,
             info: Info {
                 path: path.to_owned(),
@@ -246,6 +270,7 @@ fn decode_epoch(bytes: &[u8]) -> EpochStart {
 
 /// The header block, decoded.
 struct Header {
+    has_layers: bool,
     format: LogFormat,
     cluster: String,
     cluster_id: Uuid,
@@ -297,6 +322,11 @@ impl Header {
                 (since, flag @ 0..=1) if since.is_possible() => (Some(since), flag == 1),
                 _ => return Err(bad(META_SINCE_AT, CheckpointFlaw::Content("invalid log format"))),
             };
+        let has_layers = match word(block, HAS_LAYERS_AT) {
+            _ if version < formats::ENTRY_META => false,
+            flag @ 0..=1 => flag == 1,
+            _ => return Err(bad(HAS_LAYERS_AT, CheckpointFlaw::Content("invalid log format"))),
+        };
         let name = block[NAME_AT..META_SINCE_AT].get(..half(block, NAME_BYTES_AT) as usize);
         let cluster = name.and_then(|name| std::str::from_utf8(name).ok()).filter(|name| !name.is_empty());
         let cluster =
@@ -307,6 +337,7 @@ impl Header {
         }
         let cluster_id = block[CLUSTER_ID_AT..SEGMENT_BYTES_AT].first_chunk().copied();
         Ok(Header {
+            has_layers,
             format,
             cluster,
             cluster_id: Uuid::from_bytes(cluster_id.expect("the cluster id has 16 bytes")),

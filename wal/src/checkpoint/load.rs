@@ -6,19 +6,25 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName, formats};
-use headwater_shard_log::{ShardLog, entries_memory, metas_memory};
+use headwater_shard_log::{Cold, ColdRead, ColdStore, ShardLog, entries_memory, metas_memory};
 
 use super::blocks::Blocks;
-use super::layout::{Opened, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed};
+use super::layout::{Opened, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed, word};
 use super::{About, Info};
 use crate::bounded::Budget;
-use crate::error::{CheckpointFlaw, OpenError};
+use crate::error::{CheckpointFlaw, FileError, OpenError};
+use crate::layers::{LayerStore, Limits};
+
+/// The evicted entries that are loaded between two checks of the budget.
+const COLD_SLICE_BYTES: u64 = 1 << 20;
 
 /// Loads a checkpoint's shards into `log`, except those of which it has a newer version. Call it from the
 /// applying thread. Needs a few MiB of memory beyond the loaded data.
 ///
 /// Each block is verified as it is read, so an error can occur after some shards were loaded; the caller must
 /// then discard the state. The state is inconsistent until the log is replayed to [`Info::whole`].
+///
+/// A `log` without a store also receives the evicted entries, from the layers beside the checkpoint.
 pub fn load(path: &Path, log: &ShardLog) -> Result<(About, Info), OpenError> {
     load_within(path, log, &Budget::unlimited())
 }
@@ -30,14 +36,23 @@ pub(crate) fn load_within(
     budget: &Budget<'_>,
 ) -> Result<(About, Info), OpenError> {
     let opened = Opened::open(path)?;
-    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, budget))?;
-    Ok((opened.about, opened.info))
+    let store = match LayerStore::of(log) {
+        None if opened.layers_end.is_some() => {
+            LayerStore::open(&path.with_file_name("."), Limits::default())?
+        }
+        store => store.unwrap_or_default(),
+    };
+    store.require(opened.layers_end.unwrap_or_default());
+    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, &store, budget))?;
+    // H3: the layers may have been compacted since.
+    Ok((opened.about, Info { whole: opened.info.whole.max(store.horizon()), ..opened.info }))
 }
 
 fn install_all(
     mut blocks: Blocks<'_>,
     opened: &Opened,
     log: &ShardLog,
+    store: &LayerStore,
     budget: &Budget<'_>,
 ) -> Result<(), OpenError> {
     let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
@@ -46,7 +61,7 @@ fn install_all(
         log.record(since, None).start_meta();
     }
     while !blocks.at_end() {
-        let shard = Shard::read(&mut blocks, opened, budget, log.memory_bytes())?;
+        let mut shard = Shard::read(&mut blocks, opened, budget, log.memory_bytes())?;
         if shard.entries.is_empty() {
             log.install_tombstone(shard.name, shard.lo, shard.lsn);
             continue;
@@ -54,8 +69,11 @@ fn install_all(
         shards += 1;
         entries += shard.entries.len() as u64;
         data_bytes += shard.data_bytes;
-        let Shard { name, lo, lsn, entries, metas, .. } = shard;
-        log.install_shard(name, headwater_shard_log::Shard::of(lo, lsn, entries, metas));
+        if log.store().is_none() {
+            shard.load_cold(store, budget, log.memory_bytes())?;
+        }
+        let Shard { name, lo, lsn, entries, metas, cold, .. } = shard;
+        log.install_shard(name, headwater_shard_log::Shard::of(lo, lsn, entries, metas).with_cold(cold));
     }
     let (info, path) = (&opened.info, &opened.info.path);
     if blocks.chain() != opened.chain {
@@ -91,6 +109,8 @@ struct Shard {
     /// Starts at the first entry that has metadata.
     metas: VecDeque<PackedMeta>,
     data_bytes: u64,
+    /// The entries below `lo`.
+    cold: Option<Cold>,
 }
 
 impl Shard {
@@ -118,8 +138,13 @@ impl Shard {
             entries: VecDeque::with_capacity(header.entries as usize),
             metas: VecDeque::new(),
             data_bytes: 0,
+            cold: None,
         };
-        if header.entries == 0 && header.first == header.head && opened.format.has_commits {
+        if header.entries == 0
+            && header.cold_words == 0
+            && header.first == header.head
+            && opened.format.has_commits
+        {
             return Ok(Shard { lo: head, ..shard });
         }
         let mut run = header;
@@ -138,6 +163,9 @@ impl Shard {
                 shard.entries.clear();
                 shard.metas.clear();
                 (shard.lo, shard.data_bytes, loaded) = (first, 0, 0);
+                shard.read_cold(blocks, opened, run.cold_words)?;
+            } else if run.cold_words > 0 {
+                return Err(blocks.malformed("invalid run header"));
             }
             for seqno in run.first..run.first + u64::from(run.entries) {
                 if let Some(since) = opened.format.meta_since {
@@ -162,6 +190,39 @@ impl Shard {
         }
     }
 
+    fn read_cold(&mut self, blocks: &mut Blocks<'_>, opened: &Opened, words: u16) -> Result<(), OpenError> {
+        self.cold = None;
+        if words > 0 {
+            let words: Vec<u64> =
+                (0..words).map(|_| blocks.take(8).map(|bytes| word(bytes, 0))).collect::<Result<_, _>>()?;
+            let cold = Cold::from_words(&words, self.lo)
+                .filter(|cold| Some(cold.last_lsn()) <= opened.layers_end.min(Some(self.lsn)));
+            self.cold = Some(cold.ok_or_else(|| blocks.malformed("invalid range of evicted entries"))?);
+        }
+        Ok(())
+    }
+
+    /// Makes the evicted entries resident. Replay removes those that the layers lack, before it reaches their horizon.
+    fn load_cold(&mut self, store: &LayerStore, budget: &Budget<'_>, mut used: u64) -> Result<(), FileError> {
+        let Some(cold) = self.cold.take() else { return Ok(()) };
+        loop {
+            let read = ColdRead::new(&self.name, &cold, 0..self.lo.get(), true, COLD_SLICE_BYTES);
+            let entries = store.read(&read).map_err(FileError::of("load", store.dir()))?;
+            if entries.is_empty() {
+                return Ok(());
+            }
+            for (entry, meta) in entries {
+                if !meta.is_none() {
+                    self.metas.push_front(meta);
+                }
+                used += entries_memory(1, entry.data.len() as u64) + metas_memory(1);
+                self.lo = entry.seqno;
+                self.entries.push_front(entry.data);
+            }
+            budget.check(used, store.dir())?;
+        }
+    }
+
     /// Reads the next entry's metadata. `since` is the LSN of the format record.
     #[inline]
     fn read_meta(&mut self, blocks: &mut Blocks<'_>, since: Lsn) -> Result<(), OpenError> {
@@ -182,7 +243,8 @@ impl Shard {
 
     fn read_header(blocks: &mut Blocks<'_>) -> Result<RunHeader, OpenError> {
         let bytes = blocks.take(RUN_HEADER_BYTES)?.first_chunk().expect("take returns the requested length");
-        RunHeader::decode(bytes)
+        Some(RunHeader::decode(bytes))
+            .filter(|run| usize::from(run.cold_words) <= Cold::WORDS_MAX)
             .filter(|run| run.entries <= RUN_ENTRIES_MAX)
             .filter(|run| usize::from(run.name_bytes) <= SHARD_NAME_BYTES_MAX)
             .ok_or_else(|| blocks.malformed("invalid run header"))

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
-use headwater_shard_log::{Bounds, Shard, ShardLog, Tombstone};
+use headwater_shard_log::{Bounds, Cold, Shard, ShardLog, Tombstone};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::layout::{
@@ -19,6 +19,7 @@ use super::layout::{
 use super::{About, Info};
 use crate::durable::{flush_all, flush_data};
 use crate::error::FileError;
+use crate::layers::LayerStore;
 use crate::record::now_ms;
 use crate::segment::sync_dir;
 
@@ -111,8 +112,8 @@ fn create(
     stop: &AtomicBool,
     pause: u32,
 ) -> Result<Info, Halt> {
-    let (created, format) = (now_ms(), log.features());
-    let (head, header_checksum) = encode_head(about, created, format);
+    let (created, has_layers, format) = (now_ms(), log.has_evicted(), log.features());
+    let (head, header_checksum) = encode_head(about, created, format, has_layers);
     let file = File::create(unnamed).map_err(FileError::of("create", unnamed))?;
     file.write_all_at(&head, 0).map_err(FileError::of("write", unnamed))?;
 
@@ -129,19 +130,22 @@ fn create(
     let newest = format.meta_since.unwrap_or_default();
     let mut shards = Shards { log, blocks, run, shards: 0, entries: 0, data_bytes: 0, newest };
     shards.write_all()?;
-    // A checkpoint holds no effect of a feature that its header lacks. This repeats twice at most.
-    if log.features() != format {
+    // A checkpoint holds no effect of a feature that its header lacks. This repeats three times at most.
+    if (log.features(), log.has_evicted()) != (format, has_layers) {
         return create(unnamed, path, about, log, whole, stop, pause);
     }
+    // Read last, so the layers include every entry that was found evicted (H2).
+    let store = LayerStore::of(log).filter(|_| has_layers);
+    let (layers_end, horizon) = store.map(|store| (store.end(), store.horizon())).unzip();
     // Whoever says what was applied may say so later than it is seen here.
-    let whole = whole().max(shards.newest);
+    let whole = whole().max(shards.newest).max(horizon.unwrap_or_default());
     let Shards { mut blocks, shards, entries, data_bytes, .. } = shards;
     blocks.end()?;
 
-    let bytes = file_bytes(blocks.at);
+    let bytes = file_bytes(blocks.at, has_layers);
     let info =
         Info { path: path.to_owned(), from: about.from, whole, bytes, shards, entries, data_bytes, created };
-    let trailer = encode_trailer(&info, blocks.chain, header_checksum);
+    let trailer = encode_trailer(&info, blocks.chain, layers_end, header_checksum);
     file.write_all_at(&trailer, blocks.at).map_err(FileError::of("write", unnamed))?;
     flush_all(&file).map_err(FileError::of("flush", unnamed))?;
     fs::rename(unnamed, path).map_err(FileError::of("rename a file to", path))?;
@@ -186,10 +190,12 @@ impl Shards<'_> {
     /// truncation too, finds nothing to remove.
     fn write(&mut self, name: &ShardName) -> Result<(), Halt> {
         let run = &mut self.run;
+        let mut cold = None;
         let mut first_run = |shard: &Shard| {
             let bounds = shard.bounds();
-            run.take_from(shard, bounds.lo, bounds.head);
-            let has_more = u64::from(run.entries) <= bounds.head.get() - bounds.lo.get();
+            cold = shard.cold().cloned();
+            run.take_from(shard, shard.first_resident(), bounds.head);
+            let has_more = u64::from(run.entries) <= bounds.head.get() - run.first.get();
             // With it there is something to write even when everything else is truncated meanwhile.
             (bounds, has_more.then(|| (shard.head_entry().data, shard.meta(bounds.head))))
         };
@@ -207,14 +213,22 @@ impl Shards<'_> {
         let mut named = name.as_str();
         loop {
             let Run { first, entries: in_run, .. } = self.run;
+            let cold_words = cold.take().as_ref().map(Cold::to_words).unwrap_or_default();
             let header = RunHeader {
                 lsn,
                 head: head.get(),
                 first: first.get(),
                 entries: in_run,
                 name_bytes: named.len() as u16,
+                cold_words: cold_words.len() as u16,
             };
-            for part in [&header.encode(), named.as_bytes(), &self.run.copied, &self.run.shared] {
+            for part in [
+                &header.encode(),
+                named.as_bytes(),
+                bytemuck::cast_slice(&cold_words),
+                &self.run.copied,
+                &self.run.shared,
+            ] {
                 self.blocks.put(part)?;
             }
             named = "";
@@ -225,9 +239,10 @@ impl Shards<'_> {
             let Some(next) = Seqno::new(end).ok().filter(|next| *next <= head) else { break };
             let run = &mut self.run;
             let next_run = |shard: &Shard| {
-                let bounds = shard.bounds();
-                run.take_from(shard, next.max(bounds.lo), head);
-                bounds.lsn
+                run.take_from(shard, next.max(shard.first_resident()), head);
+                // A run after a gap replaces all that was written of the shard.
+                cold = shard.cold_from(next).filter(|_| next < head).and_then(|cold| cold.below(head, lsn));
+                shard.bounds().lsn
             };
             let seen = self.log.read(name.as_str(), next_run);
             self.newest = self.newest.max(seen.unwrap_or_else(|| self.log.deleted()));
@@ -252,7 +267,8 @@ impl Shards<'_> {
     ) -> Result<(), Halt> {
         self.newest = self.newest.max(lsn);
         let (name, head) = (name.as_str().as_bytes(), head.get());
-        let header = RunHeader { lsn, head, first: head, entries: 0, name_bytes: name.len() as u16 };
+        let header =
+            RunHeader { lsn, head, first: head, entries: 0, name_bytes: name.len() as u16, cold_words: 0 };
         self.blocks.put(&header.encode())?;
         self.blocks.put(name)
     }

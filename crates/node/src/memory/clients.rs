@@ -51,6 +51,7 @@ struct Shared {
     balance: Mutex<Balance>,
     candidate: Arc<Candidate>,
     exclusive: tokio::sync::Mutex<()>,
+    cold_turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -97,6 +98,7 @@ impl Memory {
             balance: Mutex::default(),
             candidate: Arc::default(),
             exclusive: Default::default(),
+            cold_turn: Default::default(),
         }))
     }
 
@@ -157,6 +159,11 @@ impl Account {
     /// Lets one of the connection's requests at a time build a large reply.
     pub(crate) async fn exclusive(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.0.exclusive.lock().await
+    }
+
+    /// Lets one of the connection's requests at a time read evicted entries. Reads from memory do not wait for it (H4).
+    pub(crate) async fn cold_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.cold_turn.lock().await
     }
 
     /// A charge of zero bytes.

@@ -20,11 +20,15 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Reader(Arc<ShardLog>, Arc<Counters>);
 
 impl Service for Reader {
-    fn handle(self: &Arc<Self>, operation: Operation, Origin { account, .. }: Origin<'_>) -> Handled {
+    fn handle(
+        self: &Arc<Self>,
+        operation: Operation,
+        origin @ Origin { account, .. }: Origin<'_>,
+    ) -> Handled {
         let log = self.0.clone();
         match operation {
             Operation::Read(read, _) => read
-                .execute(&log, account, |lookup| Handled::Now(lookup.execute(&log, Lsn::ZERO, Served::Rw).0)),
+                .execute(&log, origin, |lookup| Handled::Now(lookup.execute(&log, Lsn::ZERO, Served::Rw).0)),
             Operation::Watch { shard, from, with_meta } => {
                 Handled::Stream(stream_entries(log, shard, from, with_meta, account))
             }

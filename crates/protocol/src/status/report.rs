@@ -4,7 +4,9 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, MemoryStatus, NodeStatus};
+use super::{
+    ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus,
+};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -34,6 +36,9 @@ pub struct NodeReport {
     /// Its memory quota and usage.
     #[serde(default)]
     pub memory: Option<MemoryStatus>,
+    /// Its history files; `None` without a data directory.
+    #[serde(default)]
+    pub history: Option<HistoryStatus>,
     /// On the RW: its embedded replicas.
     #[serde(default)]
     pub embedded: Option<EmbeddedStatus>,
@@ -52,6 +57,7 @@ impl From<NodeStatus> for NodeReport {
             archive: None,
             health: None,
             memory: None,
+            history: None,
             embedded: None,
             log_format: None,
         }

@@ -72,7 +72,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("segment_bytes ring_bytes", &[], &["100MB"]),
     (
-        "memory_quota",
+        "memory_quota evict_above",
         &["AUTO => auto", "Off => off", "toml:false => off", " 1 mib => 1048576"],
         &["80%", "512"],
     ),

@@ -157,9 +157,7 @@ impl ShardLog {
                         Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
                     }
                     Some(cut) if kind == StepKind::Truncate => {
-                        let (removed, size) = shard.truncate(cut, lsn).map_err(|_| misfit())?;
-                        self.uncount(size);
-                        Ok(Some(removed))
+                        Ok(Some(self.cut(shard, cut, lsn).map_err(|_| misfit())?.0))
                     }
                     _ => Err(misfit()),
                 };
@@ -182,11 +180,11 @@ impl ShardLog {
         if names.deleted.insert(name.clone(), tombstone).is_none() {
             self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
         }
-        let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
+        let Some(mut shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
         names.live.remove(name);
         self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);
         self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
-        self.uncount(shard.size());
+        self.uncount_shard(&mut shard);
         shard.into_older()
     }
 }

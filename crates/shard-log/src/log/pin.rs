@@ -162,7 +162,10 @@ impl Image {
         let (Some(shard), Earlier::Live(bounds)) = (stored.0, state) else {
             return Some(Image { state, head: None });
         };
-        let data = shard.entries_from(bounds.head).next().filter(|data| data.len() <= HEAD_BYTES_MAX);
+        let data = shard
+            .entries_from(bounds.head)
+            .next()
+            .filter(|data| data.len() <= HEAD_BYTES_MAX && bounds.head >= shard.first_resident());
         let head =
             data.map(|data| (Entry { seqno: bounds.head, data: data.clone() }, shard.meta(bounds.head)));
         Some(Image { state, head })

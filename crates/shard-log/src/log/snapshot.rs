@@ -87,8 +87,7 @@ impl Snapshot<'_> {
             return Some(ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn));
         };
         let bounds = shard.bounds();
-        let mut info =
-            ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.size().data_bytes);
+        let mut info = ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.data_bytes());
         info.head_data = wants_data(shard.head_data().len()).then(|| shard.head_data().clone());
         Some(info)
     }

@@ -3,12 +3,18 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use headwater_node::memory::{Demand, Memory};
+use headwater_node::memory::{Demand, Frees, Memory};
 use headwater_protocol::Error;
 use headwater_protocol::status::MemoryStatus;
-use headwater_shard_log::{Change, Shard, ShardLog, Step, entries_memory, metas_memory, shard_memory};
+use headwater_shard_log::{
+    Change, Relief, Shard, ShardLog, Step, entries_memory, metas_memory, shard_memory,
+};
 
 use super::{State, Write, Writer};
+
+/// The reason for rejecting a write that did not get room from an eviction in time.
+pub(crate) const EVICTION_BEHIND: &str =
+    "writes arrive faster than older entries move to disk; nothing was written";
 
 /// Running totals of the memory that this epoch's records add.
 ///
@@ -31,6 +37,15 @@ impl Writer {
     /// Enforces the quota of `memory`.
     pub(crate) fn with_memory(self, memory: Memory) -> Writer {
         Writer { memory, ..self }
+    }
+
+    /// Whether a write that adds up to `added` bytes should wait for an eviction (H6).
+    #[inline]
+    pub(crate) fn awaits_eviction(&self, added: u64) -> bool {
+        let uncommitted = self.uncommitted.load(Relaxed);
+        added > 0
+            && !self.memory.is_within_quota(self.log.memory_bytes() + uncommitted + added)
+            && self.log.relieve(uncommitted) == Relief::Coming
     }
 
     pub(crate) fn memory_status(&self) -> Option<MemoryStatus> {
@@ -81,7 +96,20 @@ impl State {
                 Demand::new(added, freed(steps, self.entry_overhead(), log, added))
             }
         };
-        writer.memory.admit(log.memory_bytes(), self.added.uncommitted(), demand).map(|()| demand.added)
+        let uncommitted = self.added.uncommitted();
+        let is_short = demand.frees == Frees::Nothing
+            && !writer.memory.is_within_quota(log.memory_bytes() + uncommitted + demand.added);
+        let relief = if is_short { log.relieve(uncommitted) } else { Relief::None };
+        if relief == Relief::Coming {
+            // Another thread's write has taken the room that this one waited for.
+            return Err(Error::Overloaded(EVICTION_BEHIND.into()));
+        }
+        match (writer.memory.admit(log.memory_bytes(), uncommitted, demand), relief) {
+            (Err(_), Relief::Blocked(why)) => Err(Error::memory_quota(format_args!(
+                "older entries cannot move to disk: {why}; nothing was written"
+            ))),
+            (admitted, _) => admitted.map(|()| demand.added),
+        }
     }
 }
 
@@ -93,14 +121,15 @@ fn added_entries(steps: &[Step], overhead: u64) -> u64 {
 fn freed(steps: &[Step], overhead: u64, log: &ShardLog, enough: u64) -> u64 {
     let mut freed = 0u64;
     for step in steps.iter().filter(|step| !step.kind.adds()) {
-        let count = step.last.get() - step.first.get() + 1;
-        let meta_start = log.read(step.shard.as_str(), Shard::meta_start).unwrap_or(0);
-        let older = meta_start.saturating_sub(step.first.get()).min(count);
+        let starts = |shard: &Shard| (shard.first_resident().max(step.first), shard.meta_start());
+        let (first, meta_start) = log.read(step.shard.as_str(), starts).unwrap_or((step.first, 0));
+        let count = (step.last.get() + 1).saturating_sub(first.get());
+        let older = meta_start.saturating_sub(first.get()).min(count);
         freed = freed.saturating_add(entries_memory(older, (count - older).saturating_mul(overhead)));
         if freed >= enough {
             break;
         }
-        let data = log.visit(step.shard.as_str(), step.first, |_, entries| {
+        let data = log.visit(step.shard.as_str(), first, |_, entries| {
             entries.take(count as usize).map(|data| data.len() as u64).sum()
         });
         freed += data.unwrap_or(0);

@@ -45,7 +45,9 @@ async fn slices_add_up_to_one_read() {
         (Start::Head, 5, 0, 10_099..10_100, true),
         (Start::Head, 0, 0, 0..0, true),
     ] {
-        let reply = Range::new(shard(), start, limit, bytes_max, false).read(&log, BARRIER, &account).await;
+        let reply = Range::new(shard(), start, limit, bytes_max, false)
+            .read(&log, BARRIER, &account, Instant::now())
+            .await;
         let Ok(Reply::Scan { entries, more, .. }) = reply else { panic!("{reply:?}") };
         assert_eq!((seqnos(&entries), more), (Vec::from_iter(expected), has_more), "{limit} {bytes_max}");
     }
@@ -79,7 +81,9 @@ async fn a_read_of_few_bytes_needs_no_memory_for_its_limit_on_entries() {
     let (log, plan) = (ShardLog::new(), crate::memory::Plan { buffers: 64 << 10, ..Default::default() });
     append(&log, 0..10_000);
     let account = Memory::new(plan).account().unwrap();
-    let reply = Range::new(shard(), Start::Head, u32::MAX, 16, false).read(&log, BARRIER, &account).await;
+    let reply = Range::new(shard(), Start::Head, u32::MAX, 16, false)
+        .read(&log, BARRIER, &account, Instant::now())
+        .await;
     let Ok(Reply::Scan { entries, more: true, .. }) = reply else { panic!("{reply:?}") };
     assert_eq!(seqnos(&entries), [9998, 9999]);
 }

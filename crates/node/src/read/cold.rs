@@ -1,0 +1,44 @@
+//! Waits for evicted entries without occupying the session thread (H4).
+
+use std::ops::Range;
+use std::time::Duration;
+
+use headwater_protocol::{Entry, Error, Lsn, PackedMeta, ShardName};
+use headwater_shard_log::{ColdRead, ShardLog};
+
+use crate::memory::Account;
+
+/// The memory of the entries that are read in one turn of a reader thread.
+const SLICE_BYTES: Range<u64> = 4 << 10..512 << 10;
+/// How long a slice may take. It moves a watch, which has no deadline, away from a disk that hangs.
+const SLICE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMED_OUT: &str = "timed out reading its history files";
+
+/// Executes a slice of `read`. Returns no entries if the shard has meanwhile lost the first one.
+pub(crate) async fn read_cold(
+    log: &ShardLog,
+    mut read: ColdRead,
+    account: &Account,
+    applied: Lsn,
+) -> Result<Vec<(Entry, PackedMeta)>, Error> {
+    read.memory_max = read.memory_max.min((account.room() / 8).clamp(SLICE_BYTES.start, SLICE_BYTES.end));
+    let mut charge = account.charge();
+    charge.raise_to(read.memory_max)?;
+    let (shard, first): (ShardName, u64) =
+        (read.shard.clone(), if read.is_descending { read.seqnos.end - 1 } else { read.seqnos.start });
+    let store = log.store().expect("only a log with a store evicts").clone();
+    let result = tokio::time::timeout(SLICE_TIMEOUT, store.submit(read)).await;
+    let result = result.map_err(|_| Error::ReplicaBehind { applied, why: TIMED_OUT.into() })?;
+    let why = match result.map_err(|_| Error::Stopping)? {
+        Ok(entries) if !entries.is_empty() => return Ok(entries),
+        // H3: a layer can be ahead of a state that has not reached its consistency point.
+        Ok(_) => "it has not yet applied the removal of these entries".into(),
+        Err(error) => format!("it cannot read its history: {error}"),
+    };
+    log.ready_for(Some(&shard)).await;
+    if log.bounds(shard.as_str()).is_none_or(|now| now.lo.get() > first) {
+        return Ok(Vec::new());
+    }
+    // Clients then try another node.
+    Err(Error::ReplicaBehind { applied, why })
+}

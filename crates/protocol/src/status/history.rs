@@ -1,0 +1,30 @@
+//! A node's history files.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Lsn;
+
+/// The entries that a node has moved from memory to its disk.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HistoryStatus {
+    /// The number of history files.
+    pub files: u64,
+    /// Their total size.
+    pub disk_bytes: u64,
+    /// The LSN up to which they have all entries.
+    pub end: Lsn,
+    /// The number of entries that are only in these files.
+    pub entries: u64,
+    /// The size of their data.
+    pub data_bytes: u64,
+    /// The bytes of entries that were read from the files, since the state was loaded.
+    pub read_bytes: u64,
+    /// The bytes that were written to the files in that time.
+    pub written_bytes: u64,
+    /// The files that are corrupt or missing, and not yet repaired.
+    pub corrupt_files: u64,
+    /// Why the node cannot write or compact history files.
+    pub error: Option<String>,
+}

@@ -1,0 +1,138 @@
+//! What a shard remembers of its evicted entries.
+
+use std::ops::{Range, RangeInclusive};
+
+use headwater_protocol::{Lsn, Seqno};
+
+/// More marks shorten the search for an entry's layer, and take 16 bytes each.
+const MARKS_MAX: usize = 32;
+/// The memory of a [`Cold`] without its marks, with the headers of both allocations.
+const COLD_BYTES: u64 = 96;
+
+/// The oldest entries of a shard, which are only in layers. Its size does not grow with their number (H1).
+///
+/// - `seqnos` is not empty, and ends at the shard's first resident entry.
+/// - `marks` holds the LSNs of some seqnos, ascending. Only the first is at or below `seqnos.start`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Cold {
+    seqnos: Range<u64>,
+    data_bytes: u64,
+    is_exact: bool,
+    last_lsn: Lsn,
+    marks: Vec<(u64, Lsn)>,
+}
+
+impl Cold {
+    /// The longest encoding.
+    pub const WORDS_MAX: usize = 4 + 2 * MARKS_MAX;
+
+    /// The state before the entry `seqno` is [added](Cold::extend).
+    pub(crate) fn starting_at(seqno: u64, lsn: Lsn) -> Cold {
+        Cold { seqnos: seqno..seqno, data_bytes: 0, is_exact: true, last_lsn: lsn, marks: vec![(seqno, lsn)] }
+    }
+
+    /// The entries' seqnos.
+    #[inline]
+    pub fn seqnos(&self) -> Range<u64> {
+        self.seqnos.clone()
+    }
+
+    /// The size of their data.
+    pub fn data_bytes(&self) -> u64 {
+        self.data_bytes
+    }
+
+    /// False after a truncate: the size is then an estimate, until it is [corrected](crate::ShardLog::correct_size).
+    pub fn is_exact(&self) -> bool {
+        self.is_exact
+    }
+
+    /// The LSN of the last entry. Up to the LSN at which the shard was loaded, it may be only an upper bound.
+    pub fn last_lsn(&self) -> Lsn {
+        self.last_lsn
+    }
+
+    /// Bounds on the LSN of one of the entries.
+    pub fn lsn_of(&self, seqno: u64) -> RangeInclusive<Lsn> {
+        let before = self.marks.iter().rfind(|(marked, _)| *marked <= seqno);
+        let after = self.marks.iter().find(|(marked, _)| *marked >= seqno);
+        before.map_or(Lsn::ZERO, |(_, lsn)| *lsn)..=after.map_or(self.last_lsn, |(_, lsn)| *lsn)
+    }
+
+    /// The entries below `head`, of a shard whose LSN was `lsn` when it had that head.
+    pub fn below(&self, head: Seqno, lsn: Lsn) -> Option<Cold> {
+        let mut cold = (self.seqnos.start < head.get()).then(|| self.clone())?;
+        cold.narrow(0..head.get());
+        cold.last_lsn = cold.last_lsn.min(lsn);
+        Some(cold)
+    }
+
+    /// Encodes all but the end of its seqnos.
+    pub fn to_words(&self) -> Vec<u64> {
+        let marks = self.marks.iter().flat_map(|(seqno, lsn)| [*seqno, lsn.get()]);
+        [self.seqnos.start, self.data_bytes, self.is_exact.into(), self.last_lsn.get()]
+            .into_iter()
+            .chain(marks)
+            .collect()
+    }
+
+    /// Decodes the entries below `end`. `None` if the words break an invariant.
+    pub fn from_words(words: &[u64], end: Seqno) -> Option<Cold> {
+        let (&[lo, data_bytes, is_exact, last_lsn], marks) = words.split_first_chunk()?;
+        let (marks @ [[first, _], later @ ..], []) = marks.as_chunks() else { return None };
+        let is_valid = words.len() <= Cold::WORDS_MAX
+            && is_exact <= 1
+            && (*first..end.get()).contains(&lo)
+            && later.iter().all(|[seqno, _]| (lo + 1..end.get()).contains(seqno))
+            && marks.iter().all(|[_, lsn]| *lsn <= last_lsn)
+            && marks.is_sorted_by(|a, b| a[0] < b[0] && a[1] <= b[1]);
+        is_valid.then(|| Cold {
+            seqnos: lo..end.get(),
+            data_bytes,
+            is_exact: is_exact == 1,
+            last_lsn: Lsn::new(last_lsn),
+            marks: marks.iter().map(|[seqno, lsn]| (*seqno, Lsn::new(*lsn))).collect(),
+        })
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.seqnos.end - self.seqnos.start
+    }
+
+    pub(crate) fn memory(&self) -> u64 {
+        COLD_BYTES + (self.marks.capacity() * size_of::<(u64, Lsn)>()) as u64
+    }
+
+    /// Adds the next `count` entries.
+    pub(crate) fn extend(&mut self, count: u64, data_bytes: u64, lsns: RangeInclusive<Lsn>) {
+        if self.marks.len() == MARKS_MAX {
+            // The marks stay spread over the log.
+            let gap_without = |index: &usize| self.marks[index + 1].1.since(self.marks[index - 1].1);
+            self.marks.remove((1..MARKS_MAX - 1).min_by_key(gap_without).expect("there are inner marks"));
+        }
+        if self.len() > 0 {
+            self.marks.reserve_exact(1);
+            self.marks.push((self.seqnos.end, *lsns.start()));
+        }
+        self.seqnos.end += count;
+        self.data_bytes = self.data_bytes.saturating_add(data_bytes);
+        self.last_lsn = *lsns.end();
+    }
+
+    /// Keeps only the entries in `kept`, which must include one. The others count as being of average size (H1).
+    pub(crate) fn narrow(&mut self, kept: Range<u64>) {
+        let before = self.len();
+        self.seqnos = self.seqnos.start.max(kept.start)..self.seqnos.end.min(kept.end);
+        self.data_bytes = (u128::from(self.data_bytes) * u128::from(self.len()) / u128::from(before)) as u64;
+        self.is_exact &= self.len() == before;
+        self.marks.retain(|(seqno, _)| *seqno < kept.end);
+        self.marks.drain(..self.marks.partition_point(|(seqno, _)| *seqno <= self.seqnos.start) - 1);
+    }
+
+    /// Sets the size of the entries that it had as `earlier`, unless it has since lost any.
+    pub(crate) fn correct(&mut self, earlier: &Cold, data_bytes: u64) {
+        if self.seqnos.start == earlier.seqnos.start && !self.is_exact {
+            (self.data_bytes, self.is_exact) = (self.data_bytes - earlier.data_bytes + data_bytes, true);
+        }
+    }
+}

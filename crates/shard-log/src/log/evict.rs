@@ -1,0 +1,227 @@
+//! Moves entries out of memory, and counts them.
+//!
+//! H2: an eviction is no change. It takes only its map's lock, moves no bound or LSN, and wakes no watch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use headwater_protocol::{Lsn, Seqno, ShardName};
+
+use super::ShardLog;
+use crate::map::hash_of;
+use crate::{Cold, ColdStore, Relief, Shard};
+
+/// The entries that are evicted, or the shards that are visited, under one lock.
+const SLICE: usize = 1024;
+/// The approximate number of samples in a [`Census`].
+const SAMPLES: u64 = 16_384;
+
+/// The evicted entries of all shards. The sums wrap, because a checkpoint can claim any size.
+#[derive(Default)]
+pub(super) struct Evicted {
+    pub(super) entries: u64,
+    pub(super) data_bytes: u64,
+    removals: u64,
+}
+
+/// How a log's memory is spread over its LSNs.
+#[derive(Default, Debug)]
+#[non_exhaustive]
+pub struct Census {
+    /// The memory of the resident entries below the heads.
+    pub evictable: u64,
+    /// The memory that each sample stands for.
+    pub sample_bytes: u64,
+    /// The LSNs of some resident entries, ascending, and whether each is a head.
+    pub samples: Vec<(Lsn, bool)>,
+}
+
+impl ShardLog {
+    /// Creates a log that can evict entries to `store`. Its [`visit`](ShardLog::visit), [`scan`](ShardLog::scan) and
+    /// [`digest`](ShardLog::digest) cover only the resident ones.
+    pub fn with_store(store: Arc<dyn ColdStore>) -> ShardLog {
+        ShardLog { store: Some(store), ..ShardLog::new() }
+    }
+
+    /// Where its evicted entries are.
+    #[inline]
+    pub fn store(&self) -> Option<&Arc<dyn ColdStore>> {
+        self.store.as_ref()
+    }
+
+    /// Whether a shard may have evicted entries.
+    #[inline]
+    pub fn has_evicted(&self) -> bool {
+        self.has_evicted.load(Relaxed)
+    }
+
+    /// The number of evicted entries, and the size of their data.
+    pub fn evicted(&self) -> (u64, u64) {
+        let evicted = self.evicted.lock();
+        (evicted.entries, evicted.data_bytes)
+    }
+
+    /// Changes whenever evicted entries are removed, or loaded from a checkpoint.
+    pub fn cold_removals(&self) -> u64 {
+        self.evicted.lock().removals + self.loads()
+    }
+
+    /// Returns [`ShardLog::memory_bytes`], and starts an eviction if one is due. Call it after a batch of changes.
+    #[inline]
+    pub fn observe_memory(&self) -> u64 {
+        let used = self.memory_bytes();
+        if let Some(store) = &self.store {
+            store.observe(used);
+        }
+        used
+    }
+
+    /// Requests an eviction, because the state and `pending` bytes of entries leave too little room.
+    #[cold]
+    pub fn relieve(&self, pending: u64) -> Relief {
+        let store = self.store().filter(|_| self.features().meta_since.is_some());
+        store.map_or(Relief::None, |store| store.relieve(self.memory_bytes() + pending))
+    }
+
+    /// Calls `visit` under a lock, at least once for each shard that exists throughout. It can see part of a commit.
+    pub fn for_each_shard(&self, mut visit: impl FnMut(&ShardName, &Shard)) {
+        for map in &self.maps {
+            // Backwards, because a deletion moves the last shard forward.
+            let mut end = usize::MAX;
+            while end > 0 {
+                let map = map.read();
+                let shards = map.iter().as_slice();
+                end = end.min(shards.len());
+                let start = end.saturating_sub(SLICE);
+                shards[start..end].iter().for_each(|(name, shard)| visit(name, shard));
+                end = start;
+            }
+        }
+    }
+
+    /// The sorted names of the shards that `wanted` accepts, as [`ShardLog::for_each_shard`] finds them.
+    pub fn shards_where(&self, wanted: impl Fn(&Shard) -> bool) -> Vec<ShardName> {
+        let mut names = Vec::new();
+        self.for_each_shard(|name, shard| names.extend(wanted(shard).then(|| name.clone())));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// Samples the resident entries. Its time follows the number of shards.
+    pub fn census(&self) -> Census {
+        let stride = (self.memory_bytes() / SAMPLES).max(256);
+        let (mut census, mut next) = (Census { sample_bytes: stride, ..Census::default() }, [0, 0]);
+        self.for_each_shard(|_, shard| {
+            let (older, head) = shard.memory();
+            census.evictable += older;
+            for (bytes, is_head) in [(older, false), (head, true)] {
+                let next = &mut next[usize::from(is_head)];
+                while *next < bytes {
+                    census
+                        .samples
+                        .push((shard.lsn_at_fraction(if is_head { bytes } else { *next }, bytes), is_head));
+                    *next += stride;
+                }
+                *next -= bytes;
+            }
+        });
+        census.samples.sort_unstable();
+        census
+    }
+
+    /// Frees the entries up to `end`, except heads, and returns their number. The store must have them all (H2).
+    pub fn evict(&self, end: Lsn) -> u64 {
+        assert!(self.store.is_some() && end > Lsn::ZERO, "no store has these entries");
+        let mut total = 0;
+        for name in self.shards_where(|shard| shard.evictable(end) > 0) {
+            loop {
+                let evicted = self.change_shard(&name, |shard| {
+                    self.change_cold(shard, |shard| {
+                        let (entries, size) = shard.evict(shard.evictable(end).min(SLICE));
+                        self.uncount(size);
+                        entries
+                    })
+                });
+                let count = evicted.map_or(0, |entries| entries.len());
+                total += count as u64;
+                if count < SLICE {
+                    break;
+                }
+            }
+        }
+        total
+    }
+
+    /// Replaces the estimate in `earlier`, a state of the shard's evicted entries since the last checkpoint was loaded.
+    pub fn correct_size(&self, name: &ShardName, earlier: &Cold, data_bytes: u64) {
+        self.change_shard(name, |shard| {
+            self.change_cold(shard, |shard| shard.correct_size(earlier, data_bytes))
+        });
+    }
+
+    /// Truncates a shard. Returns the resident entries to free, and the number of all removed ones. The error is the head.
+    #[inline(always)]
+    pub(super) fn cut(
+        &self,
+        shard: &mut Shard,
+        cut: Seqno,
+        lsn: Lsn,
+    ) -> Result<(VecDeque<Bytes>, u64), Seqno> {
+        let (removed, size) = shard.truncate(cut, lsn)?;
+        self.uncount(size);
+        Ok((removed, size.entries + if shard.cold().is_some() { self.cut_cold(shard, cut) } else { 0 }))
+    }
+
+    /// Removes the evicted entries below `cut`, and returns their number.
+    #[cold]
+    fn cut_cold(&self, shard: &mut Shard, cut: Seqno) -> u64 {
+        let removed = self.change_cold(shard, |shard| shard.truncate_cold(cut));
+        self.evicted.lock().removals += 1;
+        removed
+    }
+
+    /// Counts a shard that enters the log.
+    pub(super) fn count_shard(&self, shard: &Shard) {
+        self.count(shard.size());
+        if shard.cold().is_some() {
+            self.recount(&mut self.evicted.lock(), [0; 3], cold_size(shard));
+        }
+    }
+
+    /// Counts a shard that has left the log.
+    pub(super) fn uncount_shard(&self, shard: &mut Shard) {
+        self.uncount(shard.size());
+        if shard.cold().is_some() {
+            self.cut_cold(shard, Seqno::MAX);
+        }
+    }
+
+    fn change_shard<R>(&self, name: &ShardName, change: impl FnOnce(&mut Shard) -> R) -> Option<R> {
+        let hash = hash_of(name.as_str());
+        self.map(hash).write().get_mut(hash, name.as_str()).map(change)
+    }
+
+    /// `change` runs under the lock of the totals, so that they never count an entry twice or not at all.
+    fn change_cold<R>(&self, shard: &mut Shard, change: impl FnOnce(&mut Shard) -> R) -> R {
+        let (mut evicted, before) = (self.evicted.lock(), cold_size(shard));
+        let result = change(shard);
+        self.recount(&mut evicted, before, cold_size(shard));
+        result
+    }
+
+    fn recount(&self, evicted: &mut Evicted, before: [u64; 3], after: [u64; 3]) {
+        let [entries, data_bytes, memory] =
+            std::array::from_fn(|index| after[index].wrapping_sub(before[index]));
+        evicted.entries = evicted.entries.wrapping_add(entries);
+        evicted.data_bytes = evicted.data_bytes.wrapping_add(data_bytes);
+        self.names_memory.fetch_add(memory, Relaxed);
+        self.has_evicted.store(true, Relaxed);
+    }
+}
+
+fn cold_size(shard: &Shard) -> [u64; 3] {
+    shard.cold().map_or([0; 3], |cold| [cold.len(), cold.data_bytes(), cold.memory()])
+}

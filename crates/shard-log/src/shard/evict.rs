@@ -1,0 +1,101 @@
+//! The boundary between a shard's evicted and resident entries.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use headwater_protocol::{Lsn, Seqno};
+
+use super::{Shard, Size};
+use crate::{Cold, entries_memory, metas_memory};
+
+impl Shard {
+    /// Sets its evicted entries. Panics unless they end at its first resident one.
+    pub fn with_cold(self, cold: Option<Cold>) -> Shard {
+        assert!(cold.as_ref().is_none_or(|cold| cold.seqnos().end == self.first()), "the shard has a gap");
+        Shard { cold: cold.map(Box::new), ..self }
+    }
+
+    /// Its evicted entries, if it has any.
+    #[inline]
+    pub fn cold(&self) -> Option<&Cold> {
+        self.cold.as_deref()
+    }
+
+    /// Its evicted entries, if a scan from `from` starts with one.
+    #[inline]
+    pub fn cold_from(&self, from: Seqno) -> Option<&Cold> {
+        self.cold().filter(|cold| from.get() < cold.seqnos().end)
+    }
+
+    /// The lowest seqno in memory.
+    pub fn first_resident(&self) -> Seqno {
+        self.seqno(0)
+    }
+
+    /// The size of all its entries' data.
+    pub fn data_bytes(&self) -> u64 {
+        self.size().data_bytes.saturating_add(self.cold().map_or(0, Cold::data_bytes))
+    }
+
+    /// The seqnos of the resident entries that belong in a layer of `range`.
+    pub fn resident_in(&self, range: &Range<Lsn>) -> Range<u64> {
+        let after =
+            |lsn| self.first() + self.evictable(lsn) as u64 + u64::from(self.newest_meta.lsn() <= lsn);
+        (if range.start == Lsn::ZERO { self.first() } else { after(range.start) })..after(range.end)
+    }
+
+    /// Whether a layer of `range` may have one of its entries.
+    pub fn may_overlap(&self, range: &Range<Lsn>) -> bool {
+        let overlaps = |cold: &Cold| {
+            *cold.lsn_of(cold.seqnos().start).start() <= range.end
+                && (range.start == Lsn::ZERO || cold.last_lsn() > range.start)
+        };
+        self.cold().is_some_and(overlaps) || !self.resident_in(range).is_empty()
+    }
+
+    /// The number of resident entries up to `end`, without the head.
+    pub(crate) fn evictable(&self, end: Lsn) -> usize {
+        self.older.len() - self.older.count_after(end)
+    }
+
+    /// The memory of the resident entries below the head, and that of the head.
+    pub(crate) fn memory(&self) -> (u64, u64) {
+        let older = entries_memory(self.older.len() as u64, self.older.bytes())
+            + metas_memory(self.older.metas() as u64);
+        (older, entries_memory(1, self.newest.len() as u64))
+    }
+
+    /// The LSN at `part / whole` of the way from the first resident entry to the head.
+    pub(crate) fn lsn_at_fraction(&self, part: u64, whole: u64) -> Lsn {
+        self.meta(self.seqno((self.older.len() as u128 * u128::from(part) / u128::from(whole)) as usize))
+            .lsn()
+    }
+
+    /// Takes out the first `count` resident entries, for the caller to drop without a lock.
+    pub(crate) fn evict(&mut self, count: usize) -> (VecDeque<Bytes>, Size) {
+        let Some(last) = count.checked_sub(1) else { return Default::default() };
+        let (first, before) = (self.first(), self.size());
+        let lsns = self.older.meta(0).lsn()..=self.older.meta(last).lsn();
+        let entries = self.older.remove(count);
+        let size = before.minus(self.size());
+        let cold = self.cold.get_or_insert_with(|| Box::new(Cold::starting_at(first, *lsns.start())));
+        cold.extend(size.entries, size.data_bytes, lsns);
+        (entries, size)
+    }
+
+    /// Removes the evicted entries below `cut`, and returns their number.
+    pub(crate) fn truncate_cold(&mut self, cut: Seqno) -> u64 {
+        let before = self.cold().map_or(0, Cold::len);
+        self.cold.take_if(|cold| cut.get() >= cold.seqnos().end);
+        let Some(cold) = &mut self.cold else { return before };
+        cold.narrow(cut.get()..u64::MAX);
+        before - cold.len()
+    }
+
+    pub(crate) fn correct_size(&mut self, earlier: &Cold, data_bytes: u64) {
+        if let Some(cold) = &mut self.cold {
+            cold.correct(earlier, data_bytes);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The interface to the storage of evicted entries.
+
+use std::any::Any;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_protocol::{Entry, PackedMeta, ShardName};
+use tokio::sync::oneshot;
+
+use crate::Cold;
+
+/// A read of evicted entries. It is planned under the shard's lock, and executed without it (H4).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ColdRead {
+    /// The shard.
+    pub shard: ShardName,
+    /// Its evicted entries when the read was planned.
+    pub cold: Cold,
+    /// Those that are wanted.
+    pub seqnos: Range<u64>,
+    /// Whether it starts with the last one.
+    pub is_descending: bool,
+    /// The read ends with the entry that takes its [memory](crate::entries_memory) to this size.
+    pub memory_max: u64,
+}
+
+impl ColdRead {
+    /// Reads the evicted ones among `seqnos`.
+    pub fn new(
+        shard: &ShardName,
+        cold: &Cold,
+        seqnos: Range<u64>,
+        is_descending: bool,
+        memory_max: u64,
+    ) -> ColdRead {
+        let seqnos = seqnos.start.max(cold.seqnos().start)..seqnos.end.min(cold.seqnos().end);
+        ColdRead { shard: shard.clone(), cold: cold.clone(), seqnos, is_descending, memory_max }
+    }
+}
+
+/// The first entries of a [`ColdRead`], without gaps. There are none only if a committed record has removed the first.
+pub type ColdEntries = io::Result<Vec<(Entry, PackedMeta)>>;
+
+/// Whether eviction will free memory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Relief {
+    /// Too little can be evicted, or eviction is off.
+    None,
+    /// Entries are being evicted.
+    Coming,
+    /// Entries could be evicted, but writing them fails with this error.
+    Blocked(String),
+}
+
+/// Holds the entries that a log has evicted.
+pub trait ColdStore: Any + Send + Sync {
+    /// Reads on the calling thread.
+    fn read(&self, read: &ColdRead) -> ColdEntries;
+
+    /// Reads on another thread. Dropping the receiver cancels a read that has not started.
+    fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries>;
+
+    /// Reports the log's memory usage after changes. It does not block.
+    fn observe(&self, used: u64);
+
+    /// Requests an eviction, because the usage `used` leaves too little room.
+    fn relieve(&self, used: u64) -> Relief;
+
+    /// The memory that eviction could not free when it last checked.
+    fn unevictable(&self) -> u64;
+}

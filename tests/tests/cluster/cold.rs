@@ -1,0 +1,83 @@
+//! History beyond memory, rules H1 to H8 of `docs/history.md`. This file has the shared helpers.
+
+mod reads;
+
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use headwater_client::Consistency::Strong;
+use headwater_client::{Commit, Connection, Entry};
+use headwater_protocol::status::HistoryStatus;
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_wal::layers;
+
+use crate::commits::support::{client, committed, name, seqno};
+
+/// Settings under which about 200 entries of [`data`] fit in memory.
+pub(crate) const TINY: [(&str, &str); 1] = [("memory-quota", "256KiB")];
+pub(crate) const SHARDS: [&str; 4] = ["a", "b", "c", "d"];
+
+/// About 1 KiB that does not compress.
+pub(crate) fn data(shard: &str, seqno: u64) -> Bytes {
+    let mut random = fastrand::Rng::with_seed(
+        shard.bytes().fold(seqno, |seed, byte| seed.rotate_left(8) ^ u64::from(byte)),
+    );
+    (0..random.usize(100..1900)).map(|_| random.u8(..)).collect()
+}
+
+/// Appends these seqnos to each of [`SHARDS`].
+pub(crate) async fn fill(cluster: &Cluster, seqnos: Range<u64>) {
+    let client = client(cluster).await;
+    for seqnos in Vec::from_iter(seqnos).chunks(2) {
+        let entries = seqnos.iter().flat_map(|seqno| SHARDS.map(|shard| (name(shard), data(shard, *seqno))));
+        committed(&client, entries.fold(Commit::new(), |commit, (shard, data)| commit.append(&shard, data)))
+            .await;
+    }
+}
+
+/// A connection without retries, outside the recorded history.
+pub(crate) async fn direct(node: &Node) -> Connection {
+    Connection::open(node.address(), PATIENCE).await.unwrap()
+}
+
+#[track_caller]
+pub(crate) fn assert_entries(shard: &str, entries: &[Entry], seqnos: Range<u64>) {
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.seqno.get())),
+        Vec::from_iter(seqnos),
+        "{shard}"
+    );
+    assert!(
+        entries.iter().all(|entry| entry.data == data(shard, entry.seqno.get())),
+        "{shard} has wrong data"
+    );
+}
+
+/// Checks that the node itself serves exactly these seqnos of each of [`SHARDS`].
+pub(crate) async fn assert_serves(node: &Node, seqnos: Range<u64>) {
+    for shard in SHARDS {
+        let scan = direct(node).await.scan(&name(shard), seqno(0), 100_000, Strong, PATIENCE).await.unwrap();
+        assert_entries(shard, &scan.entries, seqnos.clone());
+    }
+}
+
+pub(crate) async fn history(node: &Node) -> HistoryStatus {
+    node.report().await.history.expect("the node has a data directory")
+}
+
+/// The node's history files, in order. Compaction can replace them at any time while it runs.
+pub(crate) fn files(node: &Node) -> Vec<PathBuf> {
+    let dir = node.data_dir().join(layers::DIRECTORY);
+    layers::list(&dir).unwrap().iter().map(|name| dir.join(name.to_string())).collect()
+}
+
+/// Flips a bit in the first row group of a stopped node's first history file.
+pub(crate) fn corrupt_first_file(node: &Node) {
+    // After a crash, a merged file can lie beside those that it replaces.
+    let file = &layers::LayerStore::open(&node.data_dir(), Default::default()).unwrap().layers()[0].path;
+    let mut bytes = fs::read(file).unwrap();
+    bytes[100] ^= 1;
+    fs::write(file, bytes).unwrap();
+}

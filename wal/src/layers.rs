@@ -1,0 +1,271 @@
+//! A node's history files, or *layers*: the entries that it has evicted from memory. `docs/history.md` has the H rules.
+//!
+//! The listing of the directory `history` is the only manifest. A checkpoint states just the LSN up to which it needs
+//! layers, and any layers of that range will do (H3). Each node therefore writes and compacts them at its own pace.
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
+//! | `history-compact` | Rewrites layers without their removed entries, corrects sizes and verifies checksums. | A timer |
+//! | `history-read`, on demand | Reads evicted entries for sessions. | Its queue; it ends when idle |
+
+mod compact;
+mod create;
+mod evict;
+mod maintenance;
+mod merge;
+mod policy;
+mod read;
+mod readers;
+
+use std::any::Any;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use headwater_layer::Cursor;
+pub use headwater_layer::{LayerName, cover};
+use headwater_protocol::Lsn;
+use headwater_protocol::status::HistoryStatus;
+use headwater_shard_log::{ColdEntries, ColdRead, ColdStore, Relief, ShardLog};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use rustix::io::Errno;
+use tokio::sync::oneshot;
+
+use crate::error::FileError;
+use crate::segment::{remove_if_there, remove_unnamed, sync_dir};
+pub use maintenance::{Maintenance, Progress, Worker};
+pub use policy::Limits;
+
+/// The subdirectory of a data directory that holds its layers.
+pub const DIRECTORY: &str = "history";
+
+/// One history file.
+#[derive(Debug)]
+pub struct Layer {
+    /// What it contains.
+    pub name: LayerName,
+    /// Where it is. Compaction can delete the file at any time, after replacing it in its store.
+    pub path: PathBuf,
+    /// Its size; 0 if it stands for a missing file.
+    pub bytes: u64,
+    is_corrupt: AtomicBool,
+    verified: Mutex<Option<Instant>>,
+}
+
+impl Layer {
+    /// The file `name` in `dir`.
+    pub fn at(dir: &Path, name: LayerName) -> Result<Arc<Layer>, FileError> {
+        let path = dir.join(name.to_string());
+        Ok(Layer::new(dir, name, fs::metadata(&path).map_err(FileError::of("inspect", &path))?.len()))
+    }
+
+    fn new(dir: &Path, name: LayerName, bytes: u64) -> Arc<Layer> {
+        let path = dir.join(name.to_string());
+        Arc::new(Layer {
+            name,
+            path,
+            bytes,
+            is_corrupt: AtomicBool::new(bytes == 0),
+            verified: Mutex::default(),
+        })
+    }
+
+    fn missing(dir: &Path, range: Range<Lsn>) -> Arc<Layer> {
+        tracing::error!(dir = %dir.display(), from = %range.start, to = %range.end, "history file missing");
+        Layer::new(dir, LayerName::new(range.clone(), range.end, 0), 0)
+    }
+
+    /// Whether it is known to be corrupt or missing. Its intact parts are still read.
+    pub fn is_corrupt(&self) -> bool {
+        self.is_corrupt.load(Relaxed)
+    }
+
+    /// Checks every byte of the file.
+    pub fn verify(&self) -> io::Result<()> {
+        headwater_layer::verify(&File::open(&self.path)?, &self.name, |_| Ok(()))
+    }
+
+    fn open(&self) -> io::Result<Cursor<File>> {
+        Cursor::open(File::open(&self.path)?, &self.name.range())
+    }
+}
+
+/// The layers of one [`ShardLog`].
+///
+/// - `layers` covers the LSNs from 0 to its end in order, without a gap. Neighbours overlap only if files were copied in.
+/// - A file is durable before it is listed, and is deleted only after its replacement is listed (H5).
+#[derive(Default)]
+pub struct LayerStore {
+    dir: PathBuf,
+    limits: Limits,
+    layers: Mutex<Arc<[Arc<Layer>]>>,
+    /// Shared by each step of the maintenance threads.
+    working: RwLock<()>,
+    /// Held by the thread that replaces layers.
+    replacing: Mutex<()>,
+    pressure: evict::Pressure,
+    readers: readers::Readers,
+    compaction_error: Mutex<Option<String>>,
+    read_bytes: AtomicU64,
+    written_bytes: AtomicU64,
+}
+
+impl LayerStore {
+    /// The store of a data directory that has no log.
+    pub fn empty(data_dir: &Path, limits: Limits) -> Arc<LayerStore> {
+        Arc::new(LayerStore { dir: data_dir.join(DIRECTORY), limits, ..LayerStore::default() })
+    }
+
+    /// Lists the layers in a data directory, without opening or changing any.
+    pub fn open(data_dir: &Path, limits: Limits) -> Result<Arc<LayerStore>, FileError> {
+        let store = LayerStore::empty(data_dir, limits);
+        let names = list(&store.dir)?;
+        let end = names.iter().map(|name| name.to).max().unwrap_or_default();
+        let (names, gaps) = cover(names, Lsn::ZERO..end);
+        let mut layers: Vec<_> =
+            names.into_iter().map(|name| Layer::at(&store.dir, name)).collect::<Result<_, _>>()?;
+        layers.extend(gaps.into_iter().map(|gap| Layer::missing(&store.dir, gap)));
+        layers.sort_by_key(|layer| layer.name);
+        *store.layers.lock() = layers.into();
+        Ok(store)
+    }
+
+    /// The store of `log`, if it has one.
+    pub fn of(log: &ShardLog) -> Option<Arc<LayerStore>> {
+        (log.store()?.clone() as Arc<dyn Any + Send + Sync>).downcast().ok()
+    }
+
+    /// The status of the store of `log`. It does not touch the disk.
+    pub fn status(log: &ShardLog) -> Option<HistoryStatus> {
+        let (store, mut status) = (LayerStore::of(log)?, HistoryStatus::default());
+        for layer in store.layers().iter() {
+            status.files += u64::from(layer.bytes > 0);
+            status.disk_bytes += layer.bytes;
+            status.corrupt_files += u64::from(layer.is_corrupt());
+            status.end = layer.name.to;
+        }
+        (status.entries, status.data_bytes) = log.evicted();
+        (status.read_bytes, status.written_bytes) =
+            (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
+        status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
+        Some(status)
+    }
+
+    /// The directory of its files, which exists only once there are any.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The current layers, in order.
+    pub fn layers(&self) -> Arc<[Arc<Layer>]> {
+        self.layers.lock().clone()
+    }
+
+    /// The LSN up to which it has all entries.
+    pub fn end(&self) -> Lsn {
+        self.layers().last().map_or(Lsn::ZERO, |layer| layer.name.to)
+    }
+
+    /// The latest horizon. A state that uses these layers is complete only from this LSN on (H3).
+    pub fn horizon(&self) -> Lsn {
+        self.layers().iter().map(|layer| layer.name.horizon).max().unwrap_or_default()
+    }
+
+    /// Waits for the maintenance threads, and keeps them from reading the state or changing the layers.
+    pub fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.working.write()
+    }
+
+    /// Names the file in an error from reading it, and marks it for repair if it is corrupt.
+    pub fn failed(&self, layer: &Arc<Layer>, error: io::Error) -> FileError {
+        let is_corrupt =
+            matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::NotFound)
+                || Errno::from_io_error(&error) == Some(Errno::IO);
+        if is_corrupt && self.has(layer) && !layer.is_corrupt.swap(true, Relaxed) {
+            tracing::error!(file = %layer.path.display(), %error, "corrupt history file");
+        }
+        FileError::of("read", &layer.path)(error)
+    }
+
+    fn has(&self, layer: &Arc<Layer>) -> bool {
+        self.layers().iter().any(|listed| Arc::ptr_eq(listed, layer))
+    }
+
+    /// Marks what it lacks up to `end` as missing.
+    pub(crate) fn require(&self, end: Lsn) {
+        if self.end() < end {
+            self.insert(Layer::missing(&self.dir, self.end()..end));
+        }
+    }
+
+    /// Makes the names that a crash has left durable (W7), and deletes unfinished and replaced files.
+    pub(crate) fn clean_up(&self) -> Result<(), FileError> {
+        if !self.dir.exists() {
+            return Ok(());
+        }
+        sync_dir(&self.dir)?;
+        remove_unnamed(&self.dir)?;
+        let layers = self.layers();
+        let mut unused = list(&self.dir)?;
+        unused.retain(|name| layers.binary_search_by_key(name, |layer| layer.name).is_err());
+        unused.iter().try_for_each(|name| remove_if_there(&self.dir.join(name.to_string())).map(drop))
+    }
+
+    /// Lists `new` in place of the layers within its range, and returns those.
+    fn insert(&self, new: Arc<Layer>) -> Vec<Arc<Layer>> {
+        let mut layers = self.layers.lock();
+        let is_within = |old: &Arc<Layer>| new.name.from <= old.name.from && old.name.to <= new.name.to;
+        let (replaced, mut kept): (Vec<_>, Vec<_>) = layers.iter().cloned().partition(is_within);
+        let index = kept.partition_point(|old| old.name < new.name);
+        assert!(
+            kept[..index].last().map_or(Lsn::ZERO, |old| old.name.to) >= new.name.from,
+            "the layers have a gap"
+        );
+        kept.insert(index, new);
+        *layers = kept.into();
+        replaced
+    }
+}
+
+impl ColdStore for LayerStore {
+    fn read(&self, read: &ColdRead) -> ColdEntries {
+        read::execute(self, read).map_err(|error| io::Error::new(error.source.kind(), error))
+    }
+
+    fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries> {
+        readers::submit(&self, read)
+    }
+
+    fn observe(&self, used: u64) {
+        self.pressure.observe(self.limits, used);
+    }
+
+    fn relieve(&self, used: u64) -> Relief {
+        self.pressure.relieve(self.limits, used)
+    }
+
+    fn unevictable(&self) -> u64 {
+        self.pressure.unevictable()
+    }
+}
+
+/// The layers in `dir`, in order. A missing directory has none.
+pub fn list(dir: &Path) -> Result<Vec<LayerName>, FileError> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(FileError::of("list", dir))?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        names.extend(
+            entry.map_err(FileError::of("list", dir))?.file_name().to_str().and_then(LayerName::parse),
+        );
+    }
+    names.sort_unstable();
+    Ok(names)
+}

@@ -1,0 +1,184 @@
+//! Frees the disk space of removed entries, corrects the sizes that truncates have estimated, and verifies layers.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use headwater_protocol::ShardName;
+use headwater_shard_log::{Cold, ShardLog};
+
+use super::maintenance::TICK;
+use super::policy::{self, Usage};
+use super::{Layer, Worker};
+use crate::error::FileError;
+
+/// About the size of an entry in a layer, without its data.
+const ROW_BYTES: u64 = 16;
+/// A survey reads the indexes of all layers. The pause after it is this multiple of its duration.
+const SURVEY_PAUSE_FACTOR: u32 = 20;
+const RETRY: Duration = Duration::from_secs(10);
+/// Each layer is verified after a start and then at this interval, as far as the rate allows.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const SCRUB_BYTES_PER_TICK: u64 = 4 << 20;
+
+/// The layers, and the usage of each that can be rewritten.
+type Survey = (Vec<Arc<Layer>>, Vec<Option<Usage>>);
+
+/// Sums the sizes of a shard's evicted entries. Those below `next` are counted.
+struct Recount {
+    cold: Cold,
+    next: u64,
+    data_bytes: u64,
+}
+
+/// The seqno below which a shard's entries are removed. An unknown shard has lost none: the state may be behind a layer.
+fn lowest(log: &ShardLog, shard: &[u8]) -> u64 {
+    let shard = str::from_utf8(shard).unwrap_or_default();
+    let lowest = log.bounds(shard).map(|bounds| bounds.lo.get());
+    lowest.or_else(|| Some(log.tombstone(shard)?.head.get() + 1)).unwrap_or(0)
+}
+
+impl Worker {
+    pub(super) fn run_compactions(&self) {
+        let (mut surveyed, mut not_before, mut scrub_debt) = (None, Instant::now(), 0u64);
+        while self.sleep(TICK) {
+            let layers = self.store.layers();
+            let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
+            let removals = (self.log.cold_removals(), self.log.deleted(), corrupt);
+            let is_due =
+                surveyed.is_none_or(|(seen, count)| seen != removals || layers.len() > count + count / 8);
+            let is_consistent =
+                || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
+            if !layers.is_empty() && is_due && Instant::now() >= not_before && is_consistent() {
+                let result = self.compact();
+                not_before =
+                    Instant::now() + result.as_ref().map_or(RETRY, |(_, took)| *took * SURVEY_PAUSE_FACTOR);
+                surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
+                self.report(result.map(drop), &self.store.compaction_error);
+            }
+            scrub_debt = scrub_debt.saturating_sub(SCRUB_BYTES_PER_TICK);
+            while scrub_debt < SCRUB_BYTES_PER_TICK
+                && let Some(bytes) = self.scrub()
+            {
+                scrub_debt += bytes.max(SCRUB_BYTES_PER_TICK / 64);
+            }
+        }
+    }
+
+    /// Surveys the layers, and rewrites those for which it pays. Returns the number of new ones, and the survey's duration.
+    pub fn compact(&self) -> Result<(usize, Duration), FileError> {
+        let began = Instant::now();
+        let (layers, usages) = self.survey()?;
+        let (mut groups, took) = (policy::compactions(&usages), began.elapsed());
+        // On a full disk, the smallest outputs make room for the others.
+        groups
+            .sort_by_key(|group| usages[group.clone()].iter().flatten().map(|usage| usage.live).sum::<u64>());
+        for group in &groups {
+            let _exclusive = (self.store.working.read(), self.store.replacing.lock());
+            let (layers, usages) = (&layers[group.clone()], usages[group.clone()].iter().flatten());
+            let sources =
+                layers.iter().zip(usages).filter(|(_, usage)| usage.live > 0).map(|(layer, _)| layer.clone());
+            let range = layers[0].name.from..layers[layers.len() - 1].name.to;
+            let lowest = |shard: &[u8]| self.check_stop().map(|()| lowest(&self.log, shard));
+            self.store.merge(range, &Vec::from_iter(sources), lowest)?.publish(self.durable_horizon()?)?;
+        }
+        Ok((groups.len(), took))
+    }
+
+    fn survey(&self) -> Result<Survey, FileError> {
+        let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), BTreeMap::new());
+        self.log.for_each_shard(|name, shard| {
+            if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact()) {
+                recounts.insert(
+                    name.clone(),
+                    Recount { cold: cold.clone(), next: cold.seqnos().start, data_bytes: 0 },
+                );
+            }
+        });
+        let (layers, mut usages) = (self.store.layers().to_vec(), Vec::new());
+        drop(working);
+        for layer in &layers {
+            self.check_stop()?;
+            let usage =
+                self.survey_layer(layer, &mut recounts).map_err(|error| self.store.failed(layer, error));
+            usages.push(match usage {
+                Ok(usage) if !layer.is_corrupt() => Some(usage),
+                Err(error) if !layer.is_corrupt() => return Err(error),
+                // A corrupt layer is dropped once all its entries are removed.
+                usage => usage
+                    .map_or_else(|_| self.is_unused(layer), |usage| usage.live == 0)
+                    .then_some(Usage { total: 1, live: 0 }),
+            });
+        }
+        let _working = self.store.working.read();
+        for (name, Recount { cold, next, data_bytes }) in recounts {
+            if next == cold.seqnos().end && loads == self.log.loads() {
+                self.log.correct_size(&name, &cold, data_bytes);
+            }
+        }
+        Ok((layers, usages))
+    }
+
+    fn survey_layer(&self, layer: &Layer, recounts: &mut BTreeMap<ShardName, Recount>) -> io::Result<Usage> {
+        let (mut cursor, mut usage) = (layer.open()?, Usage::default());
+        while cursor.advance()? {
+            let run = cursor.run();
+            let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
+            let count = seqnos.end - seqnos.start;
+            let (bytes, live) =
+                (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest(&self.log, &run.shard)));
+            usage = Usage { total: usage.total + bytes, live: usage.live + bytes * live.min(count) / count };
+            let Some(recount) = recounts.get_mut(str::from_utf8(&run.shard).unwrap_or_default()) else {
+                continue;
+            };
+            let counted = recount.next..seqnos.end.min(recount.cold.seqnos().end);
+            if seqnos.contains(&recount.next) && !counted.is_empty() {
+                recount.data_bytes += if counted == seqnos {
+                    data_bytes
+                } else {
+                    let entries = cursor
+                        .entries()?
+                        .into_iter()
+                        .filter(|(entry, _)| counted.contains(&entry.seqno.get()));
+                    entries.map(|(entry, _)| entry.data.len() as u64).sum()
+                };
+                recount.next = counted.end;
+            }
+        }
+        Ok(usage)
+    }
+
+    /// Whether no shard can have an entry in the layer's range.
+    fn is_unused(&self, layer: &Layer) -> bool {
+        let _working = self.store.working.read();
+        let mut is_unused = (self.progress)().is_some_and(|progress| progress.applied >= layer.name.to);
+        self.log.for_each_shard(|_, shard| is_unused = is_unused && !shard.may_overlap(&layer.name.range()));
+        is_unused
+    }
+
+    /// Verifies the layer that is due next, and returns its size. A corrupt one is checked again sooner, because the error
+    /// may have been transient, or an operator may have restored the file.
+    fn scrub(&self) -> Option<u64> {
+        let is_due = |layer: &&Arc<Layer>| {
+            let interval = if layer.is_corrupt() { RETRY } else { SCRUB_INTERVAL };
+            layer.verified.lock().is_none_or(|at| at.elapsed() > interval)
+        };
+        let layers = self.store.layers();
+        // The order changes with the log, so that frequent restarts leave no layer out.
+        let salt = layers.last()?.name.checksum;
+        let layer = layers
+            .iter()
+            .filter(is_due)
+            .min_by_key(|layer| (*layer.verified.lock(), layer.name.checksum ^ salt))?;
+        let progress = |_| self.check_stop().map_err(|error| error.source);
+        match File::open(&layer.path).and_then(|file| headwater_layer::verify(&file, &layer.name, progress)) {
+            Ok(()) => layer.is_corrupt.store(false, Relaxed),
+            Err(error) => drop(self.store.failed(layer, error)),
+        }
+        *layer.verified.lock() = Some(Instant::now());
+        (!self.is_stopped()).then_some(layer.bytes)
+    }
+}

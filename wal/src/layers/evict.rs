@@ -1,0 +1,157 @@
+//! Writes the oldest resident entries to a new layer, and then evicts them (H2).
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use headwater_protocol::{Lsn, Seqno};
+use headwater_shard_log::{Relief, Shard};
+use parking_lot::Mutex;
+
+use super::create::Draft;
+use super::maintenance::TICK;
+use super::{Limits, Worker, policy};
+use crate::error::FileError;
+
+/// The entries that are taken under one lock, and their data.
+const SLICE_ENTRIES: u64 = 256;
+const SLICE_BYTES: u32 = 256 << 10;
+/// Without need for an eviction, the pause after a census is this multiple of its duration.
+const CENSUS_PAUSE_FACTOR: u32 = 100;
+
+/// Tells the evicting thread when to work, and writers whether to wait for it (H6).
+#[derive(Default)]
+pub(super) struct Pressure {
+    /// As of the last census, or the lowest usage since. Later growth counts as evictable until the next census.
+    unevictable: AtomicU64,
+    /// A writer is waiting.
+    is_urgent: AtomicBool,
+    pub(super) thread: Mutex<Option<Thread>>,
+    error: Mutex<Option<String>>,
+}
+
+impl Pressure {
+    pub(super) fn unevictable(&self) -> u64 {
+        self.unevictable.load(Relaxed)
+    }
+
+    pub(super) fn error(&self) -> Option<String> {
+        self.error.lock().clone()
+    }
+
+    pub(super) fn observe(&self, limits: Limits, used: u64) {
+        if used < self.unevictable() {
+            self.unevictable.store(used, Relaxed);
+        } else if self.is_due(limits, used) {
+            self.wake();
+        }
+    }
+
+    pub(super) fn relieve(&self, limits: Limits, used: u64) -> Relief {
+        if limits == Limits::default() || used < self.unevictable() + limits.batch_min() {
+            return Relief::None;
+        }
+        self.is_urgent.store(true, Relaxed);
+        if self.wake() { self.error().map_or(Relief::Coming, Relief::Blocked) } else { Relief::None }
+    }
+
+    fn threshold(&self, limits: Limits) -> u64 {
+        if self.is_urgent.load(Relaxed) { limits.batch_min() } else { limits.threshold(self.unevictable()) }
+    }
+
+    fn is_due(&self, limits: Limits, used: u64) -> bool {
+        used.saturating_sub(self.unevictable()) >= self.threshold(limits)
+    }
+
+    /// False if there is no thread.
+    fn wake(&self) -> bool {
+        self.thread.lock().as_ref().map(Thread::unpark).is_some()
+    }
+}
+
+impl Worker {
+    /// Evicts entries until the state is within its limits. If it already is, this takes only a few atomic loads.
+    pub fn evict_excess(&self) -> Result<(), FileError> {
+        while self.store.pressure.is_due(self.store.limits, self.log.memory_bytes()) && self.evict_batch()? {}
+        Ok(())
+    }
+
+    /// Writes the entries up to `end`, which must be applied and not before the format record, and evicts them. Returns
+    /// whether there was anything to do.
+    pub fn evict_to(&self, end: Lsn) -> Result<bool, FileError> {
+        let range = self.store.end()..end;
+        if !range.is_empty() {
+            self.write(range.clone())?;
+        }
+        Ok(self.log.evict(self.store.end()) > 0 || !range.is_empty())
+    }
+
+    pub(super) fn run_evictions(&self) {
+        let (pressure, mut last_census) = (&self.store.pressure, (0, Instant::now()));
+        while !self.is_stopped() {
+            let mut result = self.evict_excess();
+            pressure.is_urgent.store(false, Relaxed);
+            // A head becomes evictable when it is superseded, which the usage does not show.
+            let (used, began) = (self.log.memory_bytes(), Instant::now());
+            if pressure.unevictable() > 0 && used != last_census.0 && began >= last_census.1 && result.is_ok()
+            {
+                pressure.unevictable.store(used.saturating_sub(self.log.census().evictable), Relaxed);
+                last_census = (used, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));
+                result = self.evict_excess();
+            }
+            if self.report(result, &pressure.error) {
+                thread::park_timeout(TICK);
+            } else {
+                self.sleep(Duration::from_secs(1));
+            }
+        }
+    }
+
+    /// Returns whether it made progress.
+    fn evict_batch(&self) -> Result<bool, FileError> {
+        let (_working, pressure) = (self.store.working.read(), &self.store.pressure);
+        // Layers are ordered by LSN, so the first one must include all entries without one.
+        let Some(first_end) = self.log.features().meta_since else { return Ok(false) };
+        let (before, census) = (self.log.memory_bytes(), self.log.census());
+        let used = before.min(self.log.memory_bytes());
+        pressure.unevictable.store(used.saturating_sub(census.evictable), Relaxed);
+        let threshold = pressure.threshold(self.store.limits);
+        let Some(end) = policy::eviction_end(&census, threshold, self.store.end()) else { return Ok(false) };
+        let Some(progress) = (self.progress)() else { return Ok(false) };
+        let has_progressed =
+            progress.applied >= first_end && self.evict_to(end.clamp(first_end, progress.applied))?;
+        if !has_progressed && progress.applied < progress.newest {
+            // The entries of a checkpoint are ahead of the log, which must not wait for their eviction.
+            pressure.unevictable.store(used, Relaxed);
+        }
+        pressure.is_urgent.store(false, Relaxed);
+        *pressure.error.lock() = None;
+        Ok(has_progressed)
+    }
+
+    fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {
+        let mut draft = Draft::new(&self.store, range)?;
+        for name in self.log.shards_where(|shard| !shard.resident_in(&draft.range).is_empty()) {
+            let mut next = Some(0);
+            while let Some(from) = next {
+                self.check_stop()?;
+                let slice = |shard: &Shard| {
+                    let seqnos = shard.resident_in(&draft.range);
+                    let from = Seqno::new(from.max(seqnos.start)).ok()?;
+                    let left = seqnos.end.saturating_sub(from.get());
+                    let entries = shard.scan(from, left.min(SLICE_ENTRIES) as u32, SLICE_BYTES).entries;
+                    let next = Some(from.get() + entries.len() as u64).filter(|next| *next < seqnos.end);
+                    Some((Vec::from_iter(shard.metas(&entries)), entries, next))
+                };
+                let (metas, entries, after) =
+                    self.log.read(name.as_str(), slice).flatten().unwrap_or_default();
+                for (entry, meta) in entries.into_iter().zip(metas) {
+                    draft.push(name.as_str().as_bytes(), entry, meta)?;
+                }
+                next = after;
+            }
+        }
+        draft.publish(self.durable_horizon()?)
+    }
+}

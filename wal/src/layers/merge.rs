@@ -1,0 +1,89 @@
+//! Builds one layer from others: to compact them, or to take over a range from another node or the archive.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_protocol::Lsn;
+
+use super::create::Draft;
+use super::{Layer, LayerStore, cover};
+use crate::durable::flush_all;
+use crate::error::FileError;
+
+impl LayerStore {
+    /// Extends the store to the end of `fetched`, a verified file on the same file system, which may be moved. It must start
+    /// within the store, and the maintenance threads must not be running.
+    ///
+    /// The caller ensures that recovery reaches the file's horizon, in the same history (H3).
+    pub fn extend(&self, fetched: &Arc<Layer>) -> Result<(), FileError> {
+        let range = self.end()..fetched.name.to;
+        if range.is_empty() { Ok(()) } else { self.import(range, std::slice::from_ref(fetched)) }
+    }
+
+    /// Replaces a corrupt layer with its range of the `fetched` files, as for [`LayerStore::extend`]. The maintenance
+    /// threads may be running.
+    pub fn repair(&self, corrupt: &Arc<Layer>, fetched: &[Arc<Layer>]) -> Result<(), FileError> {
+        let _exclusive = (self.working.read(), self.replacing.lock());
+        if self.has(corrupt) { self.import(corrupt.name.range(), fetched) } else { Ok(()) }
+    }
+
+    fn import(&self, range: Range<Lsn>, fetched: &[Arc<Layer>]) -> Result<(), FileError> {
+        let (names, gaps) = cover(fetched.iter().map(|layer| layer.name), range.clone());
+        if let Some(Range { start, end }) = gaps.first() {
+            let error = io::Error::other(format!("no file has the LSNs from {start} to {end}"));
+            return Err(FileError::of("add history files to", &self.dir)(error));
+        }
+        let sources = Vec::from_iter(fetched.iter().filter(|layer| names.contains(&layer.name)).cloned());
+        if let [only] = &sources[..]
+            && only.name.range() == range
+        {
+            File::open(&only.path)
+                .and_then(|file| flush_all(&file))
+                .map_err(FileError::of("flush", &only.path))?;
+            self.create_dir()?;
+            return self.publish(&only.path, only.name);
+        }
+        let horizon = names.iter().map(|name| name.horizon).max().unwrap_or(range.end);
+        self.merge(range, &sources, |_| Ok(0))?.publish(horizon)
+    }
+
+    /// Copies the entries of `range` from `sources`, which may overlap. `lowest` gives the first seqno to keep of a shard.
+    pub(super) fn merge(
+        &self,
+        range: Range<Lsn>,
+        sources: &[Arc<Layer>],
+        lowest: impl Fn(&[u8]) -> Result<u64, FileError>,
+    ) -> Result<Draft<'_>, FileError> {
+        let (mut draft, mut cursors) = (Draft::new(self, range.clone())?, Vec::new());
+        for layer in sources {
+            let first = layer.open().and_then(|mut cursor| Ok(cursor.advance()?.then_some((layer, cursor))));
+            cursors.extend(first.map_err(|error| self.failed(layer, error))?);
+        }
+        let is_in_range = |lsn| lsn <= range.end && (lsn > range.start || range.start == Lsn::ZERO);
+        let (mut shard, mut next) = (Vec::new(), 0);
+        loop {
+            let runs = cursors.iter().map(|(_, cursor)| cursor.run()).enumerate();
+            let Some((index, run)) = runs.min_by_key(|(_, run)| (&run.shard, run.seqnos.start)) else {
+                return Ok(draft);
+            };
+            if run.shard != shard {
+                (shard, next) = (run.shard.clone(), 0);
+            }
+            next = next.max(lowest(&shard)?);
+            let (layer, cursor) = &mut cursors[index];
+            if cursor.run().seqnos.end > next {
+                for (entry, meta) in cursor.entries().map_err(|error| self.failed(layer, error))? {
+                    if entry.seqno.get() >= next && is_in_range(meta.lsn()) {
+                        next = entry.seqno.get() + 1;
+                        draft.push(&shard, entry, meta)?;
+                    }
+                }
+            }
+            if !cursor.advance().map_err(|error| self.failed(layer, error))? {
+                cursors.swap_remove(index);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Decides what to evict and what to compact, without I/O.
+
+use std::ops::Range;
+
+use headwater_protocol::Lsn;
+use headwater_shard_log::Census;
+
+/// The memory of the entries in one new layer, roughly.
+const LAYER_BYTES_MAX: u64 = 64 << 20;
+/// Layers are merged up to this size. Larger ones are written only once, unless half of their entries are removed.
+const MERGED_BYTES_MAX: u64 = 16 << 20;
+const MERGED_MIN: usize = 8;
+const MERGED_MAX: usize = 32;
+
+/// When a node evicts entries. By default it never does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    quota: u64,
+    evict_above: Option<u64>,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits::new(u64::MAX, None)
+    }
+}
+
+impl Limits {
+    /// Keeps the state within `quota`, and the entries below the heads within `evict_above`.
+    pub fn new(quota: u64, evict_above: Option<u64>) -> Limits {
+        Limits { quota, evict_above }
+    }
+
+    /// Less evictable memory is not worth a file.
+    pub(super) fn batch_min(self) -> u64 {
+        (self.quota / 64).min(LAYER_BYTES_MAX).min(self.evict_above.unwrap_or(u64::MAX)).max(256)
+    }
+
+    /// The evictable memory at which eviction starts. The rest of the quota takes the writes that arrive meanwhile.
+    pub(super) fn threshold(self, unevictable: u64) -> u64 {
+        let room = self.quota.saturating_sub(unevictable);
+        self.evict_above.map_or(room / 2, |bytes| bytes.min(room / 4 * 3)).max(self.batch_min())
+    }
+}
+
+/// The LSN up to which to evict, if that is due. The layers end at `end`.
+pub(super) fn eviction_end(census: &Census, threshold: u64, end: Lsn) -> Option<Lsn> {
+    // Less than the threshold suffices, or else growing heads could cause a census for each write.
+    if census.evictable < threshold / 4 * 3 {
+        return None;
+    }
+    let (mut freed, mut written, mut last) = (0, 0, None);
+    for (lsn, is_head) in &census.samples {
+        freed += if *is_head { 0 } else { census.sample_bytes };
+        written += if *lsn > end { census.sample_bytes } else { 0 };
+        last = Some(*lsn);
+        if freed >= census.evictable - threshold / 2 || written >= LAYER_BYTES_MAX {
+            break;
+        }
+    }
+    last
+}
+
+/// The uncompressed size of a layer's entries, and of those that are not removed.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Usage {
+    pub(super) total: u64,
+    pub(super) live: u64,
+}
+
+/// The groups of adjacent layers to rewrite as one each. `None` is a layer that cannot be read.
+///
+/// A rewrite halves its input, or else doubles the size of each entry's layer. That bounds how often an entry is written.
+pub(super) fn compactions(layers: &[Option<Usage>]) -> Vec<Range<usize>> {
+    let (mut groups, mut start) = (Vec::new(), 0);
+    while start < layers.len() {
+        let (mut sum, mut largest, mut best) = (Usage::default(), 0, None);
+        for (count, layer) in (1..=MERGED_MAX).zip(layers[start..].iter().map_while(|layer| *layer)) {
+            sum = Usage { total: sum.total + layer.total, live: sum.live + layer.live };
+            largest = largest.max(layer.live);
+            if count > 1 && sum.live > MERGED_BYTES_MAX {
+                break;
+            }
+            if 2 * sum.live < sum.total || (count >= MERGED_MIN && 2 * largest <= sum.live) {
+                best = Some(start..start + count);
+            }
+        }
+        start = best.as_ref().map_or(start + 1, |group| group.end);
+        groups.extend(best);
+    }
+    groups
+}
