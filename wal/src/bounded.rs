@@ -160,7 +160,10 @@ impl DataDir {
                     log.evict(store.end());
                     let used = log.memory_bytes();
                     evict_at = used
-                        + (used / 4).max(EVICTED_BYTES_MIN).min(budget.bytes_max.saturating_sub(used) / 2);
+                        + (used / 4)
+                            .max(EVICTED_BYTES_MIN)
+                            .min(budget.bytes_max.saturating_sub(used) / 2)
+                            .max(used / 64);
                 }
                 fits = budget.check(log.memory_bytes(), self.path());
                 fits.as_ref().copied().map_err(ToString::to_string)

@@ -234,7 +234,7 @@ impl LayerStore {
 
 impl ColdStore for LayerStore {
     fn read(&self, read: &ColdRead) -> ColdEntries {
-        read::execute(self, read).map_err(|error| io::Error::new(error.source.kind(), error))
+        read::execute(self, read)
     }
 
     fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries> {

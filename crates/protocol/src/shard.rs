@@ -129,7 +129,8 @@ pub struct ShardInfo {
     pub head: Seqno,
     /// The LSN of the last append, truncate or deletion.
     pub lsn: Lsn,
-    /// The total size of the entries' data.
+    /// The total size of the entries' data. Truncated entries that were on disk count until the node has looked up
+    /// their size, in the background.
     pub data_bytes: u64,
     /// Whether this is a tombstone, which has no entries.
     pub deleted: bool,

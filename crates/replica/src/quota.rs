@@ -76,14 +76,16 @@ impl Quota {
     pub(crate) fn begin(&mut self, log: &ShardLog, is_consistent: bool) -> Result<(), TooSmall> {
         self.bound = self.memory.bound(is_consistent);
         self.stored = log.memory_bytes();
-        self.relief = if self.stored + self.pending > self.bound { log.relieve(0) } else { Relief::None };
+        let is_short = self.stored + self.pending > self.bound || self.memory.lacks_address_space();
+        self.relief = if is_short { log.relieve(0) } else { Relief::None };
         if self.exceeded { Err(TooSmall) } else { Ok(()) }
     }
 
     /// Whether another record may be received. The pending ones may free memory, so they are applied first.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
-        (self.pending == 0 && self.relief == Relief::None) || self.stored + self.pending <= self.bound
+        matches!(self.relief, Relief::None | Relief::AfterReplay)
+            && (self.pending == 0 || self.stored + self.pending <= self.bound)
     }
 
     /// Whether reception is paused until an eviction ends (H6).

@@ -42,7 +42,7 @@ impl Cold {
         self.data_bytes
     }
 
-    /// False after a truncate: the size is then an estimate, until it is [corrected](crate::ShardLog::correct_size).
+    /// False after a truncate: the size is then an upper bound, until it is [corrected](crate::ShardLog::correct_size).
     pub fn is_exact(&self) -> bool {
         self.is_exact
     }
@@ -59,11 +59,11 @@ impl Cold {
         before.map_or(Lsn::ZERO, |(_, lsn)| *lsn)..=after.map_or(self.last_lsn, |(_, lsn)| *lsn)
     }
 
-    /// The entries below `head`, of a shard whose LSN was `lsn` when it had that head.
-    pub fn below(&self, head: Seqno, lsn: Lsn) -> Option<Cold> {
+    /// The entries below `head`, of a shard that had `lsn`, and `data_bytes` below it, when that was its head.
+    pub fn below(&self, head: Seqno, lsn: Lsn, data_bytes: u64) -> Option<Cold> {
         let mut cold = (self.seqnos.start < head.get()).then(|| self.clone())?;
         cold.narrow(0..head.get());
-        cold.last_lsn = cold.last_lsn.min(lsn);
+        (cold.last_lsn, cold.data_bytes) = (cold.last_lsn.min(lsn), cold.data_bytes.min(data_bytes));
         Some(cold)
     }
 
@@ -119,20 +119,20 @@ impl Cold {
         self.last_lsn = *lsns.end();
     }
 
-    /// Keeps only the entries in `kept`, which must include one. The others count as being of average size (H1).
+    /// Keeps only the entries in `kept`, which must include one. The size of the others is unknown (H1).
     pub(crate) fn narrow(&mut self, kept: Range<u64>) {
         let before = self.len();
         self.seqnos = self.seqnos.start.max(kept.start)..self.seqnos.end.min(kept.end);
-        self.data_bytes = (u128::from(self.data_bytes) * u128::from(self.len()) / u128::from(before)) as u64;
         self.is_exact &= self.len() == before;
         self.marks.retain(|(seqno, _)| *seqno < kept.end);
         self.marks.drain(..self.marks.partition_point(|(seqno, _)| *seqno <= self.seqnos.start) - 1);
     }
 
-    /// Sets the size of the entries that it had as `earlier`, unless it has since lost any.
+    /// Sets the size of the entries that it had as `earlier`. If it has since lost some, that only tightens the bound.
     pub(crate) fn correct(&mut self, earlier: &Cold, data_bytes: u64) {
-        if self.seqnos.start == earlier.seqnos.start && !self.is_exact {
-            (self.data_bytes, self.is_exact) = (self.data_bytes - earlier.data_bytes + data_bytes, true);
+        if earlier.seqnos.contains(&self.seqnos.start) {
+            self.data_bytes = self.data_bytes - earlier.data_bytes + data_bytes;
+            self.is_exact = self.seqnos.start == earlier.seqnos.start;
         }
     }
 }

@@ -42,5 +42,5 @@ pub use prefix_watch::PrefixWatch;
 pub use query::{Query, Scope};
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
-pub use store::{ColdEntries, ColdRead, ColdStore, Relief};
+pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief};
 pub use watch::Watch;

@@ -24,6 +24,24 @@ pub struct ColdRead {
     pub is_descending: bool,
     /// The read ends with the entry that takes its [memory](crate::entries_memory) to this size.
     pub memory_max: u64,
+    /// The read ends before a larger entry, or fails with [`LargeEntry`] if that is the first. Entries of up to 64 KiB pass.
+    pub entry_bytes_max: u64,
+}
+
+/// The payload of the error of a read whose first entry has this size, which exceeds its limit.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the entry has {bytes} bytes")]
+#[non_exhaustive]
+pub struct LargeEntry {
+    /// The size of its data.
+    pub bytes: u64,
+}
+
+impl LargeEntry {
+    /// The error for an entry of `bytes`.
+    pub fn error(bytes: u64) -> io::Error {
+        io::Error::other(LargeEntry { bytes })
+    }
 }
 
 impl ColdRead {
@@ -36,7 +54,14 @@ impl ColdRead {
         memory_max: u64,
     ) -> ColdRead {
         let seqnos = seqnos.start.max(cold.seqnos().start)..seqnos.end.min(cold.seqnos().end);
-        ColdRead { shard: shard.clone(), cold: cold.clone(), seqnos, is_descending, memory_max }
+        ColdRead {
+            shard: shard.clone(),
+            cold: cold.clone(),
+            seqnos,
+            is_descending,
+            memory_max,
+            entry_bytes_max: u64::MAX,
+        }
     }
 }
 
@@ -51,6 +76,8 @@ pub enum Relief {
     None,
     /// Entries are being evicted.
     Coming,
+    /// The entries come from a checkpoint, and can be evicted once the log has been applied up to them.
+    AfterReplay,
     /// Entries could be evicted, but writing them fails with this error.
     Blocked(String),
 }

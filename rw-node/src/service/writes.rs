@@ -139,33 +139,30 @@ impl Rw {
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send,
     ) -> Handled {
-        while self.commit.writer.awaits_eviction(added) && !self.stop.is_stopped() {
+        let (writer, mut decide) = (&self.commit.writer, Some(decide));
+        let lacks_room = || !self.stop.is_stopped() && writer.awaits_eviction(added);
+        let mut attempt = || {
             if Instant::now() >= deadline {
-                return Error::Overloaded(EVICTION_BEHIND.into()).into();
+                let why = if lacks_room() {
+                    EVICTION_BEHIND
+                } else {
+                    "timed out behind large requests; nothing was written"
+                };
+                return Some(Error::Overloaded(why.into()).into());
             }
-            // Only committed entries can be evicted.
-            self.wal.wake_flusher();
-            tokio::time::sleep(BUSY_PAUSE).await;
-            self.commit.log.ready().await;
-        }
-        let decide = || {
-            if Instant::now() >= deadline {
-                return Error::Overloaded("timed out behind large requests; nothing was written".into())
-                    .into();
-            }
-            let handled = self.decide(mode, deadline, decide);
-            // The task may be dropped before it ends its batch.
+            let decide = decide.take_if(|_| !lacks_room() && (is_large || !writer.is_busy()));
+            let handled = decide.map(|decide| self.decide(mode, deadline, decide));
+            // The task may be dropped before it ends its batch, and only committed entries can be evicted.
             self.wal.wake_flusher();
             handled
         };
-        if is_large {
-            return offload(decide).await;
-        }
-        while self.commit.writer.is_busy() && Instant::now() < deadline {
+        loop {
+            if let Some(handled) = if is_large { offload(&mut attempt).await } else { attempt() } {
+                return handled;
+            }
             tokio::time::sleep(BUSY_PAUSE).await;
             self.commit.log.ready().await;
         }
-        decide()
     }
 
     pub(super) fn decide(

@@ -190,10 +190,10 @@ impl Shards<'_> {
     /// truncation too, finds nothing to remove.
     fn write(&mut self, name: &ShardName) -> Result<(), Halt> {
         let run = &mut self.run;
-        let mut cold = None;
+        let (mut cold, mut older_bytes) = (None, 0);
         let mut first_run = |shard: &Shard| {
             let bounds = shard.bounds();
-            cold = shard.cold().cloned();
+            (cold, older_bytes) = (shard.cold().cloned(), shard.bytes_below_head());
             run.take_from(shard, shard.first_resident(), bounds.head);
             let has_more = u64::from(run.entries) <= bounds.head.get() - run.first.get();
             // With it there is something to write even when everything else is truncated meanwhile.
@@ -241,7 +241,10 @@ impl Shards<'_> {
             let next_run = |shard: &Shard| {
                 run.take_from(shard, next.max(shard.first_resident()), head);
                 // A run after a gap replaces all that was written of the shard.
-                cold = shard.cold_from(next).filter(|_| next < head).and_then(|cold| cold.below(head, lsn));
+                cold = shard
+                    .cold_from(next)
+                    .filter(|_| next < head)
+                    .and_then(|cold| cold.below(head, lsn, older_bytes));
                 shard.bounds().lsn
             };
             let seen = self.log.read(name.as_str(), next_run);

@@ -1,4 +1,4 @@
-//! Frees the disk space of removed entries, corrects the sizes that truncates have estimated, and verifies layers.
+//! Frees the disk space of removed entries, corrects the sizes of truncated shards, and verifies layers.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,8 +17,9 @@ use crate::error::FileError;
 
 /// About the size of an entry in a layer, without its data.
 const ROW_BYTES: u64 = 16;
-/// A survey reads the indexes of all layers. The pause after it is this multiple of its duration.
+/// A survey reads the indexes of all layers. The pause after it is this multiple of its duration, up to a limit.
 const SURVEY_PAUSE_FACTOR: u32 = 20;
+const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(10);
 /// Each layer is verified after a start and then at this interval, as far as the rate allows.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -54,8 +55,10 @@ impl Worker {
                 || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
             if !layers.is_empty() && is_due && Instant::now() >= not_before && is_consistent() {
                 let result = self.compact();
-                not_before =
-                    Instant::now() + result.as_ref().map_or(RETRY, |(_, took)| *took * SURVEY_PAUSE_FACTOR);
+                not_before = Instant::now()
+                    + result
+                        .as_ref()
+                        .map_or(RETRY, |(_, took)| (*took * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX));
                 surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
                 self.report(result.map(drop), &self.store.compaction_error);
             }

@@ -97,7 +97,13 @@ impl LayerStore {
         let layer =
             Layer::new(&self.dir, name, fs::metadata(file).map_err(FileError::of("inspect", file))?.len());
         fs::rename(file, &layer.path).map_err(FileError::of("rename a file to", &layer.path))?;
-        flush_all(&dir).map_err(FileError::of("flush", &self.dir))?;
+        if let Err(error) = flush_all(&dir) {
+            if self.layers().iter().all(|listed| listed.name != name) {
+                // Otherwise each retry would leave a file until the next start.
+                let _ = fs::rename(&layer.path, file);
+            }
+            return Err(FileError::of("flush", &self.dir)(error));
+        }
         *layer.verified.lock() = Some(Instant::now());
         self.written_bytes.fetch_add(layer.bytes, Relaxed);
         tracing::debug!(file = %name, bytes = layer.bytes, "history file written");

@@ -13,6 +13,7 @@ use super::create::Draft;
 use super::maintenance::TICK;
 use super::{Limits, Worker, policy};
 use crate::error::FileError;
+use crate::reserve::check_free;
 
 /// The entries that are taken under one lock, and their data.
 const SLICE_ENTRIES: u64 = 256;
@@ -27,6 +28,8 @@ pub(super) struct Pressure {
     unevictable: AtomicU64,
     /// A writer is waiting.
     is_urgent: AtomicBool,
+    /// The oldest resident entries are ahead of the applied log.
+    awaits_replay: AtomicBool,
     pub(super) thread: Mutex<Option<Thread>>,
     error: Mutex<Option<String>>,
 }
@@ -53,7 +56,8 @@ impl Pressure {
             return Relief::None;
         }
         self.is_urgent.store(true, Relaxed);
-        if self.wake() { self.error().map_or(Relief::Coming, Relief::Blocked) } else { Relief::None }
+        let relief = if self.awaits_replay.load(Relaxed) { Relief::AfterReplay } else { Relief::Coming };
+        if self.wake() { self.error().map_or(relief, Relief::Blocked) } else { Relief::None }
     }
 
     fn threshold(&self, limits: Limits) -> u64 {
@@ -119,15 +123,29 @@ impl Worker {
         let threshold = pressure.threshold(self.store.limits);
         let Some(end) = policy::eviction_end(&census, threshold, self.store.end()) else { return Ok(false) };
         let Some(progress) = (self.progress)() else { return Ok(false) };
-        let has_progressed =
-            progress.applied >= first_end && self.evict_to(end.clamp(first_end, progress.applied))?;
-        if !has_progressed && progress.applied < progress.newest {
-            // The entries of a checkpoint are ahead of the log, which must not wait for their eviction.
-            pressure.unevictable.store(used, Relaxed);
-        }
+        let has_progressed = progress.applied >= first_end
+            && self.evict_to(self.fit(end.clamp(first_end, progress.applied), first_end)?)?;
+        pressure.awaits_replay.store(!has_progressed && progress.applied < progress.newest, Relaxed);
         pressure.is_urgent.store(false, Relaxed);
         *pressure.error.lock() = None;
         Ok(has_progressed)
+    }
+
+    /// Lowers `end` if the samples have missed large entries, but not below `end_min`.
+    fn fit(&self, mut end: Lsn, end_min: Lsn) -> Result<Lsn, FileError> {
+        let (start, bytes_max) = (self.store.end(), 2 * policy::LAYER_BYTES_MAX);
+        loop {
+            let (bytes, half) =
+                (self.log.memory_in(&(start..end), bytes_max), start.advance(end.since(start) / 16 * 8));
+            if bytes <= bytes_max || half <= start.max(end_min) {
+                if self.store.pressure.error().is_some() && self.store.dir.exists() {
+                    // A retry must not take the last space from the log, checkpoints and compaction.
+                    check_free(&self.store.dir, bytes)?;
+                }
+                return Ok(end);
+            }
+            end = half;
+        }
     }
 
     fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {

@@ -6,7 +6,7 @@ use headwater_protocol::Lsn;
 use headwater_shard_log::Census;
 
 /// The memory of the entries in one new layer, roughly.
-const LAYER_BYTES_MAX: u64 = 64 << 20;
+pub(super) const LAYER_BYTES_MAX: u64 = 64 << 20;
 /// Layers are merged up to this size. Larger ones are written only once, unless half of their entries are removed.
 const MERGED_BYTES_MAX: u64 = 16 << 20;
 const MERGED_MIN: usize = 8;
@@ -89,4 +89,24 @@ pub(super) fn compactions(layers: &[Option<Usage>]) -> Vec<Range<usize>> {
         groups.extend(best);
     }
     groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_half_removed_or_numerous_small_layers_are_rewritten() {
+        let mib = |live: u64, total: u64| Some(Usage { live: live << 20, total: total << 20 });
+        let plan = |parts: &[&[Option<Usage>]]| {
+            Vec::from_iter(compactions(&parts.concat()).iter().map(|group| (group.start, group.end)))
+        };
+        assert_eq!(plan(&[&[mib(32, 64); 20], &[mib(1, 1); 7]]), []);
+        assert_eq!(
+            plan(&[&[mib(64, 64), mib(31, 64), mib(0, 64), mib(0, 64), None, mib(0, 1)]]),
+            [(1, 2), (2, 4), (5, 6)]
+        );
+        assert_eq!(plan(&[&[mib(9, 9)], &[mib(1, 1); 8]]), [(1, 9)]);
+        assert_eq!(plan(&[&[mib(0, 0)]]), []);
+    }
 }

@@ -3,6 +3,7 @@
 //! No index spans the layers. A shard's marks bound an entry's LSN, and a search among the layers of those LSNs finds it.
 
 use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,21 +11,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use headwater_layer::{Cursor, Found};
 use headwater_protocol::{Entry, PackedMeta};
-use headwater_shard_log::{ColdRead, entries_memory};
+use headwater_shard_log::{ColdEntries, ColdRead, LargeEntry, entries_memory};
 
 use super::{Layer, LayerStore};
-use crate::error::FileError;
 
 /// A larger run is one entry that has its row group to itself.
-const LARGE_BYTES: u64 = 1 << 20;
+const LARGE_BYTES: u64 = 64 << 10;
+/// A read that has an entry ends after opening this many layers, so that other reads get their turn.
+const OPENED_MAX: u32 = 64;
 
-pub(super) fn execute(store: &LayerStore, read: &ColdRead) -> Result<Vec<(Entry, PackedMeta)>, FileError> {
+pub(super) fn execute(store: &LayerStore, read: &ColdRead) -> ColdEntries {
     loop {
         // Listed after the read was planned, so they include the layers of all its entries (H2).
         let (layers, mut entries) = (store.layers(), Vec::new());
-        match (Search { store, layers: &layers, read, open: None }).collect(&mut entries) {
-            // Compaction may have replaced a file.
-            Err(_) if !Arc::ptr_eq(&layers, &store.layers()) => {}
+        let mut search = Search { store, layers: &layers, read, open: None, opened: 0, is_outdated: false };
+        match search.collect(&mut entries) {
+            Err(_) if entries.is_empty() && search.is_outdated => {}
             Err(error) if entries.is_empty() => return Err(error),
             _ => return Ok(entries),
         }
@@ -37,17 +39,27 @@ struct Search<'a> {
     read: &'a ColdRead,
     /// The layer that was probed last.
     open: Option<(usize, Cursor<File>)>,
+    opened: u32,
+    /// A layer that could not be read has been replaced.
+    is_outdated: bool,
 }
 
 impl Search<'_> {
-    fn collect(mut self, entries: &mut Vec<(Entry, PackedMeta)>) -> Result<(), FileError> {
+    fn collect(&mut self, entries: &mut Vec<(Entry, PackedMeta)>) -> io::Result<()> {
         let (mut left, mut memory) = (self.read.seqnos.clone(), 0);
         let is_descending = self.read.is_descending;
-        while !left.is_empty() && self.find(if is_descending { left.end - 1 } else { left.start })? {
+        while !left.is_empty()
+            && self.opened < OPENED_MAX
+            && self.find(if is_descending { left.end - 1 } else { left.start })?
+        {
             let (index, cursor) = self.open.as_mut().expect("the entry's layer is open");
+            let (index, bytes) = (*index, cursor.run().data_bytes);
+            if bytes > self.read.entry_bytes_max.max(LARGE_BYTES) {
+                return Err(LargeEntry::error(bytes));
+            }
             // Decoding takes twice an entry's size, so large ones take turns.
-            let large = (cursor.run().data_bytes > LARGE_BYTES).then(|| self.store.readers.large.lock());
-            let mut run = cursor.entries().map_err(|error| self.store.failed(&self.layers[*index], error))?;
+            let large = (bytes > LARGE_BYTES).then(|| self.store.readers.large.lock());
+            let mut run = cursor.entries().map_err(|error| self.failed(index, error))?;
             run.retain(|(entry, _)| left.contains(&entry.seqno.get()));
             if is_descending {
                 run.reverse();
@@ -67,7 +79,7 @@ impl Search<'_> {
     }
 
     /// Opens the run with `seqno`. False if no layer has it.
-    fn find(&mut self, seqno: u64) -> Result<bool, FileError> {
+    fn find(&mut self, seqno: u64) -> io::Result<bool> {
         let lsns = self.read.cold.lsn_of(seqno);
         let index_of = |lsn| self.layers.partition_point(|layer| layer.name.to < lsn);
         let mut candidates = index_of(*lsns.start())..self.layers.len().min(index_of(*lsns.end()) + 1);
@@ -88,15 +100,21 @@ impl Search<'_> {
                     }
                     Ok(_) => {}
                     // It matters only if no other layer has the entry.
-                    Err(error) => result = Err(self.store.failed(&self.layers[index], error)),
+                    Err(error) => result = Err(self.failed(index, error)),
                 }
             }
         }
         result
     }
 
-    fn probe(&mut self, index: usize, seqno: u64) -> std::io::Result<Found> {
+    fn failed(&mut self, index: usize, error: io::Error) -> io::Error {
+        self.is_outdated |= !self.store.has(&self.layers[index]);
+        io::Error::new(error.kind(), self.store.failed(&self.layers[index], error))
+    }
+
+    fn probe(&mut self, index: usize, seqno: u64) -> io::Result<Found> {
         let open = self.open.take().filter(|(open, _)| *open == index);
+        self.opened += u32::from(open.is_none());
         let mut cursor = open.map_or_else(|| self.layers[index].open(), |(_, cursor)| Ok(cursor))?;
         let found = cursor.seek(self.read.shard.as_str().as_bytes(), seqno)?;
         self.open = Some((index, cursor));

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use headwater_protocol::{Entry, Error, Lsn, PackedMeta, ShardName};
-use headwater_shard_log::{ColdRead, ShardLog};
+use headwater_protocol::{Entry, Error, Lsn, PackedMeta};
+use headwater_shard_log::{ColdRead, LargeEntry, ShardLog};
 
 use crate::memory::Account;
 
@@ -22,14 +22,22 @@ pub(crate) async fn read_cold(
     applied: Lsn,
 ) -> Result<Vec<(Entry, PackedMeta)>, Error> {
     read.memory_max = read.memory_max.min((account.room() / 8).clamp(SLICE_BYTES.start, SLICE_BYTES.end));
-    let mut charge = account.charge();
-    charge.raise_to(read.memory_max)?;
-    let (shard, first): (ShardName, u64) =
-        (read.shard.clone(), if read.is_descending { read.seqnos.end - 1 } else { read.seqnos.start });
-    let store = log.store().expect("only a log with a store evicts").clone();
-    let result = tokio::time::timeout(SLICE_TIMEOUT, store.submit(read)).await;
-    let result = result.map_err(|_| Error::ReplicaBehind { applied, why: TIMED_OUT.into() })?;
-    let why = match result.map_err(|_| Error::Stopping)? {
+    read.entry_bytes_max = read.memory_max;
+    let (store, mut charge) = (log.store().expect("only a log with a store evicts"), account.charge());
+    let result = loop {
+        // C4: charged first, because the result can wait for a client that does not read.
+        charge.raise_to(read.memory_max + read.entry_bytes_max)?;
+        let result = tokio::time::timeout(SLICE_TIMEOUT, store.clone().submit(read.clone())).await;
+        let result = result.map_err(|_| Error::ReplicaBehind { applied, why: TIMED_OUT.into() })?;
+        let result = result.map_err(|_| Error::Stopping)?;
+        match result.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<LargeEntry>()) {
+            Some(entry) => read.entry_bytes_max = entry.bytes,
+            None => break result,
+        }
+    };
+    let (shard, first) =
+        (read.shard, if read.is_descending { read.seqnos.end - 1 } else { read.seqnos.start });
+    let why = match result {
         Ok(entries) if !entries.is_empty() => return Ok(entries),
         // H3: a layer can be ahead of a state that has not reached its consistency point.
         Ok(_) => "it has not yet applied the removal of these entries".into(),

@@ -86,7 +86,7 @@ impl PlannedScan {
     ) -> Result<Reply, Error> {
         let read = async {
             let _turn = account.cold_turn().await;
-            self.range.in_slices(&mut self.progress, log, account, true).await
+            self.range.in_slices(&mut self.progress, log, account, Some(deadline)).await
         };
         if !before(deadline, self.reflects, read).await? {
             return Err(Error::ReplicaBehind {
@@ -127,12 +127,12 @@ impl Range {
         if progress.take_if(|progress| !progress.is_complete && progress.cold.is_none()).is_some() {
             // Pipelined reads would otherwise all hold their entries at the same time.
             let _exclusive = account.exclusive().await;
-            progress = self.restart(log, account, false).await?;
+            progress = self.restart(log, account, None).await?;
         }
         if progress.take_if(|progress| !progress.is_complete).is_some() {
             let read = async {
                 let _turn = account.cold_turn().await;
-                self.restart(log, account, true).await
+                self.restart(log, account, Some(deadline)).await
             };
             // Boxed, because every read from memory would carry the space.
             progress = Box::pin(before(deadline, barrier, read)).await?;
@@ -160,18 +160,18 @@ impl Range {
             .with_meta(metas)
     }
 
-    /// Reads from the start. Without `may_read_cold`, it stops at an evicted entry.
+    /// Reads from the start. Without a `cold_deadline`, it stops at an evicted entry.
     async fn restart(
         &self,
         log: &ShardLog,
         account: &Account,
-        may_read_cold: bool,
+        cold_deadline: Option<Instant>,
     ) -> Result<Option<Progress>, Error> {
         let mut count = 1;
         loop {
             log.ready_for(Some(&self.shard)).await;
             let Some(mut progress) = self.begin(log, count) else { return Ok(None) };
-            if progress.is_complete || self.in_slices(&mut progress, log, account, may_read_cold).await? {
+            if progress.is_complete || self.in_slices(&mut progress, log, account, cold_deadline).await? {
                 return Ok(Some(progress));
             }
             count = usize::MAX;
@@ -184,8 +184,12 @@ impl Range {
         progress: &mut Progress,
         log: &ShardLog,
         account: &Account,
-        may_read_cold: bool,
+        cold_deadline: Option<Instant>,
     ) -> Result<bool, Error> {
+        let may_read_cold = cold_deadline.is_some();
+        // A slow scan returns what it has after half of its time, or else each retry would time out too.
+        let halfway = |deadline: Instant| deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        let return_at = cold_deadline.filter(|_| self.start != Start::Head).map(halfway);
         // From a long history, the limit on bytes usually ends the read long before that on entries.
         let (mut charge, count) = (account.charge(), if may_read_cold { 0 } else { self.wanted(progress) });
         let slot_bytes = size_of::<Entry>() + if self.with_meta { size_of::<PackedMeta>() } else { 0 };
@@ -208,6 +212,8 @@ impl Range {
             if !is_intact {
                 return Ok(false);
             }
+            progress.is_complete |=
+                !progress.entries.is_empty() && return_at.is_some_and(|at| Instant::now() > at);
         }
         Ok(true)
     }
@@ -305,7 +311,7 @@ impl Range {
         *bytes += entry.data.len();
         entries.push(entry);
         metas.extend(self.with_meta.then(meta));
-        *is_complete = left.is_empty() || entries.len() == self.limit;
+        *is_complete = left.is_empty() || entries.len() == self.limit || *bytes > self.bytes_max;
     }
 }
 

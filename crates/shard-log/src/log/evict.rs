@@ -3,6 +3,7 @@
 //! H2: an eviction is no change. It takes only its map's lock, moves no bound or LSN, and wakes no watch.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +12,7 @@ use headwater_protocol::{Lsn, Seqno, ShardName};
 
 use super::ShardLog;
 use crate::map::hash_of;
-use crate::{Cold, ColdStore, Relief, Shard};
+use crate::{Cold, ColdStore, Relief, Shard, entries_memory};
 
 /// The entries that are evicted, or the shards that are visited, under one lock.
 const SLICE: usize = 1024;
@@ -132,6 +133,22 @@ impl ShardLog {
         census
     }
 
+    /// The memory of the resident entries that belong in a layer of `range`. Counting stops beyond `enough`.
+    pub fn memory_in(&self, range: &Range<Lsn>, enough: u64) -> u64 {
+        let mut bytes = 0;
+        self.for_each_shard(|_, shard| {
+            let seqnos = shard.resident_in(range);
+            let Ok(first) = Seqno::new(seqnos.start) else { return };
+            for (_, data) in seqnos.zip(shard.entries_from(first)) {
+                if bytes > enough {
+                    return;
+                }
+                bytes += entries_memory(1, data.len() as u64);
+            }
+        });
+        bytes
+    }
+
     /// Frees the entries up to `end`, except heads, and returns their number. The store must have them all (H2).
     pub fn evict(&self, end: Lsn) -> u64 {
         assert!(self.store.is_some() && end > Lsn::ZERO, "no store has these entries");
@@ -155,7 +172,7 @@ impl ShardLog {
         total
     }
 
-    /// Replaces the estimate in `earlier`, a state of the shard's evicted entries since the last checkpoint was loaded.
+    /// Replaces the size in `earlier`: the shard's evicted entries, at some time after its last load or correction.
     pub fn correct_size(&self, name: &ShardName, earlier: &Cold, data_bytes: u64) {
         self.change_shard(name, |shard| {
             self.change_cold(shard, |shard| shard.correct_size(earlier, data_bytes))

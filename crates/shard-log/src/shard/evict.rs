@@ -38,6 +38,11 @@ impl Shard {
         self.size().data_bytes.saturating_add(self.cold().map_or(0, Cold::data_bytes))
     }
 
+    /// The size of its data without the head.
+    pub fn bytes_below_head(&self) -> u64 {
+        self.data_bytes() - self.newest.len() as u64
+    }
+
     /// The seqnos of the resident entries that belong in a layer of `range`.
     pub fn resident_in(&self, range: &Range<Lsn>) -> Range<u64> {
         let after =

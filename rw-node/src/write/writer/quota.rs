@@ -43,8 +43,10 @@ impl Writer {
     #[inline]
     pub(crate) fn awaits_eviction(&self, added: u64) -> bool {
         let uncommitted = self.uncommitted.load(Relaxed);
+        // The margin is for the writes that other threads admit meanwhile.
+        let margin = self.memory.plan().quota / 64;
         added > 0
-            && !self.memory.is_within_quota(self.log.memory_bytes() + uncommitted + added)
+            && !self.memory.is_within_quota(self.log.memory_bytes() + uncommitted + added + margin)
             && self.log.relieve(uncommitted) == Relief::Coming
     }
 
