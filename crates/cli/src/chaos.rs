@@ -118,6 +118,7 @@ struct Chaos {
 impl Chaos {
     async fn new(out: Output, args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Chaos, String> {
         let history: Arc<History> = Arc::default();
+        history.expect_eviction();
         let load = Load::new(history.clone(), SHARDS);
         let cluster = Cluster::new(dir, args, &history).await?;
         Ok(Chaos {

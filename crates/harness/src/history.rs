@@ -64,6 +64,7 @@ struct Recorded {
     /// The bytes of each entry as they were written, or seen first: however often it is read, memory holds them once.
     seen: HashMap<ShardName, HashMap<Seqno, Bytes>>,
     atomic: atomic::Calls,
+    evicts: bool,
 }
 
 /// One call from its beginning to its end.

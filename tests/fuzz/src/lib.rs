@@ -14,6 +14,7 @@
 //! | `recovery` | segment files |
 //! | `checkpoint` | checkpoint files |
 //! | `tombstones` | checkpoints' runs, in each format |
+//! | `layer` | history files, their names and indexes, and checkpoints' ranges of evicted entries |
 //! | `config` | a configuration file and flags |
 //!
 //! A [`Target`] is a function of bytes. `scripts/fuzz` runs it under libFuzzer. `cargo test` replays
@@ -30,6 +31,7 @@ mod commits;
 mod config;
 mod edits;
 mod frames;
+mod layer;
 mod link;
 mod messages;
 mod records;
@@ -81,7 +83,7 @@ impl Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 10] = [
+pub static TARGETS: [Target; 11] = [
     Target::new("frames", frames::run, 2 << 20),
     Target::new("messages", messages::run, 1 << 20),
     Target::new("attach", attach::run, 1 << 20),
@@ -90,6 +92,7 @@ pub static TARGETS: [Target; 10] = [
     Target::new("checkpoint", checkpoint::run, 8 << 20),
     Target::new("commits", commits::run, 8 << 20),
     Target::new("tombstones", tombstones::run, 8 << 20),
+    Target::new("layer", layer::run, 1 << 20),
     Target::new("link", link::run, 1 << 20),
     Target::new("config", config::run, 4 << 20),
 ];

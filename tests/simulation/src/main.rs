@@ -25,6 +25,7 @@
 //! - Odd seeds use read leases. At the default duration, and if commits do not need every RO, a failed holder
 //!   must pause writes once, for at most 200 ms of virtual time.
 //! - Multiples of 7 set a small memory quota, which one client keeps filling and freeing.
+//! - Half of the other seeds evict all but about 64 KiB of entries to history files.
 //! - Seeds from 100 on have an application with an embedded replica, whose reads are part of the history. It is
 //!   killed, frozen and cut off from the RW. Writes must continue, and its local reads must resume after each turn.
 //!

@@ -24,6 +24,7 @@ fn clusters_keep_their_promises() {
     let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
     let count = |field: &str| report[field].as_u64().unwrap();
     assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases: {said}");
+    assert!(count("seeds_with_cold_reads") * 4 >= count("seeds"), "too few seeds read history files: {said}");
     for (_, accident) in Accident::ALL {
         assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
     }

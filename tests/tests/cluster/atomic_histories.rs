@@ -211,10 +211,29 @@ async fn embedded_replicas_are_never_stale_when_killed_frozen_or_failed_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_the_memory_quota_refuses_writes_nothing() {
-    let cluster = Cluster::start_of_equals(&[("memory-quota", "256KiB")], &["shm"]).await;
+    let cluster =
+        Cluster::start_of_equals(&[("memory-quota", "256KiB"), ("evict-above", "off")], &["shm"]).await;
     let mut load = start_load(&cluster, 5).await;
     load.quota_filler(&[&cluster.rw], 5).await;
     until(&cluster, "the quota refuses commits", |counts| counts.over_quota >= 10).await;
     commits(&cluster, 20).await;
     finish(&cluster, load).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_stay_atomic_while_most_entries_are_evicted() {
+    let flags = [("memory-quota", "128KiB"), ("checkpoint-bytes", "64KiB")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    cluster.history().expect_eviction();
+    let mut load = start_load(&cluster, 6).await;
+    load.writer(&cluster.rw, 4000).await;
+    load.reader(&cluster.ros[1]).await;
+    for _ in 0..2 {
+        load.work(100, 30).await;
+        cluster.crash_rw().await;
+    }
+    finish(&cluster, load).await;
+    for node in cluster.nodes() {
+        assert!(crate::cold::history(node).await.read_bytes > 0, "{}", node.name());
+    }
 }

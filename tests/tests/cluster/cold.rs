@@ -1,5 +1,6 @@
 //! History beyond memory, rules H1 to H8 of `docs/history.md`. This file has the shared helpers.
 
+mod limits;
 mod reads;
 
 use std::fs;

@@ -1,6 +1,7 @@
 //! The memory quota, under real rlimits: a full node rejects appends, keeps serving, restarts and frees its memory.
 
 mod clients;
+mod eviction;
 mod quota;
 mod recovery;
 mod replicas;
@@ -31,10 +32,10 @@ pub(crate) fn limit(node: &mut Node, name: &str, flag: char, mib: u64) {
         .set_variable("ULIMIT", format!("-{flag} {}", mib << 10));
 }
 
-/// Sizes for entries of up to 2 MiB.
+/// Sizes for entries of up to 2 MiB. Eviction is off, so that appends reach the quota.
 pub(crate) fn sized(mut node: Node) -> Node {
     node.set("ring-bytes", "8MiB").set("entry-bytes-max", "2MiB").set("segment-bytes", "4MiB");
-    node.set(HTTP.0, HTTP.1);
+    node.set(HTTP.0, HTTP.1).set("evict-above", "off");
     node
 }
 

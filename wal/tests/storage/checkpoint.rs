@@ -4,6 +4,7 @@ mod beside;
 mod by_hand;
 mod commits;
 mod damage;
+mod layers;
 mod read_ahead;
 
 use std::fs;

@@ -42,7 +42,7 @@ pub(super) enum Fault {
     Minority,
     /// A killed node finds garbage after the end of its log
     TornTail,
-    /// A killed RO loses a segment or checkpoint, and resynchronizes if it needs that file
+    /// A killed RO loses a segment, checkpoint or history file, and fetches again what it needs
     LostFile,
     /// Like lost-file, but the file is truncated or has a flipped bit
     DamagedFile,

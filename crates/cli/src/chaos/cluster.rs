@@ -115,6 +115,7 @@ impl Cluster {
             // So small that within a minute nodes begin from checkpoints, and are left behind by the log.
             .set("checkpoint-bytes", "512KiB")
             .set("log-keep-bytes", "1MiB")
+            .set("evict-above", "64KiB")
             .set("archive", archive(&self.dir).display())
             .set("archive-every", "200ms");
         if self.read_leases {

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use headwater_wal::{OpenError, check_log};
+use headwater_wal::{OpenError, check_log, layers};
 
 /// Bytes of a segment file before its log (`docs/formats.md`).
 const SEGMENT_HEADER_BYTES: u64 = 4096;
@@ -68,12 +68,12 @@ fn place_after(file: &Path, offset: u64, bytes: u64) -> std::io::Result<(File, u
     Ok((File::options().write(true).open(file)?, file_bytes))
 }
 
-/// Removes a segment or a checkpoint. Says which.
+/// Removes a segment, a checkpoint or a history file. Says which.
 pub(super) fn lose_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     change_one(dir, rng, |file, _| fs::remove_file(file).map(|()| "is deleted".into()))
 }
 
-/// Cuts a segment or a checkpoint short, or flips a bit in it. Says what.
+/// Cuts such a file short, or flips a bit in it. Says what.
 pub(super) fn damage_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     change_one(dir, rng, |path, rng| {
         let file = File::options().read(true).write(true).open(path)?;
@@ -100,6 +100,9 @@ fn change_one(
     };
     let mut files: Vec<_> = listed.flatten().map(|entry| entry.path()).filter(is_of_the_log).collect();
     files.sort();
+    let history = dir.join(layers::DIRECTORY);
+    let names = layers::list(&history).map_err(|error| error.to_string())?;
+    files.extend(names.iter().rev().take(2).map(|name| history.join(name.to_string())));
     let Some(file) = rng.choice(&files) else { return Ok("it has no segment or checkpoint file".into()) };
     let what = change(file, rng).map_err(|error| error.to_string())?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -30,6 +30,7 @@ struct Report {
     atomic: BTreeMap<String, u64>,
     lease_reads: u64,
     seeds_with_lease_reads: u64,
+    seeds_with_cold_reads: u64,
     /// The reads that embedded replicas served themselves, by link.
     embedded_reads: BTreeMap<String, u64>,
     /// The longest write pause that a failed lease holder caused, by fault.
@@ -112,6 +113,7 @@ impl Report {
                 }
                 self.lease_reads += outcome.lease_reads;
                 self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);
+                self.seeds_with_cold_reads += u64::from(outcome.cold_bytes > 0);
                 keep_longest(&mut self.write_pause_ms_max, outcome.write_pause_ms);
                 self.simulated_s += outcome.seconds;
                 outcome.wrong

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod application;
+mod eviction;
 mod faults;
 mod format_upgrade;
 mod liveness;
@@ -75,6 +76,8 @@ pub(crate) struct Outcome {
     pub(crate) embedded_reads: BTreeMap<String, u64>,
     /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
+    /// A lower bound on the bytes that nodes read from history files.
+    pub(crate) cold_bytes: u64,
     pub(crate) promotions: u32,
     /// The turns after which another node was the RW, without an operator's command.
     pub(crate) failovers: u32,
@@ -120,6 +123,9 @@ struct Cluster {
 pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     let history: Arc<History> = Arc::default();
     let mut cluster = Cluster::new(seed, &history);
+    if cluster.evicts() {
+        history.expect_eviction();
+    }
     let load = Load::new(history.clone(), SHARDS);
     let lived = cluster.live(load, plan).await;
     let (counts, violations) = history.check();
@@ -161,6 +167,7 @@ impl Cluster {
             lease_reads: 0,
             embedded_reads: BTreeMap::new(),
             write_pause_ms: BTreeMap::new(),
+            cold_bytes: 0,
             promotions: 0,
             failovers: 0,
             liveness_checks: 0,
@@ -240,6 +247,7 @@ impl Cluster {
         lived?;
         self.heal().await?;
         self.verify(&history).await?;
+        self.check_history_files().await?;
         self.check_format(is_upgraded).await
     }
 
@@ -310,6 +318,7 @@ impl Cluster {
         if self.starts_in_older_format() && self.processes.iter().all(|process| *process == 0) {
             set("log-format-max", "2".into());
         }
+        set("evict-above", self.evict_above(like).into());
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());
         }

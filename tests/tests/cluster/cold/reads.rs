@@ -101,3 +101,38 @@ async fn h7_without_another_copy_only_reads_of_the_corrupt_entries_fail() {
     eventually("it is dropped", async || (history(&cluster.rw).await.corrupt_files == 0).then_some(())).await;
     assert_serves(&cluster.rw, 400..800).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_replica_copies_evicted_entries() {
+    let (cluster, _) = crate::embedded::start(&TINY).await;
+    fill(&cluster, 0..400).await;
+    let replica =
+        headwater_embedded::Replica::open(crate::embedded::options(&cluster.rw), Default::default())
+            .await
+            .unwrap();
+    replica.head(&name("a"), Strong).await.unwrap();
+    let copied = history(&cluster.rw).await.read_bytes;
+    assert!(copied > 1 << 20);
+    for shard in SHARDS {
+        let scan = replica.scan(&name(shard), seqno(0), 1000, headwater_client::Consistency::Eventual).await;
+        assert_entries(shard, &scan.unwrap().entries, 0..400);
+    }
+    assert_eq!(history(&cluster.rw).await.read_bytes, copied, "the scans went to the RW");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_of_an_older_format_are_evicted_after_the_upgrade() {
+    let mut cluster = Cluster::start(&[("evict-above", "64KiB"), ("log-format-max", "2")], &[]).await;
+    fill(&cluster, 0..200).await;
+    cluster.rw.kill();
+    assert!(files(&cluster.rw).is_empty());
+    cluster.rw.unset("log-format-max").start().await;
+    assert_eq!(crate::commits::support::cli(cluster.rw.address(), "upgrade-format").await.0, 0);
+    fill(&cluster, 200..300).await;
+    eventually("they are evicted", async || (history(&cluster.rw).await.entries > 1000).then_some(())).await;
+    cluster.crash_rw().await;
+    let scan =
+        direct(&cluster.rw).await.scan_with_meta(&name("c"), seqno(0), 1000, Strong, PATIENCE).await.unwrap();
+    assert_entries("c", &scan.result.entries, 0..300);
+    assert!(scan.entries().all(|(entry, meta)| meta.is_some() == (entry.seqno.get() >= 200)));
+}

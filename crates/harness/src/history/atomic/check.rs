@@ -12,16 +12,17 @@ use super::{
 };
 
 /// `calls` are in the order of their ends. `unsettled` has the start times of the writes without an outcome.
-pub(super) fn check(calls: &[Arc<Call>], unsettled: &[Duration]) -> (Counts, Vec<Violation>) {
+pub(super) fn check(calls: &[Arc<Call>], unsettled: &[Duration], evicts: bool) -> (Counts, Vec<Violation>) {
     // A call that ended before every unsettled write began cannot depend on one.
     let horizon = unsettled.iter().copied().min().unwrap_or(Duration::MAX);
     let checked = &calls[..calls.partition_point(|call| call.ended < horizon)];
     let counts = Counts { unsettled: unsettled.len() as u64, ..count(checked) };
-    let model = match replay(calls, checked) {
+    let mut model = match replay(calls, checked) {
         Ok(model) => model,
         // Without a model, every later response would be reported too.
         Err(violation) => return (counts, vec![violation]),
     };
+    model.evicts = evicts;
     let mut violations = responses(&model, checked);
     violations.extend(watches::check(&model, checked));
     violations.extend(metas::check(&model, checked));
@@ -166,7 +167,8 @@ fn differs(model: &Model, seen: &Seen, lsn: Lsn) -> Option<String> {
                 state.name.as_str() > after.as_str() && (*with_deleted || !state.deleted)
             };
             let expected = model.list(MODELLED, lsn).filter(listed);
-            let expected: Vec<_> = expected.cloned().collect();
+            let mut expected: Vec<_> = expected.cloned().collect();
+            expected.iter_mut().zip(shards).for_each(|(state, seen)| accept_size(model, state, seen));
             return (!is_page(shards, *more, expected.iter().cloned())).then(|| format!("{expected:?}"));
         }
         Seen::Head { shard, entry } => (shard, model.entries(shard, Seqno::ZERO, lsn).next_back() == *entry),
@@ -182,8 +184,15 @@ fn differs(model: &Model, seen: &Seen, lsn: Lsn) -> Option<String> {
     (!matches).then(|| format!("{shard}: {:?}", model.state(shard, lsn)))
 }
 
+fn accept_size(model: &Model, expected: &mut ShardInfo, seen: &ShardInfo) {
+    if model.allows_size(expected, seen.data_bytes) {
+        expected.data_bytes = seen.data_bytes;
+    }
+}
+
 fn is_state(model: &Model, seen: &ShardInfo, state: &ShardInfo) -> bool {
     let mut expected = state.clone();
+    accept_size(model, &mut expected, seen);
     if seen.head_data.is_some() {
         expected.head_data = model.entries(&state.name, state.head, state.lsn).next().map(|head| head.data);
     }

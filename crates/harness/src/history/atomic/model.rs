@@ -32,6 +32,8 @@ pub(super) struct Model {
     shards: BTreeMap<ShardName, Shard>,
     /// Each commit's LSN and when it was first sent, ascending by LSN.
     pub(super) commits: Vec<(Lsn, Duration)>,
+    /// Whether the nodes evict entries, so that sizes may still include truncated ones.
+    pub(super) evicts: bool,
 }
 
 #[derive(Default)]
@@ -72,6 +74,14 @@ impl Model {
         let state = self.state(shard, lsn).filter(|state| !state.deleted && from <= state.head);
         let range = state.map(|state| self.shards[shard].entries.range(from.max(state.lo)..=state.head));
         range.into_iter().flatten().map(|(seqno, data)| Entry { seqno: *seqno, data: data.clone() })
+    }
+
+    /// Whether a node may report `data_bytes` for `state`.
+    pub(super) fn allows_size(&self, state: &ShardInfo, data_bytes: u64) -> bool {
+        let written =
+            || self.shards[&state.name].entries.range(..=state.head).map(|(_, data)| data.len() as u64).sum();
+        data_bytes == state.data_bytes
+            || (self.evicts && state.lo < state.head && (state.data_bytes..=written()).contains(&data_bytes))
     }
 
     /// An entry's data, even if it was removed later.

@@ -31,7 +31,13 @@ impl History {
             let calls = &self.lock().atomic;
             (calls.ended.clone(), calls.unsettled.values().copied().collect())
         };
-        check::check(&calls, &unsettled)
+        let evicts = self.lock().evicts;
+        check::check(&calls, &unsettled, evicts)
+    }
+
+    /// Declares that the nodes evict entries. A truncated shard's size is then checked as an upper bound (H1).
+    pub fn expect_eviction(&self) {
+        self.lock().evicts = true;
     }
 
     /// Counts the atomic workload's calls so far, without checking them.

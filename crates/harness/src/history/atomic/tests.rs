@@ -105,7 +105,7 @@ fn history(later: Vec<What>) -> Vec<Arc<Call>> {
 }
 
 fn rules(calls: &[Arc<Call>]) -> Vec<Rule> {
-    check::check(calls, &[]).1.iter().map(|violation| violation.rule).collect()
+    check::check(calls, &[], false).1.iter().map(|violation| violation.rule).collect()
 }
 
 fn assert_each_violates<const N: usize>(rule: Rule, cases: [(&str, Vec<What>); N]) {
@@ -146,7 +146,7 @@ fn a_correct_history_passes() {
         appended("x", 0),
         appends(vec![entry(0, "x")]),
     ]);
-    let (counts, violations) = check::check(&calls, &[]);
+    let (counts, violations) = check::check(&calls, &[], false);
     assert_eq!(violations, []);
     assert_eq!((counts.committed, counts.deletions, counts.recreations, counts.conflicts), (4, 1, 1, 2));
 }
@@ -299,9 +299,9 @@ fn an_idempotent_append_must_land_once() {
 fn calls_that_an_unsettled_write_may_have_affected_are_not_checked() {
     let depends = committed(Commit::new().if_head(&name("a"), Some(seqno(2))).append(&name("a"), "a3"), 40);
     let calls = history(vec![read(None, 30, head("a", Some(entry(2, "a2")))), depends]);
-    let (counts, violations) = check::check(&calls, &[Duration::from_secs(2)]);
+    let (counts, violations) = check::check(&calls, &[Duration::from_secs(2)], false);
     assert_eq!((counts.committed, counts.unsettled, violations), (2, 1, vec![]));
-    assert_eq!(check::check(&calls, &[Duration::from_secs(4)]).1.len(), 1);
+    assert_eq!(check::check(&calls, &[Duration::from_secs(4)], false).1.len(), 1);
 }
 
 #[test]

@@ -1,0 +1,91 @@
+//! History files. The input is tried as each thing that a node decodes of them.
+
+use std::io;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use headwater_layer::{Cursor, LayerName, Writer};
+use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno};
+use headwater_shard_log::{Change, Cold, Shard, ShardLog};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::edits::edit;
+
+const RANGE: Range<Lsn> = Lsn::ZERO..Lsn::new(8);
+
+static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut file = Vec::new();
+    let mut writer = Writer::new(&mut file, RANGE).expect("memory is writable");
+    entries().for_each(|entry| writer.push(b"s", entry, PackedMeta::NONE).expect("they are in order"));
+    writer.finish().expect("memory is writable");
+    file
+});
+
+fn entries() -> impl Iterator<Item = Entry> {
+    [1, 2, 5].into_iter().flat_map(Seqno::new).map(|seqno| Entry { seqno, data: seqno.to_string().into() })
+}
+
+pub(crate) fn run(input: &[u8]) {
+    let mut files = [FILE.clone()];
+    edit(&mut files, input);
+    match read(files.concat()) {
+        Ok(read) => assert!(entries().eq(read), "a corrupt file gave other entries"),
+        Err(error) => assert!(!input.is_empty(), "{error}"),
+    }
+    // With valid checksums: as the root, and as the only leaf.
+    let leaf = [0, 0, 0, 0, input.len() as u64, xxh3_64(input)];
+    for file in [with_index(&[], input), with_index(input, &leaf.map(leb128).concat())] {
+        let walked = walk(file);
+        assert!(walked.is_ok() || !input.is_empty(), "the index is not reached: {walked:?}");
+    }
+    if let Some(name) = str::from_utf8(input).ok().and_then(LayerName::parse) {
+        assert_eq!(name.to_string().as_bytes(), input);
+    }
+    evicted_range(input);
+}
+
+fn read(file: Vec<u8>) -> io::Result<Vec<Entry>> {
+    let (mut cursor, mut entries) = (Cursor::open(Bytes::from(file), &RANGE)?, Vec::new());
+    while cursor.advance()? {
+        entries.extend(cursor.entries()?.into_iter().map(|(entry, _)| entry));
+    }
+    Ok(entries)
+}
+
+fn walk(file: Vec<u8>) -> io::Result<()> {
+    let mut cursor = Cursor::open(Bytes::from(file), &RANGE)?;
+    while cursor.advance()? {
+        let seqnos = &cursor.run().seqnos;
+        assert!(!seqnos.is_empty() && Seqno::new(seqnos.end - 1).is_ok());
+    }
+    cursor.seek(b"s", 2).map(drop)
+}
+
+fn with_index(leaf: &[u8], root: &[u8]) -> Vec<u8> {
+    let trailer = [0, 8, leaf.len() as u64, root.len() as u64, xxh3_64(root)].map(u64::to_le_bytes);
+    [leaf, root, b"HEADLAY1", trailer.as_flattened(), b"\0\0\0\0PAR1"].concat()
+}
+
+/// Always ten bytes.
+fn leb128(number: u64) -> [u8; 10] {
+    std::array::from_fn(|index| (number >> (7 * index)) as u8 & 0x7f | if index < 9 { 0x80 } else { 0 })
+}
+
+/// Each byte is one word; those from 128 on are huge.
+fn evicted_range(input: &[u8]) {
+    let words = Vec::from_iter(input.iter().map(|byte| i64::from(byte.cast_signed()).cast_unsigned()));
+    let head = Seqno::new(100).expect("it is small");
+    let Some(cold) = Cold::from_words(&words, head) else { return };
+    assert_eq!(cold.to_words(), words);
+    assert!(cold.seqnos().all(|seqno| !cold.lsn_of(seqno).is_empty()));
+    let (log, shard) = (ShardLog::new(), headwater_protocol::ShardName::new("s").expect("it is valid"));
+    log.install_shard(
+        shard.clone(),
+        Shard::of(head, Lsn::ZERO, [Bytes::new()].into(), [].into()).with_cold(Some(cold)),
+    );
+    for cut in (0..=100).flat_map(Seqno::new) {
+        log.apply(Change::Truncate { shard: shard.clone(), cut }, Lsn::ZERO).expect("the head stays");
+    }
+    assert_eq!((log.entries(), log.data_bytes()), (1, 0));
+}

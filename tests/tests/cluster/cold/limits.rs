@@ -1,0 +1,143 @@
+//! Eviction with a disk that hangs or rejects files, and with memory that it cannot free.
+
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_client::{Cas, ClientError};
+use headwater_protocol::Error;
+use headwater_tests::cluster::eventually;
+
+use super::*;
+
+/// Appends entry `number`, without retries.
+async fn append(rw: &Connection, shard: &str, number: u64) -> Result<(), Error> {
+    match rw
+        .compare_and_set(&name(shard), number.checked_sub(1).map(seqno), data(shard, number), PATIENCE)
+        .await
+    {
+        Ok(Cas::Committed(..)) => Ok(()),
+        Err(ClientError::Refused(error)) => Err(error),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Keeps a node from creating history files, until the returned link is deleted.
+fn block_history(node: &Node) -> PathBuf {
+    let link = node.data_dir().join(layers::DIRECTORY);
+    std::os::unix::fs::symlink("nowhere", &link).unwrap();
+    link
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
+    let mut cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
+    fill(&cluster, 0..300).await;
+    eventually("entries are evicted", async || (history(&cluster.rw).await.entries > 0).then_some(())).await;
+    // Opening a pipe blocks, like a disk that hangs.
+    cluster.rw.kill();
+    let (file, dir) = (files(&cluster.rw).remove(0), cluster.dir.path());
+    fs::rename(&file, dir.join("file")).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    cluster.rw.start().await;
+
+    let (rw, shard) = (direct(&cluster.rw).await, name("a"));
+    let cold = |deadline| rw.scan(&shard, seqno(0), 10, Strong, deadline);
+    let others = async {
+        for number in 300..320 {
+            append(&rw, "a", number).await.unwrap();
+            assert_entries(
+                "a",
+                &rw.scan(&shard, seqno(299), 100_000, Strong, PATIENCE).await.unwrap().entries,
+                299..number + 1,
+            );
+        }
+        let error = cold(Duration::from_millis(500)).await.unwrap_err();
+        assert!(error.to_string().contains("timed out reading its history files"), "{error}");
+    };
+    tokio::select! {
+        biased;
+        _ = join_all((0..50).map(|_| cold(PATIENCE))) => panic!("the cold reads did not hang"),
+        () = others => {}
+    }
+    fs::hard_link(&file, dir.join("pipe")).unwrap();
+    fs::rename(dir.join("file"), &file).unwrap();
+    let _writer = fs::File::options().read(true).write(true).open(dir.join("pipe")).unwrap();
+    assert_entries("a", &cold(PATIENCE).await.unwrap().entries, 0..10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h6_writes_that_outrun_eviction_wait_instead_of_failing() {
+    let flags = [("memory-quota", "64KiB"), ("ring-bytes", "4MiB"), ("segment-bytes", "4MiB")];
+    let cluster = Cluster::start(&flags, &[]).await;
+    let rw = direct(&cluster.rw).await;
+    let commit = Commit::new().append(&name("a"), vec![7; 4000]);
+    for _ in 0..4 {
+        // Pipelined, and several times the quota at once.
+        for outcome in join_all((0..100).map(|_| rw.commit(&commit, PATIENCE))).await {
+            assert!(matches!(outcome, Ok(headwater_client::Outcome::Committed { .. })), "{outcome:?}");
+        }
+    }
+    assert!(history(&cluster.rw).await.entries >= 384);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
+    let cluster = Cluster::start(&TINY, &[]).await;
+    let (link, rw, mut next) = (block_history(&cluster.rw), direct(&cluster.rw).await, 0);
+    let error = loop {
+        match append(&rw, "a", next).await {
+            Ok(()) => next += 1,
+            Err(error) => break error,
+        }
+        assert!(next < 1000, "the quota does not hold");
+    };
+    assert!(error.is_memory_quota() && error.to_string().contains("cannot move to disk"), "{error}");
+    assert!(history(&cluster.rw).await.error.is_some());
+    fs::remove_file(link).unwrap();
+    eventually("it evicts", async || history(&cluster.rw).await.error.is_none().then_some(())).await;
+    for number in next..600 {
+        append(&rw, "a", number).await.unwrap();
+    }
+    assert_entries(
+        "a",
+        &rw.scan(&name("a"), seqno(0), 1000, Strong, PATIENCE).await.unwrap().entries,
+        0..600,
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h6_an_ro_that_cannot_write_history_pauses_and_catches_up() {
+    let cluster = Cluster::start_of_equals(&TINY, &["tcp"]).await;
+    let (ro, link) = (&cluster.ros[0], block_history(&cluster.ros[0]));
+    fill(&cluster, 0..400).await;
+    let report =
+        ro.until_report("it is full", |report| report.memory.as_ref().unwrap().used_bytes > 384 << 10).await;
+    assert!(report.memory.unwrap().used_bytes < 420 << 10);
+    fs::remove_file(link).unwrap();
+    assert_serves(ro, 0..400).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h1_heads_stay_in_memory_and_can_exhaust_the_quota() {
+    let cluster = Cluster::start(&TINY, &[]).await;
+    fill(&cluster, 0..100).await;
+    let (rw, mut shards) = (direct(&cluster.rw).await, 0);
+    let error = loop {
+        match append(&rw, &shards.to_string(), 0).await {
+            Ok(()) => shards += 1,
+            Err(error) => break error,
+        }
+        assert!(shards < 1000, "the quota does not hold");
+    };
+    assert!(error.is_memory_quota() && shards > 150, "{error} after {shards}");
+    assert_eq!(rw.head(&name("0"), Strong, PATIENCE).await.unwrap().entry.unwrap().data, data("0", 0));
+    assert_eq!(history(&cluster.rw).await.read_bytes, 0);
+    committed(
+        &client(&cluster).await,
+        (0..100).fold(Commit::new(), |commit, shard| commit.delete(&name(&shard.to_string()))),
+    )
+    .await;
+    fill(&cluster, 100..300).await;
+    assert_serves(&cluster.rw, 0..300).await;
+}

@@ -1,0 +1,226 @@
+//! A state that evicts, compacts and reloads equals one that keeps everything in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use headwater_protocol::{Entry, PackedMeta};
+use headwater_shard_log::{ColdRead, Shard, Step, StepKind};
+use headwater_wal::layers::{self, Layer, LayerStore, Limits, Progress, Worker};
+use tempfile::TempDir;
+
+use super::*;
+
+/// Earlier changes have no metadata.
+const FORMAT_RECORD: usize = 20;
+
+struct Node {
+    dir: TempDir,
+    log: Arc<ShardLog>,
+    store: Arc<LayerStore>,
+    applied: Arc<AtomicU64>,
+    worker: Worker,
+}
+
+impl Node {
+    fn new() -> Node {
+        Node::open(tempfile::tempdir().unwrap())
+    }
+
+    fn open(dir: TempDir) -> Node {
+        let (store, applied) =
+            (LayerStore::open(dir.path(), Limits::default()).unwrap(), Arc::new(AtomicU64::new(0)));
+        let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
+        let progress = move || Some(Lsn::new(position.load(SeqCst))).map(|lsn| Progress::new(lsn, lsn, lsn));
+        Node { worker: Worker::new(&log, progress).unwrap(), dir, log, store, applied }
+    }
+
+    fn apply(&self, steps: &[Step], numbers: std::ops::Range<usize>) {
+        replay(&self.log, steps, numbers.clone());
+        self.applied.store(lsn(numbers.end - 1).get(), SeqCst);
+    }
+}
+
+fn replay(log: &ShardLog, steps: &[Step], numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        let record = log.record(lsn(number), Some(number as u64)).replaying();
+        record.commit(vec![steps[number].clone()]).unwrap();
+        if number == FORMAT_RECORD {
+            record.start_meta();
+        }
+    }
+}
+
+/// Changes to busy and rare shards, and their result. One in `removals` removes entries.
+fn workload(seed: u64, count: usize, removals: u32) -> (Vec<Step>, ShardLog) {
+    let (mut random, log, mut steps) = (fastrand::Rng::with_seed(seed), ShardLog::new(), Vec::new());
+    for number in 0..count {
+        let shard = name(&random.u8(..).leading_zeros().to_string());
+        let data = Bytes::from(vec![random.u8(..); random.usize(..300)]);
+        steps.push(match (log.bounds(shard.as_str()), log.tombstone(shard.as_str())) {
+            (Some(now), _) if random.u32(..removals) == 0 => {
+                let last = Seqno::new(random.u64(now.lo.get()..=now.head.get() + 3)).unwrap().min(now.head);
+                Step::removing(
+                    if last == now.head { StepKind::Delete } else { StepKind::Truncate },
+                    shard,
+                    now.lo,
+                    last,
+                )
+            }
+            (Some(now), _) => Step::adding(StepKind::Append, shard, now.head.next().unwrap(), data),
+            (_, Some(end)) => Step::adding(StepKind::Recreate, shard, end.head.next().unwrap(), data),
+            _ => Step::adding(StepKind::Append, shard, Seqno::new(3).unwrap(), data),
+        });
+        replay(&log, &steps, number..number + 1);
+    }
+    (steps, log)
+}
+
+fn resident(shard: &Shard) -> Vec<(Entry, PackedMeta)> {
+    let entries = shard.scan(Seqno::ZERO, u32::MAX, u32::MAX).entries;
+    entries.iter().cloned().zip(shard.metas(&entries)).collect()
+}
+
+/// Reads every shard in both directions, in slices that each start a new search.
+fn assert_equal(node: &Node, model: &ShardLog) {
+    assert!(node.log.data_bytes() >= model.data_bytes());
+    assert_eq!((node.log.entries(), node.log.tombstones()), (model.entries(), model.tombstones()));
+    for shard in model.shards("", None, u32::MAX).0 {
+        assert_eq!(node.log.bounds(shard.as_str()), model.bounds(shard.as_str()));
+        for is_descending in [false, true] {
+            let (mut all, cold) =
+                node.log.read(shard.as_str(), |now| (resident(now), now.cold().cloned())).unwrap();
+            let mut left = cold.as_ref().map_or(0..0, |cold| cold.seqnos());
+            while !left.is_empty() {
+                let read = ColdRead::new(&shard, cold.as_ref().unwrap(), left.clone(), is_descending, 3000);
+                let entries = node.log.store().unwrap().read(&read).unwrap();
+                assert!(!entries.is_empty(), "{read:?}");
+                for (entry, meta) in entries {
+                    assert_eq!(
+                        Some(entry.seqno.get()),
+                        if is_descending { left.next_back() } else { left.next() }
+                    );
+                    all.push((entry, meta));
+                }
+            }
+            all.sort_by_key(|(entry, _)| entry.seqno);
+            assert!(Some(all) == model.read(shard.as_str(), resident), "{shard}");
+        }
+    }
+}
+
+fn checkpoint_of(node: &Node, changes: usize) -> Info {
+    let whole = || Lsn::new(node.applied.load(SeqCst));
+    checkpoint::write(node.dir.path(), &about(changes), &node.log, whole, &AtomicBool::new(false))
+        .unwrap()
+        .unwrap()
+}
+
+#[test]
+fn h3_an_old_checkpoint_works_with_layers_that_were_compacted_since() {
+    for seed in 0..6 {
+        let ((steps, model), node, mut written) = (workload(seed, 1000, 15), Node::new(), None);
+        for end in (50..=1000).step_by(50) {
+            node.apply(&steps, end - 50..end);
+            node.worker.evict_to(lsn(end - 10)).unwrap();
+            if end == 600 + 50 * seed as usize {
+                written = Some((checkpoint_of(&node, end).path, end));
+            } else if end % 200 == 0 {
+                node.worker.compact().unwrap();
+            }
+        }
+        assert_equal(&node, &model);
+        assert_eq!(node.log.data_bytes(), model.data_bytes());
+        assert!(layers::list(node.store.dir()).unwrap().len() < 12);
+
+        let ((path, from), node, in_memory) = (written.unwrap(), Node::open(node.dir), ShardLog::new());
+        for log in [&node.log, &in_memory] {
+            assert_eq!(checkpoint::load(&path, log).unwrap().1.whole, lsn(999));
+            replay(log, &steps, from..1000);
+        }
+        assert_equal(&node, &model);
+        expect_equal(&in_memory, &model);
+    }
+}
+
+#[test]
+fn h1_many_layers_need_no_more_memory_and_earlier_states_are_never_guessed() {
+    let ((steps, model), node) = (workload(7, 1500, u32::MAX), Node::new());
+    node.apply(&steps, 0..1500);
+    for end in (29..1500).step_by(10) {
+        node.worker.evict_to(lsn(end)).unwrap();
+    }
+    assert_equal(&node, &model);
+    assert!(node.log.memory_bytes() <= model.len() as u64 * (321 + 136 + 300 + 608));
+    let mut known = 0;
+    for (shard, at) in (0..9).flat_map(|shard| (0..1500).map(move |at| (shard.to_string(), lsn(at)))) {
+        if let Some(Some(earlier)) = node.log.read(&shard, |shard| shard.at(at)) {
+            assert_eq!(Some(Some(earlier)), model.read(&shard, |shard| shard.at(at)));
+            known += 1;
+        }
+    }
+    assert!(known > 100, "{known}");
+}
+
+#[test]
+fn h3_a_missing_layer_is_rebuilt_from_layers_with_other_ranges() {
+    let (steps, model) = workload(8, 600, u32::MAX);
+    let [node, peer] = [100, 70].map(|span| {
+        let node = Node::new();
+        node.apply(&steps, 0..600);
+        (span..600).step_by(span).for_each(|end| assert!(node.worker.evict_to(lsn(end)).unwrap()));
+        node
+    });
+    let path = checkpoint_of(&node, 600).path;
+    [0, 2, 4].into_iter().for_each(|lost| fs::remove_file(&node.store.layers()[lost].path).unwrap());
+    assert!(load(&path).is_err());
+    let node = Node::open(node.dir);
+    checkpoint::load(&path, &node.log).unwrap();
+    let missing: Vec<Arc<Layer>> =
+        node.store.layers().iter().filter(|layer| layer.is_corrupt()).cloned().collect();
+    assert_eq!(missing.len(), 3);
+    for layer in missing {
+        assert!(node.store.repair(&layer, &peer.store.layers()[..1]).is_err());
+        node.store.repair(&layer, &peer.store.layers()).unwrap();
+    }
+    assert_equal(&node, &model);
+}
+
+#[test]
+fn h2_a_shard_that_is_evicted_while_a_checkpoint_copies_it_loses_nothing() {
+    let entry = |seqno| {
+        Step::adding(
+            StepKind::Append,
+            name("s"),
+            Seqno::new(seqno).unwrap(),
+            vec![seqno as u8; 20_000].into(),
+        )
+    };
+    let (steps, model) = (Vec::from_iter((0..600).map(entry)), ShardLog::new());
+    replay(&model, &steps, 0..600);
+    // Up to the middle of what the checkpoint copies, and beyond its head.
+    for end in [400, 590] {
+        let source = Node::new();
+        source.apply(&steps, 0..600);
+        source.worker.evict_to(lsn(end)).unwrap();
+        let node = Node::open(source.dir);
+        node.apply(&steps, 0..500);
+        node.log.evict(lsn(30));
+        let creating = node.dir.path().join(format!("{:020}.checkpoint.creating", 8 * 500));
+        let info = std::thread::scope(|scope| {
+            let writer = scope.spawn(|| checkpoint_of(&node, 500));
+            while !writer.is_finished()
+                && fs::metadata(&creating).map_or(true, |file| file.len() < BLOCK_BYTES)
+            {
+                std::thread::yield_now();
+            }
+            node.apply(&steps, 500..600);
+            node.log.evict(lsn(end));
+            writer.join().unwrap()
+        });
+        let node = Node::open(node.dir);
+        checkpoint::load(&info.path, &node.log).unwrap();
+        node.apply(&steps, 500..600);
+        assert_equal(&node, &model);
+        assert_eq!(node.log.data_bytes(), model.data_bytes());
+    }
+}
