@@ -81,7 +81,7 @@ use headwater_rdma::verbs::Request;
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::Table;
 use headwater_wal::checkpoint::{Checkpointer, Sources};
-use headwater_wal::layers::{Maintenance, Progress, Worker};
+use headwater_wal::layers::{LayerStore, Maintenance, Progress, Worker};
 use headwater_wal::{Appender, Flusher, OpenError, ReignOptions, Standing, Wal, spawn_flusher};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -172,8 +172,10 @@ pub fn run(
     if needs_format {
         host.control().block_on(initial_format::write(&commit));
     }
-    let archive =
-        archive.map(|archive| Arc::new(Archiver::new(archive, wal.clone(), host.common.archive_every)));
+    let archive = archive.map(|archive| {
+        let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
+        Arc::new(archiver.with_layers(LayerStore::of(&log).unwrap_or_default()))
+    });
     // Not on the control thread: the archiver's work grows with the clients' writes.
     let archiving = archive.clone().map(|keeper| host.runtime.spawn(async move { keeper.run().await }));
     let checkpointer = start_checkpointer(host, &wal, &commit, archive.clone())?;

@@ -1,7 +1,8 @@
-//! The RW's archiver: uploads committed log and checkpoints, and replaces what disappears from the archive.
+//! The RW's archiver: uploads committed log, layers and checkpoints, and replaces what disappears from the archive.
 
 mod audit;
 mod health;
+mod layers;
 mod repair;
 mod upload;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use headwater_protocol::status::ArchiveStatus;
 use headwater_protocol::{EpochStart, Lsn};
+use headwater_wal::layers::LayerStore;
 use headwater_wal::{RangeVerifier, Wal, checkpoint};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use self::health::{Health, Task};
+use self::layers::Inventory;
 use crate::names::OBJECT_BYTES;
 use crate::{Archive, ArchiveError};
 
@@ -38,6 +41,7 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Archiver {
     archive: Archive,
     wal: Arc<Wal>,
+    store: Arc<LayerStore>,
     every: Duration,
     archived: watch::Sender<Lsn>,
     /// Set to upload without waiting for the interval.
@@ -54,6 +58,7 @@ impl Archiver {
         Archiver {
             archive,
             wal,
+            store: Arc::default(),
             every,
             archived: watch::Sender::new(Lsn::ZERO),
             hurry: watch::Sender::new(false),
@@ -61,6 +66,12 @@ impl Archiver {
             verifier: Mutex::default(),
             repairing: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Also archives the history files of `store`. Without them, no checkpoint that needs any is archived.
+    #[must_use]
+    pub fn with_layers(self, store: Arc<LayerStore>) -> Archiver {
+        Archiver { store, ..self }
     }
 
     /// The end of the archived log, or zero until it is known. The node need not retain earlier log for the archive.
@@ -126,11 +137,12 @@ impl Archiver {
         }
     }
 
-    /// Uploads new checkpoints, and audits the archive so that an idle cluster also notices a loss.
+    /// Uploads new layers and checkpoints, and audits the archive so that an idle cluster also notices a loss.
     async fn archive_checkpoints(&self) -> Result<Infallible, ArchiveError> {
-        let mut sampled_to = Lsn::ZERO;
+        let mut sampled_to = audit::SampledTo::default();
         loop {
             let (_, summary) = self.repair(Some(self.archived())).await?;
+            let mut inventory = self.inventory(&summary);
             // Retries come too often for an audit each.
             if !self.health.lock().is_failing(Task::Checkpoints) {
                 self.report(Task::Audit, self.audit(&summary, &mut sampled_to).await.err().as_ref());
@@ -139,7 +151,8 @@ impl Archiver {
             for _ in 0..if is_failing { PROBES_PER_FAILED_AUDIT } else { PROBES_PER_AUDIT } {
                 let probe_at = Instant::now() + self.every.clamp(POLL_MIN, PROBE_MAX);
                 loop {
-                    self.archive_new_checkpoint().await?;
+                    self.archive_new_checkpoint(&mut inventory).await?;
+                    self.archive_layers(&mut inventory).await?;
                     self.report(Task::Checkpoints, None);
                     sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
                     if Instant::now() >= probe_at {
@@ -153,13 +166,15 @@ impl Archiver {
         }
     }
 
-    async fn archive_new_checkpoint(&self) -> Result<(), ArchiveError> {
+    async fn archive_new_checkpoint(&self, inventory: &mut Inventory) -> Result<(), ArchiveError> {
         let Some((from, file)) = checkpoint::list(self.wal.dir().path())?.into_iter().next() else {
             return Ok(());
         };
         let (base, _) = self.place(from);
-        if base > self.health.lock().base && self.is_intact(from, &file).await? {
-            self.upload_checkpoint(&file).await?;
+        if base > self.health.lock().base
+            && self.is_intact(from, &file).await?
+            && self.upload_checkpoint(&file, inventory).await?
+        {
             self.health.lock().base = base;
         }
         Ok(())
@@ -203,6 +218,9 @@ impl Archiver {
                 warn!(%error, "cannot archive or check the checkpoints; retrying")
             }
             (Task::Verification, Some(error)) => warn!(%error, "not archiving a corrupt checkpoint"),
+            (Task::Layers, Some(error)) => {
+                warn!(%error, "cannot archive a history file; checkpoints wait for its repair")
+            }
             (Task::Audit, Some(error)) => warn!(%error, "cannot read an object that a restore needs"),
         }
     }

@@ -9,6 +9,7 @@ use object_store::ObjectMeta;
 use object_store::path::Path;
 
 use crate::names::{EpochDir, ObjectName};
+use crate::{ArchivedLayer, coverage};
 
 const RECENT_CHECKPOINTS: usize = 256;
 
@@ -42,6 +43,8 @@ pub struct Checkpoint {
     pub whole: Lsn,
     /// The time of its last record or a later one, in Unix ms.
     pub time_ms: u64,
+    /// The LSN up to which it needs history files; zero if it has all entries itself.
+    pub layers_end: Lsn,
     /// Its size.
     pub bytes: u64,
     /// Unix ms, on the store's clock.
@@ -53,6 +56,7 @@ pub(crate) enum Object {
     History(ObjectMeta),
     Log(LogObject),
     Checkpoint(Checkpoint),
+    Layer(ArchivedLayer),
 }
 
 impl Object {
@@ -65,9 +69,9 @@ impl Object {
                 let written_to = to.max(from.advance(bytes));
                 Object::Log(LogObject { path: object.location, from, to, written_to, uploaded_ms })
             }
-            ObjectName::Checkpoint { from, whole, time_ms } => {
+            ObjectName::Checkpoint { from, whole, time_ms, layers_end } => {
                 let ObjectMeta { location: path, size: bytes, .. } = object;
-                Object::Checkpoint(Checkpoint { path, from, whole, time_ms, bytes, uploaded_ms })
+                Object::Checkpoint(Checkpoint { path, from, whole, time_ms, layers_end, bytes, uploaded_ms })
             }
         })
     }
@@ -86,23 +90,26 @@ pub(crate) struct EpochObjects {
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) dirs: BTreeMap<EpochDir, EpochObjects>,
+    /// Of every history. They do not count as objects of `dirs`, because they outlast their epoch's log.
+    pub(crate) layers: Vec<ArchivedLayer>,
 }
 
 impl Contents {
     /// Log that is added out of order needs [`Contents::sorted`].
     pub(crate) fn add(&mut self, dir: EpochDir, object: Object) {
-        let objects = self.dirs.entry(dir).or_default();
+        let objects = self.dirs.entry(dir);
         match object {
-            Object::History(history) => objects.history = Some(history),
-            Object::Log(log) => objects.log.push(log),
-            Object::Checkpoint(checkpoint) => objects.checkpoints.push(checkpoint),
+            Object::History(history) => objects.or_default().history = Some(history),
+            Object::Log(log) => objects.or_default().log.push(log),
+            Object::Checkpoint(checkpoint) => objects.or_default().checkpoints.push(checkpoint),
+            Object::Layer(layer) => self.layers.push(layer),
         }
     }
 
     /// Like [`Contents::add`], but keeps only the directory's newest checkpoints.
     pub(crate) fn add_recent(&mut self, dir: EpochDir, object: Object) {
         self.add(dir, object);
-        let checkpoints = &mut self.dirs.entry(dir).or_default().checkpoints;
+        let Some(EpochObjects { checkpoints, .. }) = self.dirs.get_mut(&dir) else { return };
         if checkpoints.len() > 2 * RECENT_CHECKPOINTS {
             checkpoints.sort_by_key(|checkpoint| Reverse(checkpoint.from));
             checkpoints.truncate(RECENT_CHECKPOINTS);
@@ -141,9 +148,22 @@ impl Contents {
         valid.into_iter()
     }
 
+    /// The layers of a log.
+    pub(crate) fn layers_of(&self, history: &History) -> Vec<ArchivedLayer> {
+        self.layers.iter().filter(|layer| layer.is_in(history)).cloned().collect()
+    }
+
+    /// The newest checkpoint that has its layers.
+    pub(crate) fn newest_complete(&self, history: &History) -> Option<&Checkpoint> {
+        let (layers, end) = (self.layers_of(history), self.log_end(history));
+        self.checkpoints_of(history).find(|checkpoint| {
+            coverage::first_gap(&layers, checkpoint.layers_end, checkpoint.whole.max(end)).is_none()
+        })
+    }
+
     /// Where a restore of the latest state starts to replay.
     pub(crate) fn newest_base(&self, history: &History) -> Lsn {
-        self.checkpoints_of(history).next().map_or(Lsn::ZERO, |newest| newest.from)
+        self.newest_complete(history).map_or(Lsn::ZERO, |newest| newest.from)
     }
 
     /// The objects of a log in order, each with the end of its epoch.

@@ -8,7 +8,7 @@ use thiserror::Error;
 /// Why an operation on an archive failed.
 #[derive(Debug, Error)]
 pub enum ArchiveError {
-    /// The location is invalid, missing, or used by another branch of the log.
+    /// The location is invalid, missing, used by another branch of the log, or lacks history files.
     #[error("cannot use the archive {place}: {why}")]
     Place {
         /// As given.
@@ -105,7 +105,7 @@ pub enum ArchiveError {
     /// A data directory or a checkpoint on this host.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A file on this host.
+    /// A file on this host, or a [corrupt history file](ArchiveError::is_corrupt_layer).
     #[error(transparent)]
     File(#[from] FileError),
 }
@@ -118,7 +118,17 @@ impl ArchiveError {
             Self::Damaged { .. }
                 | Self::Replay { .. }
                 | Self::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })
-        )
+        ) || self.is_corrupt_layer()
+    }
+
+    /// Whether a history file is corrupt.
+    pub fn is_corrupt_layer(&self) -> bool {
+        matches!(self, Self::File(error) if error.source.kind() == io::ErrorKind::InvalidData)
+    }
+
+    /// Whether an object was deleted after it was listed.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Store { source: object_store::Error::NotFound { .. }, .. })
     }
 
     /// The status with which the store responded. Its error types are private, so this reads their text.

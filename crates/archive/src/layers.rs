@@ -5,16 +5,17 @@
 
 use std::fs::{File, Permissions};
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
-use headwater_protocol::History;
+use headwater_protocol::{History, Lsn};
 use headwater_wal::layers::{DIRECTORY, Layer, LayerName};
 use headwater_wal::{FileError, flushing_is_off};
-use object_store::ObjectStore;
 use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore};
 
 use crate::names::{EpochDir, OBJECT_BYTES};
 use crate::{Archive, ArchiveError, blocking};
@@ -48,7 +49,7 @@ impl Archive {
         Ok(layers)
     }
 
-    /// Downloads a history file into `dir`, which must exist. The file gets its name only once it is verified and flushed.
+    /// Downloads a history file into `dir`, which must exist. It gets its name only once it is verified and flushed.
     ///
     /// A corrupt object fails with [`ArchiveError::File`] of the kind `InvalidData`. A crash can leave a file with the
     /// extension `creating`.
@@ -68,6 +69,16 @@ impl Archive {
         Ok(Layer::at(dir, layer.name)?)
     }
 
+    /// Verifies a layer in a temporary file, which has no name, so an interrupted command leaves nothing behind.
+    pub(crate) async fn verify_layer(&self, layer: &ArchivedLayer) -> Result<(), ArchiveError> {
+        let file = tempfile::tempfile().map_err(FileError::of("create a file in", &std::env::temp_dir()))?;
+        self.download_layer(layer, file, false).await
+    }
+
+    pub(crate) fn missing_layers(&self, gap: &Range<Lsn>, remark: &str) -> ArchiveError {
+        ArchiveError::Place { place: self.name(&self.root), why: format!("{}; {remark}", describe_gap(gap)) }
+    }
+
     /// The layers of every history, sorted.
     pub(crate) async fn all_layers(&self) -> Result<Vec<ArchivedLayer>, ArchiveError> {
         let mut layers = Vec::new();
@@ -75,14 +86,18 @@ impl Archive {
             let path = self.layers_path(dir);
             let (mut listing, failed) = (self.store.list(Some(&path)), ArchiveError::store("list", &path));
             while let Some(listed) = listing.try_next().await.map_err(&failed)? {
-                let name = listed.location.filename().and_then(LayerName::parse);
-                let layer = name.map(|name| ArchivedLayer { name, bytes: listed.size, dir });
-                layers.extend(layer.filter(|layer| self.layer_path(layer) == listed.location));
+                layers.extend(self.layer_of(dir, &listed));
                 tokio::task::consume_budget().await;
             }
         }
         layers.sort_unstable();
         Ok(layers)
+    }
+
+    pub(crate) fn layer_of(&self, dir: EpochDir, listed: &ObjectMeta) -> Option<ArchivedLayer> {
+        let name = LayerName::parse(listed.location.filename()?)?;
+        Some(ArchivedLayer { name, bytes: listed.size, dir })
+            .filter(|layer| self.layer_path(layer) == listed.location)
     }
 
     pub(crate) fn layer_path(&self, layer: &ArchivedLayer) -> Path {
@@ -118,4 +133,8 @@ impl Archive {
             verified => verified.map_err(failed),
         }
     }
+}
+
+pub(crate) fn describe_gap(gap: &Range<Lsn>) -> String {
+    format!("the history files from LSN {} to {} are missing", gap.start, gap.end)
 }

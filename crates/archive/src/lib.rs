@@ -1,10 +1,10 @@
-//! Continuous backup of checkpoints and log to a directory or an S3 bucket.
+//! Continuous backup of checkpoints, history files and log to a directory or an S3 bucket.
 //!
 //! The RW writes the archive ([`Archiver`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
 //! Operators [restore](Archive::restore_into), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
 //!
-//! Any checkpoint with the log after it is enough to restore, and only verified data from the log's history
-//! is restored. If an object that the latest state needs disappears, the RW uploads it again.
+//! Any checkpoint with its history files and the log after it is enough to restore, and only verified data from the
+//! log's history is restored. If an object that the latest state needs disappears, the RW uploads it again.
 //! `docs/formats.md` describes the layout.
 //!
 //! - The log is stored as ranges, not as segments, because a segment can take days to fill.
@@ -18,6 +18,7 @@
 mod archiver;
 mod compat;
 mod contents;
+mod coverage;
 mod error;
 mod history;
 mod layers;
@@ -67,7 +68,7 @@ impl Archive {
         for dir in self.epoch_dirs().await?.into_iter().rev() {
             let mut contents = Contents::default();
             self.each_object(dir, Lsn::ZERO, |object| match object {
-                Object::Log(_) => {}
+                Object::Log(_) | Object::Layer(_) => {}
                 other => contents.add_recent(dir, other),
             })
             .await?;

@@ -1,4 +1,4 @@
-//! Listing an archive: in full for commands, and as a summary for nodes, whose memory must not grow with it.
+//! Listing an archive: in full for commands, and as a summary for nodes, whose memory must not grow with its log.
 
 mod runs;
 
@@ -40,7 +40,9 @@ impl Archive {
         };
         let failed = ArchiveError::store("list", &path);
         while let Some(listed) = listing.try_next().await.map_err(&failed)? {
-            if listed.location.as_ref().rfind('/') == Some(path.as_ref().len())
+            if let Some(layer) = self.layer_of(dir, &listed) {
+                visit(Object::Layer(layer));
+            } else if listed.location.as_ref().rfind('/') == Some(path.as_ref().len())
                 && let Some(object) = Object::of(listed)
             {
                 visit(object);
@@ -72,6 +74,8 @@ impl Archive {
         for dir in self.epoch_dirs().await? {
             self.each_object(dir, Lsn::ZERO, |object| contents.add(dir, object)).await?;
         }
+        // A listing can show a new checkpoint, and miss the layers that were uploaded before it (H8).
+        contents.layers = self.all_layers().await?;
         Ok(contents.sorted())
     }
 
@@ -92,10 +96,16 @@ impl Archive {
     /// The contents from `from` on, with each run of adjacent log objects as one that has no path.
     pub(crate) async fn summary(&self, from: Lsn) -> Result<Contents, ArchiveError> {
         let mut contents = Contents::default();
-        for dir in self.epoch_dirs().await? {
+        let dirs = self.epoch_dirs().await?;
+        for &dir in &dirs {
             self.summarize(dir, from, &mut contents).await?;
-            // Without its history file, an epoch is identified by its other objects, which may precede `from`.
-            if from > Lsn::ZERO && contents.dirs.get(&dir).is_none_or(|objects| objects.history.is_none()) {
+            // Without `history.json`, the newest epoch is identified by other objects, which may precede `from`.
+            // The directories of pruned epochs have none either, and stay for their layers.
+            let is_newest = dirs.last().is_some_and(|newest| newest.epoch == dir.epoch);
+            if from > Lsn::ZERO
+                && is_newest
+                && contents.dirs.get(&dir).is_none_or(|objects| objects.history.is_none())
+            {
                 return Box::pin(self.summary(Lsn::ZERO)).await;
             }
         }

@@ -52,6 +52,8 @@ pub(crate) enum ObjectName {
         from: Lsn,
         whole: Lsn,
         time_ms: u64,
+        /// Omitted if zero. Earlier releases ignore a name that has it.
+        layers_end: Lsn,
     },
 }
 
@@ -68,11 +70,14 @@ impl ObjectName {
                 let bytes = if second.len() == LENGTH_DIGITS { number } else { 0 };
                 Some(ObjectName::Log { from: lsn(from)?, bytes })
             }
-            ("checkpoint", [from, whole, time_ms]) => Some(ObjectName::Checkpoint {
-                from: lsn(from)?,
-                whole: lsn(whole)?,
-                time_ms: time_ms.parse().ok()?,
-            }),
+            ("checkpoint", [from, whole, time_ms, rest @ ..]) if rest.len() <= 1 => {
+                Some(ObjectName::Checkpoint {
+                    from: lsn(from)?,
+                    whole: lsn(whole)?,
+                    time_ms: time_ms.parse().ok()?,
+                    layers_end: rest.first().map_or(Some(Lsn::ZERO), |end| lsn(end))?,
+                })
+            }
             _ => None,
         }
     }
@@ -83,8 +88,12 @@ impl fmt::Display for ObjectName {
         match self {
             ObjectName::History => f.write_str(HISTORY),
             ObjectName::Log { from, bytes } => write!(f, "{:020}-{bytes:0LENGTH_DIGITS$}.log", from.get()),
-            ObjectName::Checkpoint { from, whole, time_ms } => {
-                write!(f, "{:020}-{:020}-{time_ms:020}.checkpoint", from.get(), whole.get())
+            ObjectName::Checkpoint { from, whole, time_ms, layers_end } => {
+                write!(f, "{:020}-{:020}-{time_ms:020}", from.get(), whole.get())?;
+                if *layers_end > Lsn::ZERO {
+                    write!(f, "-{:020}", layers_end.get())?;
+                }
+                f.write_str(".checkpoint")
             }
         }
     }

@@ -7,13 +7,14 @@ use std::{fs, io};
 use futures_util::{StreamExt, stream};
 use headwater_protocol::{History, LastRecord, Lsn};
 use headwater_wal::FileError;
+use headwater_wal::layers::{self, LayerName};
 use object_store::ObjectStore;
 use object_store::path::Path;
 
 use crate::contents::{Checkpoint, Contents};
 use crate::names::{EpochDir, ObjectName};
 use crate::time_search::{SKEW_MS_MAX, now_ms};
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
 /// What [`Archive::prune`] deletes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,7 +24,7 @@ pub struct PrunePlan {
     pub base: Option<Checkpoint>,
     /// The total size of the objects.
     pub bytes: u64,
-    /// The checkpoints, and then the log from its start.
+    /// The checkpoints, then the log from its start, then the layers.
     paths: Vec<Path>,
     checkpoints: usize,
     /// The remains of interrupted uploads to a directory, which the store neither lists nor deletes.
@@ -68,16 +69,24 @@ impl PrunePlan {
             let Some(EpochDir { epoch, .. }) = dir.file_name().to_str().and_then(EpochDir::parse) else {
                 continue;
             };
-            for file in fs::read_dir(dir.path())? {
+            let layers = match fs::read_dir(dir.path().join(layers::DIRECTORY)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                layers => Some(layers?),
+            };
+            for file in fs::read_dir(dir.path())?.chain(layers.into_iter().flatten()) {
                 let file = file?;
-                let object = file.file_name().to_str().and_then(|name| {
+                let name = file.file_name();
+                let object = name.to_str().and_then(|name| {
                     let (object, number) = name.rsplit_once('#')?;
-                    number.parse::<u64>().ok().and(ObjectName::parse(object))
+                    number.parse::<u64>().ok().and(Some(object))
                 });
-                let is_older = object.is_some_and(|object| match object {
+                let is_older = object.is_some_and(|object| match ObjectName::parse(object) {
+                    None if LayerName::parse(object).is_none() => false,
                     _ if epoch < base.epoch => true,
-                    ObjectName::Log { from, .. } | ObjectName::Checkpoint { from, .. } => from < base.lsn,
-                    ObjectName::History => false,
+                    Some(ObjectName::Log { from, .. } | ObjectName::Checkpoint { from, .. }) => {
+                        from < base.lsn
+                    }
+                    Some(ObjectName::History) | None => false,
                 });
                 // A running upload may complete meanwhile.
                 if is_older && let Ok(metadata) = file.metadata() {
@@ -116,6 +125,7 @@ impl Archive {
     /// Finds the objects that no restore to `keep_from_ms` (Unix ms) or later needs. The RW may be running.
     ///
     /// Fails if the checkpoint that would become the oldest is corrupt, or the log up to its consistency point is.
+    /// The same holds for the history files that take the place of what is deleted.
     /// Unlike a restore, it also fails on a corrupt `history.json`: nothing is deleted on doubtful evidence.
     pub async fn plan_prune(&self, keep_from_ms: u64) -> Result<PrunePlan, ArchiveError> {
         self.check_directory().await?;
@@ -124,30 +134,84 @@ impl Archive {
         if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {
             return Err(self.diverged(*dir, &log.history));
         }
-        let mut retained = Lsn::new(u64::MAX);
+        let (layers, mut missing) = (contents.layers_of(&log.history), None);
+        // No point before `expired_to` has to stay restorable, and every point from `retained` on has to.
+        let (mut expired_to, mut retained) = (Lsn::ZERO, Lsn::new(u64::MAX));
         for checkpoint in expired(contents.checkpoints_of(&log.history).rev(), keep_from_ms, now_ms()) {
             let (mut extents, end) = contents.log_from(&log.history, checkpoint.from);
             if end < checkpoint.whole || retained <= checkpoint.whole {
                 continue;
             }
+            let earliest = match coverage::restorable_from(&layers, checkpoint) {
+                Ok(earliest) => earliest,
+                Err(gap) => {
+                    missing.get_or_insert(gap);
+                    continue;
+                }
+            };
             let base = self.verify_checkpoint(&log, checkpoint).await?;
             if let Some(lsn) = self.find_retained(&contents, &log.history, &base, keep_from_ms).await? {
                 retained = lsn;
                 continue;
             }
-            extents.retain(|extent| extent.from < checkpoint.whole);
+            expired_to = expired_to.max(checkpoint.whole);
+            // H3: with layers that were compacted after it, a checkpoint restores only later points.
+            if expired_to.min(end) < earliest || retained <= earliest {
+                continue;
+            }
+            extents.retain(|extent| extent.from < earliest);
             let mut last = base;
             let _ = self
                 .read_log(&log.history, &extents, &mut last, drop, |_, _| Ok(ControlFlow::Continue(())))
                 .await?;
             let mut plan =
                 PrunePlan { base: Some(checkpoint.clone()), ..PrunePlan::before(&contents, &base) };
+            let superseded = self.superseded_layers(&contents, &log.history, checkpoint, earliest).await?;
+            let abandoned = contents
+                .layers
+                .iter()
+                .filter(|layer| layer.dir.epoch < base.epoch && !layer.is_in(&log.history));
+            for layer in superseded.iter().chain(abandoned) {
+                plan.bytes += layer.bytes;
+                plan.paths.push(self.layer_path(layer));
+            }
             if let Some(root) = &self.directory {
                 plan.add_partial_uploads(root, &base).map_err(FileError::of("list", root))?;
             }
             return Ok(plan);
         }
-        Ok(PrunePlan::default())
+        match missing {
+            Some(gap) => {
+                Err(self.missing_layers(&gap, "nothing can be pruned until the RW has replaced them"))
+            }
+            None => Ok(PrunePlan::default()),
+        }
+    }
+
+    /// The layers that no restore to `earliest` or later needs.
+    ///
+    /// Verifies the layers that become the only copy of a range, not the whole history: those that supersede others,
+    /// and those with entries of the log and checkpoints before `base`.
+    async fn superseded_layers(
+        &self,
+        contents: &Contents,
+        history: &History,
+        base: &Checkpoint,
+        earliest: Lsn,
+    ) -> Result<Vec<ArchivedLayer>, ArchiveError> {
+        let layers = contents.layers_of(history);
+        let (current, superseded) = coverage::split(&layers, earliest);
+        let ends = contents.checkpoints_of(history).map(|checkpoint| checkpoint.layers_end);
+        let start = ends.chain(contents.log_start(history)).min().unwrap_or_default();
+        let ranges = Vec::from_iter(
+            superseded.iter().map(|layer| layer.name.range()).chain(Some(start..base.layers_end)),
+        );
+        for layer in current {
+            if ranges.iter().any(|range| coverage::overlaps(&layer.name, range)) {
+                self.verify_layer(layer).await?;
+            }
+        }
+        Ok(superseded.into_iter().cloned().collect())
     }
 
     /// The first record before `base` that is within the retention period, because the clock went back in between.
@@ -256,7 +320,15 @@ mod tests {
         ] {
             let checkpoints =
                 Vec::from_iter((0..).map(Lsn::new).zip(times).map(|(from, &(time_ms, uploaded_ms))| {
-                    Checkpoint { path: Path::default(), from, whole: from, time_ms, bytes: 0, uploaded_ms }
+                    Checkpoint {
+                        path: Path::default(),
+                        from,
+                        whole: from,
+                        time_ms,
+                        layers_end: Lsn::ZERO,
+                        bytes: 0,
+                        uploaded_ms,
+                    }
                 }));
             assert_eq!(
                 expired(checkpoints.iter(), 50, 100).first().map(|base| base.from.get()),

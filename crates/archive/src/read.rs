@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_protocol::{History, LastRecord};
-use headwater_wal::checkpoint::{About, Info};
+use headwater_wal::checkpoint::{About, Info, layers_end};
 use headwater_wal::{AnyRecord, AnyRecordInfo, FileError, LogReader, OpenError, RecordInfo};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -61,12 +61,14 @@ impl Archive {
         // The file has no name, so an interrupted command leaves nothing behind.
         let mut copy = tempfile::tempfile_in(scratch).map_err(FileError::of("create a file in", scratch))?;
         self.copy_checkpoint(checkpoint, 0, &mut copy).await?;
-        let mut read = read(format!("/proc/self/fd/{}", copy.as_raw_fd()).as_ref());
+        let path = format!("/proc/self/fd/{}", copy.as_raw_fd());
+        let mut read = read(path.as_ref());
         if let Err(OpenError::Checkpoint { file, .. } | OpenError::Version { file, .. }) = &mut read {
             *file = self.name(&checkpoint.path).into();
         }
         let About { cluster_id, from, .. } = read?.0;
-        if (cluster_id, from.lsn) != (log.cluster_id, checkpoint.from) || log.history.excludes(&from) {
+        let found = (cluster_id, from.lsn, layers_end(path.as_ref())?);
+        if found != (log.cluster_id, checkpoint.from, checkpoint.layers_end) || log.history.excludes(&from) {
             let what = format!("{} belongs to another log or position", self.name(&checkpoint.path));
             return Err(ArchiveError::Replay { lsn: checkpoint.from, what });
         }

@@ -1,18 +1,21 @@
 //! Point-in-time restore into the data directory of a new cluster.
 
-use std::ops::ControlFlow;
+mod staging;
+
+use std::fs;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, About};
 use headwater_wal::{AnyRecord, AnyRecordInfo, DataDir, OpenError};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use self::staging::Staging;
 use crate::contents::{Checkpoint, Extent};
 use crate::history::warn_skipped;
-use crate::{Archive, ArchiveError, Log};
+use crate::{Archive, ArchiveError, ArchivedLayer, Log, coverage};
 
 /// Which state is restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,17 +66,23 @@ pub struct Restored {
 }
 
 struct Replay {
-    state: ShardLog,
     last: LastRecord,
     /// Replay stopped at a record after the requested point.
     is_over: bool,
 }
 
+/// The archive's layers, less those that a download has found corrupt or deleted.
+struct Layers {
+    usable: Vec<ArchivedLayer>,
+    corruption: Option<ArchiveError>,
+}
+
 impl Archive {
     /// Restores the state as of `until` into `dir`, which must hold no log, for the RW of a new cluster.
     ///
-    /// Every byte is verified, and the whole state is held in memory. `progress` receives the bytes fetched
-    /// and their total. If a time is ambiguous, the likeliest point is restored, and the reasons are returned too.
+    /// Every byte is verified, and from log format 3 on, older entries go to history files instead of memory.
+    /// `progress` receives the bytes fetched and their total. If a time is ambiguous, the likeliest point is restored,
+    /// and the reasons are returned too.
     ///
     /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
     /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
@@ -101,6 +110,9 @@ impl Archive {
             contents.checkpoints_of(&log.history).filter(|checkpoint| checkpoint.whole <= target.lsn);
         let candidates = Vec::from_iter(candidates.map(Some).chain([None]));
         let mut why = ArchiveError::Nothing;
+        let mut layers = Layers { usable: contents.layers_of(&log.history), corruption: None };
+        let had_layers = !layers.usable.is_empty()
+            || contents.checkpoints_of(&log.history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
         for begin in candidates {
             let from = begin.map_or(Lsn::ZERO, |checkpoint| checkpoint.from);
             let (extents, end) = contents.log_from(&log.history, from);
@@ -112,7 +124,26 @@ impl Archive {
                 }
                 continue;
             }
-            let replay = match self.replay(&dir, &log, begin, &extents, target, &progress).await {
+            let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
+            let (staging, rest) = (Staging::new(&dir, whole)?, replay_bytes(begin, &extents));
+            let advance = |fetched, total| progress(fetched, total + rest);
+            let fetched = match self
+                .restore_layers(&staging, &mut layers, layers_end, target.lsn.min(end), advance)
+                .await?
+            {
+                Ok(fetched) => fetched,
+                Err(gap) => {
+                    let error =
+                        self.missing_layers(&gap, "`headwater archive verify` lists what can be restored");
+                    warn!(%error, checkpoint = %from, "skipping a checkpoint without its history files");
+                    if !why.is_corruption() {
+                        why = layers.corruption.take().unwrap_or(error);
+                    }
+                    continue;
+                }
+            };
+            let progress = |done, total| progress(fetched + done, fetched + total);
+            let replay = match self.replay(&staging, &log, begin, &extents, target, &progress).await {
                 Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })) => {
                     warn!(%error, "skipping an unreadable checkpoint in the archive");
                     why = error;
@@ -132,29 +163,72 @@ impl Archive {
             if replay.last.lsn == Lsn::ZERO {
                 return Err(ArchiveError::Nothing);
             }
-            return Ok((bootstrap_cluster(&dir, log.clone(), &replay, is_cut_short)?, doubts));
+            if replay.last.lsn < staging.store.horizon() {
+                return Err(ArchiveError::TooShort { end: replay.last.lsn });
+            }
+            return Ok((
+                bootstrap_cluster(&dir, log.clone(), &staging, &replay, had_layers, is_cut_short)?,
+                doubts,
+            ));
         }
         Err(why)
     }
 
+    /// Fetches layers up to `end` for a replay that stops at `lsn`. Returns their size, or a range without a valid one.
+    async fn restore_layers(
+        &self,
+        staging: &Staging,
+        layers: &mut Layers,
+        end: Lsn,
+        lsn: Lsn,
+        progress: impl Fn(u64, u64),
+    ) -> Result<Result<u64, Range<Lsn>>, ArchiveError> {
+        let mut fetched = 0;
+        while staging.store.end() < end {
+            let chosen = match coverage::choose(&layers.usable, staging.store.end()..end, lsn) {
+                Ok(chosen) => chosen,
+                Err(gap) => return Ok(Err(gap)),
+            };
+            let total = fetched + chosen.iter().map(|layer| layer.bytes).sum::<u64>();
+            for layer in chosen {
+                progress(fetched, total);
+                let file = match self.fetch_layer(&layer, &staging.path).await {
+                    Err(error) if error.is_corruption() || error.is_not_found() => {
+                        warn!(%error, "skipping an unreadable history file in the archive");
+                        layers.usable.retain(|other| *other != layer);
+                        if error.is_corruption() {
+                            layers.corruption = Some(error);
+                        }
+                        break;
+                    }
+                    file => file?,
+                };
+                staging.store.extend(&file)?;
+                // The file is still there if only a part of it was copied.
+                let _ = fs::remove_file(&file.path);
+                fetched += layer.bytes;
+            }
+        }
+        Ok(Ok(fetched))
+    }
+
     async fn replay(
         &self,
-        dir: &DataDir,
+        staging: &Staging,
         log: &Log,
         begin: Option<&Checkpoint>,
         extents: &[Extent<'_>],
         target: Target,
         progress: &(impl Fn(u64, u64) + Send + Sync),
     ) -> Result<Replay, ArchiveError> {
-        let log_bytes: u64 = extents.iter().map(|extent| extent.to.since(extent.from)).sum();
-        let total = log_bytes + begin.map_or(0, |checkpoint| checkpoint.bytes);
-        let state = ShardLog::new();
+        let (total, state) = (replay_bytes(begin, extents), &staging.state);
         let mut last = LastRecord::default();
         if let Some(begin) = begin {
             last =
-                self.read_checkpoint(log, begin, dir.path(), |path| checkpoint::load(path, &state)).await?;
+                self.read_checkpoint(log, begin, &staging.path, |path| checkpoint::load(path, state)).await?;
+            staging.advance(last.lsn)?;
         }
-        let mut fetched = total - log_bytes;
+        let mut fetched = replay_bytes(begin, &[]);
         progress(fetched, total);
         let advance = |bytes| {
             fetched += bytes;
@@ -166,6 +240,7 @@ impl Archive {
             }
             let replayed = record.apply_with(state.record(info.end, Some(info.time_ms)).replaying());
             replayed.map_err(|what| ArchiveError::Replay { lsn: info.end, what: what.to_string() })?;
+            staging.advance(info.end)?;
             Ok(ControlFlow::Continue(()))
         };
         let is_over = match self.read_log(&log.history, extents, &mut last, advance, apply).await {
@@ -173,15 +248,21 @@ impl Archive {
             Err(ArchiveError::Damaged { lsn, .. }) if target.until == Until::Lsn(lsn) => true,
             read => read?.is_break(),
         };
-        Ok(Replay { state, last, is_over })
+        Ok(Replay { last, is_over })
     }
+}
+
+fn replay_bytes(begin: Option<&Checkpoint>, extents: &[Extent<'_>]) -> u64 {
+    extents.iter().map(|extent| extent.to.since(extent.from)).chain(begin.map(|begin| begin.bytes)).sum()
 }
 
 /// Writes the checkpoint from which the new cluster's RW starts.
 fn bootstrap_cluster(
     dir: &DataDir,
     log: Log,
+    staging: &Staging,
     replay: &Replay,
+    had_layers: bool,
     is_cut_short: bool,
 ) -> Result<Restored, ArchiveError> {
     let Log { cluster, segment_bytes, mut history, .. } = log;
@@ -192,8 +273,7 @@ fn bootstrap_cluster(
         (current.node, current.lease_ms) = (dir.node(), 0);
     }
     let about = About { cluster, cluster_id, segment_bytes, history, from };
-    dir.raise_format(replay.state.format())?;
-    let written = checkpoint::write_alone(dir.path(), &about, &replay.state)?;
+    let written = staging.install(dir, &about, had_layers)?;
     info!(dir = %dir.path().display(), lsn = %from.lsn, "restored");
     let checkpoint::Info { shards, entries, data_bytes, .. } = written;
     let (cluster, lsn, time_ms, is_last) = (about.cluster, from.lsn, from.time_ms, !replay.is_over);

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::checkpoint;
+use headwater_wal::layers::cover;
 use serde::Serialize;
 
 use crate::contents::{Checkpoint, Contents};
+use crate::layers::describe_gap;
 use crate::time_search::{SKEW_MS_MAX, describe_fall, format_time, now_ms};
-use crate::{Archive, ArchiveError, Log};
+use crate::{Archive, ArchiveError, Log, coverage};
 
 /// The RW uploads the log right after a checkpoint. Log that is still missing after this long is a gap.
 const LOG_DELAY_MAX: Duration = Duration::from_secs(10 * 60);
@@ -23,6 +25,8 @@ pub struct Verification {
     pub ranges: Vec<RestorableRange>,
     /// The number of valid checkpoints.
     pub checkpoints: u64,
+    /// The number of valid history files.
+    pub history_files: u64,
     /// The bytes read.
     pub bytes: u64,
     /// Corrupt objects and gaps. A recent checkpoint that is ahead of the log is not one: the log may be on its way.
@@ -59,9 +63,10 @@ impl Verification {
 }
 
 impl Archive {
-    /// Reads and verifies every checkpoint and all log that a restore can use. The RW may be running.
+    /// Reads and verifies every checkpoint, history file and log object that a restore can use. The RW may be running.
     ///
-    /// The temporary directory must have space for one checkpoint. `progress` receives the bytes read and their total.
+    /// The temporary directory must have space for one checkpoint or history file. `progress` receives the bytes read
+    /// and their total.
     pub async fn verify(
         &self,
         progress: impl Fn(u64, u64) + Send + Sync,
@@ -109,9 +114,28 @@ impl Archive {
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(), ArchiveError> {
         let history = &log.history;
-        let total = contents.checkpoints_of(history).map(|checkpoint| checkpoint.bytes).sum::<u64>()
+        let (listed, mut layers) = (contents.layers_of(history), Vec::new());
+        let total = listed.iter().map(|layer| layer.bytes).sum::<u64>()
+            + contents.checkpoints_of(history).map(|checkpoint| checkpoint.bytes).sum::<u64>()
             + history
                 .bytes_between(contents.log_start(history).unwrap_or_default(), contents.log_end(history));
+        for layer in listed {
+            found.bytes += layer.bytes;
+            match self.verify_layer(&layer).await {
+                // A prune may have deleted it. If not, it shows as a gap.
+                Err(error) if error.is_not_found() => {}
+                verified => layers.extend(found.record(verified)?.map(|()| layer)),
+            }
+            progress(found.bytes, total);
+        }
+        found.history_files = layers.len() as u64;
+        let needed = contents
+            .checkpoints_of(history)
+            .map(|checkpoint| checkpoint.layers_end)
+            .max()
+            .unwrap_or_default();
+        let (_, gaps) = cover(layers.iter().map(|layer| layer.name), Lsn::ZERO..needed);
+        found.problems.extend(gaps.iter().map(describe_gap));
         for base in Vec::from_iter([None].into_iter().chain(contents.checkpoints_of(history).rev().map(Some)))
         {
             let mut last = LastRecord::default();
@@ -127,7 +151,13 @@ impl Archive {
             if found.ranges.last().is_some_and(|verified| last.lsn <= verified.to_lsn) {
                 continue;
             }
-            let mut first = base.map(|checkpoint| (checkpoint.whole, checkpoint.time_ms));
+            let Ok(earliest) = base.map_or(Ok(Lsn::ZERO), |base| coverage::restorable_from(&layers, base))
+            else {
+                continue;
+            };
+            let mut first = base
+                .filter(|base| base.whole == earliest)
+                .map(|checkpoint| (checkpoint.whole, checkpoint.time_ms));
             let (extents, _) = contents.log_from(history, last.lsn);
             let advance = |bytes| {
                 found.bytes += bytes;
@@ -135,7 +165,9 @@ impl Archive {
             };
             let mut previous = (last.lsn, last.time_ms);
             let read = self.read_log(history, &extents, &mut last, advance, |info, _| {
-                first.get_or_insert((info.end, info.time_ms));
+                if info.end >= earliest {
+                    first.get_or_insert((info.end, info.time_ms));
+                }
                 let (lsn, time_ms) = std::mem::replace(&mut previous, (info.end, info.time_ms));
                 if info.time_ms < time_ms && found.warnings.len() < JUMPS_MAX {
                     found.warnings.push(describe_fall(lsn, time_ms, info.time_ms));

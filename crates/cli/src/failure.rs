@@ -134,6 +134,7 @@ impl Failure {
             Failure::Archive(
                 ArchiveError::Damaged { .. } | ArchiveError::History { .. } | ArchiveError::Replay { .. },
             ) => Exit::Damaged,
+            Failure::Archive(error) if error.is_corrupt_layer() => Exit::Damaged,
             Failure::Archive(ArchiveError::Nothing) => Exit::Nothing,
             Failure::Interrupted => Exit::Interrupted,
             Failure::Client { .. }

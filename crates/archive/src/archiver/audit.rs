@@ -5,23 +5,36 @@
 use headwater_protocol::Lsn;
 
 use super::Archiver;
-use crate::ArchiveError;
 use crate::contents::{Contents, LogObject, Object};
 use crate::listing::keep_first;
 use crate::names::EpochDir;
+use crate::{ArchiveError, coverage};
 
 /// Each audit reads this many log objects in turn: twice what a quiet cluster adds meanwhile.
 const SAMPLE_OBJECTS: usize = 120;
+/// Each audit reads the first layer, and this many in turn.
+const SAMPLE_LAYERS: usize = 16;
 /// A checkpoint is due after this many log objects: about a day's at the default interval.
 const CHECKPOINT_OBJECTS: u64 = 8192;
 /// A large checkpoint is replaced only after one log object for each such part of it.
 const CHECKPOINT_BYTES_PER_OBJECT: u64 = 32 << 10;
 
+/// Where the next samples start.
+#[derive(Default)]
+pub(super) struct SampledTo {
+    log: Lsn,
+    layers: Lsn,
+}
+
 impl Archiver {
-    /// Reads one byte of the newest checkpoint, and of a sample of the later log that continues from `sampled_to`.
-    pub(super) async fn audit(&self, summary: &Contents, sampled_to: &mut Lsn) -> Result<(), ArchiveError> {
+    /// Reads one byte of the newest checkpoint, and of samples of its layers and of the later log.
+    pub(super) async fn audit(
+        &self,
+        summary: &Contents,
+        sampled_to: &mut SampledTo,
+    ) -> Result<(), ArchiveError> {
         let history = self.wal.history();
-        let (checkpoint, base) = (summary.checkpoints_of(history).next(), summary.newest_base(history));
+        let (checkpoint, base) = (summary.newest_complete(history), summary.newest_base(history));
         // Lifecycle rules select by age and size, so the oldest object of each magnitude is always read.
         let mut oldest: [Vec<LogObject>; 64] = std::array::from_fn(|_| Vec::new());
         let (mut sample, mut count) = (Vec::new(), 0);
@@ -33,7 +46,7 @@ impl Archiver {
                     let magnitude = object.to.since(object.from).ilog2() as usize;
                     keep_first(&mut oldest[magnitude], 1, &object, |object| object.from);
                     keep_first(&mut sample, SAMPLE_OBJECTS, &object, |object| {
-                        (object.from < *sampled_to, object.from)
+                        (object.from < sampled_to.log, object.from)
                     });
                 }
                 _ => {}
@@ -49,6 +62,13 @@ impl Archiver {
         let mut paths =
             Vec::from_iter(checkpoint.filter(|_| checkpoint_bytes > 0).map(|checkpoint| &checkpoint.path));
         paths.extend(oldest.iter().flatten().chain(&sample).map(|object| &object.path));
+        let (layers, end) =
+            (summary.layers_of(history), checkpoint.map_or(Lsn::ZERO, |checkpoint| checkpoint.layers_end));
+        let mut layers = coverage::choose(&layers, Lsn::ZERO..end, Lsn::new(u64::MAX)).unwrap_or_default();
+        layers.sort_by_key(|layer| (layer.name.from > Lsn::ZERO, layer.name.to <= sampled_to.layers));
+        layers.truncate(1 + SAMPLE_LAYERS);
+        let layer_paths = Vec::from_iter(layers.iter().map(|layer| self.archive.layer_path(layer)));
+        paths.extend(&layer_paths);
         for path in paths {
             match self.archive.get_range(path, 0..1).await {
                 // The next repair replaces a missing object.
@@ -56,7 +76,8 @@ impl Archiver {
                 Err(error) => return Err(error),
             }
         }
-        *sampled_to = sample.last().map_or(Lsn::ZERO, |object| object.to);
+        sampled_to.layers = layers.last().map_or(Lsn::ZERO, |layer| layer.name.to);
+        sampled_to.log = sample.last().map_or(Lsn::ZERO, |object| object.to);
         Ok(())
     }
 }

@@ -16,13 +16,14 @@ pub(super) enum Task {
     Checkpoints,
     Audit,
     Verification,
+    Layers,
 }
 
 #[derive(Default)]
 pub(super) struct Health {
-    /// The first byte of log that the newest archived checkpoint needs; zero without one.
+    /// The first byte of log that the newest archived checkpoint with its layers needs; zero without one.
     pub(super) base: Lsn,
-    /// The consistency point of the last checkpoint that this RW uploaded.
+    /// The consistency point of the last checkpoint that this RW uploaded, or the horizon that the next one needs.
     pub(super) consistent_at: Lsn,
     /// The end of the last range that neither the archive nor this node has.
     pub(super) gap_end: Lsn,
@@ -32,9 +33,11 @@ pub(super) struct Health {
     pub(super) corrupt_end: Lsn,
     /// The start of the checkpoint that awaits its upload, and whether it is intact.
     pub(super) verified: Option<(Lsn, bool)>,
+    /// The number and size of the archive's layers.
+    pub(super) layers: (u64, u64),
     /// Each task's error and its [cause](ArchiveError::cause).
-    errors: [Option<String>; 4],
-    causes: [Option<String>; 4],
+    errors: [Option<String>; 5],
+    causes: [Option<String>; 5],
     /// Commit LSNs that were not archived yet, in ascending order, with the time each was first seen.
     pending: VecDeque<(Lsn, Instant)>,
 }
@@ -72,6 +75,7 @@ impl Health {
         status.lag_ms = oldest.map_or(0, |(_, since)| now.duration_since(*since).as_millis() as u64);
         status.error = self.errors.iter().chain([&self.divergence]).flatten().next().cloned();
         status.has_gap = self.base < self.gap_end;
+        (status.history_files, status.history_bytes) = self.layers;
         status
     }
 }

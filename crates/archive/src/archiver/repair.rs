@@ -55,10 +55,14 @@ impl Archiver {
     /// Omits what precedes this node's own log, if the latest state needs none of that.
     async fn summary(&self) -> Result<Contents, ArchiveError> {
         let (oldest, history) = (self.wal.oldest(), self.wal.history());
-        let recent = self.archive.summary(oldest).await?;
+        let recent = self.without_truncated_layers(self.archive.summary(oldest).await?);
         let is_enough = recent.newest_base(history) >= oldest
             && recent.log_start(history).is_some_and(|start| start <= oldest);
-        if is_enough || oldest == Lsn::ZERO { Ok(recent) } else { self.archive.summary(Lsn::ZERO).await }
+        if is_enough || oldest == Lsn::ZERO {
+            Ok(recent)
+        } else {
+            Ok(self.without_truncated_layers(self.archive.summary(Lsn::ZERO).await?))
+        }
     }
 
     /// Whether this epoch's `history.json` exists. It is the epoch's oldest object, so expiry by age deletes it first.

@@ -17,6 +17,7 @@ use tracing::{error, info, warn};
 
 use super::Archiver;
 use super::health::Task;
+use super::layers::Inventory;
 use crate::names::{EpochDir, OBJECT_BYTES, ObjectName};
 use crate::{ArchiveError, blocking};
 
@@ -99,42 +100,52 @@ impl Archiver {
         Ok(corruption.is_none())
     }
 
-    pub(super) async fn upload_checkpoint(&self, file: &FilePath) -> Result<(), ArchiveError> {
+    /// Uploads a checkpoint after its layers (H8). False if those cannot be archived.
+    pub(super) async fn upload_checkpoint(
+        &self,
+        file: &FilePath,
+        inventory: &mut Inventory,
+    ) -> Result<bool, ArchiveError> {
         let began = Instant::now();
         let (about, info) = checkpoint::inspect(file)?;
+        let layers_end = checkpoint::layers_end(file)?;
         // The open file stays readable if the node deletes it.
         let opened = Arc::new(File::open(file).map_err(FileError::of("open", file))?);
         // The checkpoint is complete, so none of its records is later than the log's newest, unless the clock jumped.
         let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
-        let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms };
-        let Some(epoch) = about.history.current() else { return Ok(()) };
+        let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms, layers_end };
+        let Some(epoch) = about.history.current() else { return Ok(true) };
+        if !self.archive_layers_to(inventory, layers_end, info.whole).await? {
+            return Ok(false);
+        }
         let path = self.archive.path(EpochDir::of(epoch), name);
-        self.archive.write(|store| put_file(store, &path, &opened, &info)).await?;
+        self.archive.write(|store| put_file(store, &path, &opened, file, info.bytes)).await?;
         let mut health = self.health.lock();
         (health.consistent_at, health.verified) = (info.whole, None);
         info!(from = %info.from.lsn, bytes = info.bytes, took = ?rounded(began.elapsed()), "checkpoint archived");
-        Ok(())
+        Ok(true)
     }
 }
 
-async fn put_file(
+pub(super) async fn put_file(
     store: Arc<dyn ObjectStore>,
     path: &Path,
     opened: &Arc<File>,
-    info: &checkpoint::Info,
+    file: &FilePath,
+    size: u64,
 ) -> Result<(), ArchiveError> {
     let failed = ArchiveError::store("write", path);
     let upload = store.put_multipart(path).await.map_err(&failed)?;
-    let part_bytes = (info.bytes / PARTS_MAX).max(OBJECT_BYTES);
+    let part_bytes = (size / PARTS_MAX).max(OBJECT_BYTES);
     let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes as usize);
     let parts = async {
-        for at in (0..info.bytes).step_by(OBJECT_BYTES as usize) {
-            let (opened, length) = (opened.clone(), (info.bytes - at).min(OBJECT_BYTES));
+        for at in (0..size).step_by(OBJECT_BYTES as usize) {
+            let (opened, length) = (opened.clone(), (size - at).min(OBJECT_BYTES));
             let read = blocking(move || {
                 let mut bytes = vec![0; length as usize];
                 opened.read_exact_at(&mut bytes, at).map(|()| bytes)
             });
-            let bytes = read.await.map_err(FileError::of("read", &info.path))?;
+            let bytes = read.await.map_err(FileError::of("read", file))?;
             upload.wait_for_capacity(CONCURRENT_PARTS).await.map_err(&failed)?;
             upload.put(bytes.into());
         }

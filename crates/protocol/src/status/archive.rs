@@ -10,8 +10,15 @@ pub struct ArchiveStatus {
     pub interval_ms: u64,
     /// How long the oldest committed change that is not archived has waited; 0 if there is none.
     pub lag_ms: u64,
-    /// Why the log or a checkpoint cannot be archived now.
+    /// Why the log, a checkpoint or a history file cannot be archived now.
     pub error: Option<String>,
-    /// Log is missing from the archive, and no later checkpoint is archived yet: recent changes cannot be restored.
+    /// Log is missing from the archive, and no later checkpoint is archived with its history files: recent changes
+    /// cannot be restored.
     pub has_gap: bool,
+    /// The number of history files in the archive. A prune shows only after the RW's next listing.
+    #[serde(default)]
+    pub history_files: u64,
+    /// Their total size.
+    #[serde(default)]
+    pub history_bytes: u64,
 }

@@ -1,0 +1,128 @@
+//! Uploading the layers whose ranges the archive lacks, and compacted ones that let a prune free space.
+//!
+//! This is part of the checkpoint task, so the log never waits for it.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use headwater_protocol::Lsn;
+use headwater_wal::layers::{Layer, cover};
+use tracing::debug;
+
+use super::Archiver;
+use super::health::Task;
+use super::upload::put_file;
+use crate::contents::Contents;
+use crate::names::EpochDir;
+use crate::{ArchiveError, ArchivedLayer, blocking, coverage};
+
+/// The archive's layers of this history: the last listing, and the uploads since.
+pub(super) struct Inventory {
+    layers: Vec<ArchivedLayer>,
+    /// The highest LSN up to which a checkpoint has needed layers.
+    needed: Lsn,
+    /// The node's layers when there was last nothing left to do.
+    compared: Option<Arc<[Arc<Layer>]>>,
+}
+
+impl Archiver {
+    pub(super) fn inventory(&self, summary: &Contents) -> Inventory {
+        let layers = summary.layers_of(self.wal.history());
+        self.health.lock().layers = (layers.len() as u64, layers.iter().map(|layer| layer.bytes).sum());
+        Inventory { layers, needed: Lsn::ZERO, compared: None }
+    }
+
+    /// Drops the layers that this node has with another size, so that they are uploaded again.
+    pub(super) fn without_truncated_layers(&self, mut contents: Contents) -> Contents {
+        let local = self.store.layers();
+        contents.layers.retain(|copy| {
+            let index = local.binary_search_by_key(&copy.name, |layer| layer.name);
+            !index.is_ok_and(|index| !local[index].is_corrupt() && local[index].bytes != copy.bytes)
+        });
+        contents
+    }
+
+    /// Uploads what has changed among this node's layers, and reports a range that cannot be archived.
+    pub(super) async fn archive_layers(&self, inventory: &mut Inventory) -> Result<(), ArchiveError> {
+        let (local, end) = (self.store.layers(), self.store.end().max(inventory.needed));
+        if inventory.compared.as_ref().is_some_and(|compared| Arc::ptr_eq(compared, &local)) {
+            return Ok(());
+        }
+        self.fill_gaps(inventory, end).await?;
+        let error = coverage::first_gap(&inventory.layers, end, Lsn::new(u64::MAX))
+            .map(|gap| self.archive.missing_layers(&gap, "this node has no valid copy to upload"));
+        self.report(Task::Layers, error.as_ref());
+        let valid = Vec::from_iter(local.iter().filter(|layer| !layer.is_corrupt()));
+        let sizes = Vec::from_iter(valid.iter().map(|layer| (layer.name, layer.bytes)));
+        for index in coverage::replacements(&inventory.layers, &sizes) {
+            self.upload_layer(inventory, valid[index]).await?;
+        }
+        inventory.compared = error.is_none().then_some(local);
+        Ok(())
+    }
+
+    /// Archives what a checkpoint with the consistency point `whole` needs up to `end` (H8). False if a range has no
+    /// valid copy, which [`Archiver::archive_layers`] then reports.
+    pub(super) async fn archive_layers_to(
+        &self,
+        inventory: &mut Inventory,
+        end: Lsn,
+        whole: Lsn,
+    ) -> Result<bool, ArchiveError> {
+        self.fill_gaps(inventory, end).await?;
+        let Ok(horizon) = coverage::horizon(&inventory.layers, end) else {
+            (inventory.needed, inventory.compared) = (end, None);
+            return Ok(false);
+        };
+        // H3: layers that were compacted after the checkpoint need more log.
+        if horizon > whole {
+            self.health.lock().consistent_at = horizon;
+            // Cannot fail, because `self` owns the sender.
+            let _ = self.archived.subscribe().wait_for(|archived| *archived >= horizon).await;
+        }
+        Ok(true)
+    }
+
+    /// This ends, because `end` is fixed and an uploaded range stays covered whatever compaction does.
+    async fn fill_gaps(&self, inventory: &mut Inventory, end: Lsn) -> Result<(), ArchiveError> {
+        loop {
+            let (_, gaps) = cover(inventory.layers.iter().map(|layer| layer.name), Lsn::ZERO..end);
+            let mut wanted = self.store.layers().to_vec();
+            wanted.retain(|layer| {
+                !layer.is_corrupt() && gaps.iter().any(|gap| coverage::overlaps(&layer.name, gap))
+            });
+            if wanted.is_empty() {
+                return Ok(());
+            }
+            for layer in &wanted {
+                self.upload_layer(inventory, layer).await?;
+            }
+        }
+    }
+
+    /// Skips a layer that is corrupt or was replaced.
+    async fn upload_layer(&self, inventory: &mut Inventory, layer: &Arc<Layer>) -> Result<(), ArchiveError> {
+        let (file, name) = (layer.path.clone(), layer.name);
+        // The open file stays readable if compaction deletes it.
+        let verified = blocking(move || {
+            let file = File::open(file)?;
+            headwater_layer::verify(&file, &name, |_| Ok(()))?;
+            Ok((file.metadata()?.len(), Arc::new(file)))
+        });
+        let is_listed = || self.store.layers().iter().any(|listed| Arc::ptr_eq(listed, layer));
+        let (bytes, file) = match verified.await.map_err(|error| self.store.failed(layer, error)) {
+            Err(_) if layer.is_corrupt() || !is_listed() => return Ok(()),
+            verified => verified?,
+        };
+        let copy = ArchivedLayer { name, bytes, dir: EpochDir::of(self.epoch()) };
+        let path = self.archive.layer_path(&copy);
+        self.archive.write(|store| put_file(store, &path, &file, &layer.path, bytes)).await?;
+        debug!(file = %name, bytes, "history file archived");
+        // A first upload can take hours, for which an earlier failure must not stay in the status.
+        self.report(Task::Checkpoints, None);
+        inventory.layers.push(copy);
+        let (files, total) = &mut self.health.lock().layers;
+        (*files, *total) = (*files + 1, *total + bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! The state of one restore attempt. Its files stay in a subdirectory until they are complete.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use headwater_protocol::Lsn;
+use headwater_shard_log::ShardLog;
+use headwater_wal::checkpoint::{self, About, Info};
+use headwater_wal::layers::{self, LayerStore, Limits, Progress, Worker};
+use headwater_wal::{DataDir, FileError};
+
+const DIRECTORY: &str = "restore.tmp";
+/// The memory for entries below the heads.
+const EVICT_ABOVE: u64 = 32 << 20;
+
+/// Dropping it deletes whatever was not installed.
+pub(super) struct Staging {
+    pub(super) path: PathBuf,
+    pub(super) state: Arc<ShardLog>,
+    pub(super) store: Arc<LayerStore>,
+    worker: Worker,
+    applied: Arc<AtomicU64>,
+}
+
+impl Staging {
+    /// An empty state, for a checkpoint with the consistency point `whole`. Deletes what a killed restore has left.
+    pub(super) fn new(dir: &DataDir, whole: Lsn) -> Result<Staging, FileError> {
+        let path = dir.path().join(DIRECTORY);
+        match fs::remove_dir_all(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed.map_err(FileError::of("delete", &path))?,
+        }
+        fs::create_dir(&path).map_err(FileError::of("create", &path))?;
+        let store = LayerStore::empty(&path, Limits::new(u64::MAX, Some(EVICT_ABOVE)));
+        let (state, applied) = (Arc::new(ShardLog::with_store(store.clone())), Arc::new(AtomicU64::new(0)));
+        let position = applied.clone();
+        let progress = move || {
+            let applied = Lsn::new(position.load(Relaxed));
+            // H5 needs no waiting: the layers are installed only with a checkpoint that has reached their horizons.
+            Some(Progress::new(applied, applied.max(whole), applied.max(whole)))
+        };
+        let worker = Worker::new(&state, progress).expect("the state has a store");
+        Ok(Staging { path, state, store, worker, applied })
+    }
+
+    /// Notes that the state has every record up to `lsn`, and keeps it within its memory.
+    pub(super) fn advance(&self, lsn: Lsn) -> Result<(), FileError> {
+        self.applied.store(lsn.get(), Relaxed);
+        self.state.observe_memory();
+        self.worker.evict_excess()
+    }
+
+    /// Moves the layers and a checkpoint of the state into `dir`. The returned counts include evicted entries.
+    ///
+    /// The original's memory is unknown. If it `had_layers`, or the restore has needed any, only heads stay resident.
+    pub(super) fn install(&self, dir: &DataDir, about: &About, had_layers: bool) -> Result<Info, FileError> {
+        let has_layers =
+            (had_layers || self.store.end() > Lsn::ZERO) && self.state.features().meta_since.is_some();
+        if has_layers {
+            self.worker.evict_to(about.from.lsn)?;
+            // This also corrects the sizes that truncates have estimated.
+            self.worker.compact()?;
+        }
+        let mut info = checkpoint::write_alone(&self.path, about, &self.state)?;
+        dir.raise_format(self.state.format())?;
+        let opened = File::open(dir.path()).map_err(FileError::of("open", dir.path()))?;
+        let history = dir.path().join(layers::DIRECTORY);
+        let checkpoint = dir.path().join(info.path.file_name().unwrap_or_default());
+        // H8. After a crash in between, a node refuses the layers without a log, and so does another restore.
+        if has_layers {
+            fs::rename(self.store.dir(), &history).map_err(FileError::of("create", &history))?;
+        }
+        if let Err(error) = opened.sync_all().and_then(|()| fs::rename(&info.path, &checkpoint)) {
+            let _ = has_layers.then(|| fs::remove_dir_all(&history));
+            return Err(FileError::of("create", &checkpoint)(error));
+        }
+        opened.sync_all().map_err(FileError::of("flush", dir.path()))?;
+        let (entries, data_bytes) = self.state.evicted();
+        info.entries += entries;
+        info.data_bytes += data_bytes;
+        Ok(Info { path: checkpoint, ..info })
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        // If this fails, the next restore deletes it.
+        let _ = fs::remove_dir_all(&self.path);
+    }
+}
