@@ -21,7 +21,7 @@ pub(crate) enum ArchiveCommand {
         #[arg(env = "HEADWATER_ARCHIVE")]
         archive: String,
     },
-    /// Delete the checkpoints and log that no restore within the retention period needs
+    /// Delete the objects that no restore within the retention period needs
     #[command(after_long_help = help!("archive-prune"))]
     Prune {
         /// The archive: a directory or s3://BUCKET/PREFIX
@@ -61,7 +61,11 @@ async fn verify(out: Output, archive: &Archive) -> Result<Exit, Failure> {
         let problems = found.problems.iter().map(|problem| format!("problem: {}\n", Message(problem)));
         let warnings = found.warnings.iter().map(|warning| format!("warning: {warning}\n"));
         let checkpoints = units::of(found.checkpoints, "valid checkpoint", "valid checkpoints");
-        let summary = format!("read {}: {checkpoints}, {verdict}", units::bytes(found.bytes));
+        let files = match found.history_files {
+            0 => String::new(),
+            count => units::of(count, "valid history file", "valid history files") + ", ",
+        };
+        let summary = format!("read {}: {checkpoints}, {files}{verdict}", units::bytes(found.bytes));
         ranges.chain(warnings).chain(problems).chain([summary]).collect()
     }))
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use headwater_archive::{Archive, ArchiveError, Restored, Until};
 use headwater_protocol::Lsn;
 use headwater_protocol::text::{Name, needs_escape};
+use headwater_wal::layers::cover;
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -93,11 +94,22 @@ async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failu
     let Some((log, end, checkpoints)) = archive.list().await? else {
         return Err(ArchiveError::Nothing.into());
     };
+    let layers = archive.layers(&log.history).await?;
+    let (files, bytes) = (layers.len() as u64, layers.iter().map(|layer| layer.bytes).sum::<u64>());
+    let needed = checkpoints.iter().map(|checkpoint| checkpoint.layers_end).max().unwrap_or_default();
+    for gap in cover(layers.iter().map(|layer| layer.name), Lsn::ZERO..needed).1 {
+        out.note(format_args!(
+            "warning: the history files from LSN {} to {} are missing",
+            gap.start, gap.end
+        ));
+    }
     let json = json!({
         "cluster": log.cluster, "cluster_id": log.cluster_id, "epochs": log.history, "end": end,
         "checkpoints": checkpoints.iter().map(|checkpoint| json!({
             "from": checkpoint.from, "whole": checkpoint.whole, "time_ms": checkpoint.time_ms, "bytes": checkpoint.bytes,
+            "history_end": checkpoint.layers_end,
         })).collect::<Vec<_>>(),
+        "history_files": files, "history_bytes": bytes,
     });
     out.emit(&json, || {
         let mut table = out.table(["checkpoint from LSN", "last change", "size"], &["checkpoint from LSN", "size"]);
@@ -108,7 +120,10 @@ async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failu
                 units::bytes(checkpoint.bytes),
             ]);
         }
-        let table = if checkpoints.is_empty() { "no checkpoint yet".into() } else { table.to_string() };
+        let mut table = if checkpoints.is_empty() { "no checkpoint yet".into() } else { table.to_string() };
+        if files > 0 {
+            table += &format!("\n{}, {}", units::of(files, "history file", "history files"), units::bytes(bytes));
+        }
         let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, shell_word(place));
         format!(
             "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}; `headwater archive verify` lists the restorable times.\n\

@@ -1,3 +1,5 @@
+mod history;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -16,7 +18,7 @@ use crate::units;
 /// What to do with a log on disk.
 #[derive(Subcommand, Debug)]
 pub(crate) enum WalCommand {
-    /// Verify every record and report the position of any corruption
+    /// Verify every record and history file, and report the position of any corruption
     #[command(after_long_help = help!("wal-check", "epochs"))]
     Check(CheckArgs),
     /// Print the records, one per line
@@ -55,7 +57,11 @@ pub(crate) fn run(out: Output, command: WalCommand) -> Result<Exit, Failure> {
 fn check_dir(out: Output, dir: &Path) -> Result<Exit, Failure> {
     match check_log(dir, |_, _, _, _| {}) {
         Ok(report) => {
-            out.emit(&report_json(&report), || report_people(out, &report))?;
+            let history = history::check(dir).map_err(OpenError::from)?;
+            if !history.damage.is_empty() {
+                return Ok(history::report_damage(out, &history.damage));
+            }
+            out.emit(&report_json(&report, &history), || report_people(out, &report, &history))?;
             Ok(Exit::Done)
         }
         Err(OpenError::Damaged(damage)) => {
@@ -87,7 +93,7 @@ fn damaged(out: Output, file: &Path, offset: u64, lsn: Option<Lsn>, what: &str) 
     })
 }
 
-fn report_json(report: &Report) -> Value {
+fn report_json(report: &Report, history: &history::Checked) -> Value {
     let torn = report.torn.as_ref().map(|torn| {
         json!({
             "file": torn.file.display().to_string(),
@@ -107,10 +113,12 @@ fn report_json(report: &Report) -> Value {
         "end": report.end,
         "closed": report.closed,
         "torn": torn,
+        "history_files": history.files,
+        "history_bytes": history.bytes,
     })
 }
 
-fn report_people(out: Output, report: &Report) -> String {
+fn report_people(out: Output, report: &Report, history: &history::Checked) -> String {
     let header = ["epoch", "begins at LSN", "previous epoch ends at"];
     let mut table = out.table(header, &header);
     for epoch in &report.history.0 {
@@ -128,8 +136,16 @@ fn report_people(out: Output, report: &Report) -> String {
         (None, true) => "closed by a graceful shutdown".into(),
         (None, false) => "not closed: the node is running or has crashed".into(),
     };
+    let files = match history.files {
+        0 => String::new(),
+        count => format!(
+            "valid: {}, {}\n",
+            units::of(count, "history file", "history files"),
+            units::bytes(history.bytes)
+        ),
+    };
     format!(
-        "cluster {} ({})\n{table}\nvalid: {}, {}, up to LSN {}\n{end}",
+        "cluster {} ({})\n{table}\nvalid: {}, {}, up to LSN {}\n{files}{end}",
         Name(&report.cluster),
         report.cluster_id,
         units::of(report.records, "record", "records"),
