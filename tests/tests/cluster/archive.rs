@@ -7,9 +7,9 @@ mod outages;
 mod retention;
 mod s3;
 mod s3_faults;
-mod s3_proxy;
+pub(crate) mod s3_proxy;
 mod source;
-mod support;
+pub(crate) mod support;
 mod verify;
 
 use std::collections::BTreeMap;

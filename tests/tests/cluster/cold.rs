@@ -1,6 +1,7 @@
 //! History beyond memory, rules H1 to H8 of `docs/history.md`. This file has the shared helpers.
 
 mod limits;
+mod archive;
 mod reads;
 
 use std::fs;

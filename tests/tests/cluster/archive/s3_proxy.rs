@@ -9,14 +9,14 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::{TcpListener, TcpStream};
 
 #[derive(Clone)]
-pub(super) struct Put {
-    pub(super) path: String,
-    pub(super) body_bytes: usize,
-    pub(super) request: Vec<u8>,
+pub(crate) struct Put {
+    pub(crate) path: String,
+    pub(crate) body_bytes: usize,
+    pub(crate) request: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Status(u16),
     NoResponse,
 }
@@ -30,13 +30,13 @@ struct State {
     bytes_per_second: Option<u32>,
 }
 
-pub(super) struct S3Proxy {
-    pub(super) address: String,
+pub(crate) struct S3Proxy {
+    pub(crate) address: String,
     state: Arc<Mutex<State>>,
 }
 
 impl S3Proxy {
-    pub(super) async fn start(server: &S3) -> S3Proxy {
+    pub(crate) async fn start(server: &S3) -> S3Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = S3Proxy { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
         let (server, state) = (server.address().to_owned(), proxy.state.clone());
@@ -48,17 +48,17 @@ impl S3Proxy {
         proxy
     }
 
-    pub(super) fn uploads(&self, suffix: &str) -> Vec<Put> {
+    pub(crate) fn uploads(&self, suffix: &str) -> Vec<Put> {
         self.state.lock().unwrap().puts.iter().filter(|put| put.path.ends_with(suffix)).cloned().collect()
     }
 
     /// `rule` sees the first 8 KiB of each request.
-    pub(super) fn inject(&self, rule: impl FnMut(&str) -> Option<Fault> + Send + 'static) {
+    pub(crate) fn inject(&self, rule: impl FnMut(&str) -> Option<Fault> + Send + 'static) {
         self.state.lock().unwrap().rule = Some(Box::new(rule));
     }
 
     /// Limits each direction of each connection.
-    pub(super) fn throttle(&self, bytes_per_second: u32) {
+    pub(crate) fn throttle(&self, bytes_per_second: u32) {
         self.state.lock().unwrap().bytes_per_second = Some(bytes_per_second);
     }
 }

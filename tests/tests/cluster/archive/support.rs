@@ -8,7 +8,7 @@ use headwater_tests::cluster::program;
 use super::*;
 
 /// Runs the CLI, and returns its exit code and JSON output.
-pub(super) async fn headwater(variables: &[(&str, String)], args: &[&str]) -> (i32, Value) {
+pub(crate) async fn headwater(variables: &[(&str, String)], args: &[&str]) -> (i32, Value) {
     let mut command = Command::new(program("headwater"));
     command.envs(variables.iter().cloned()).arg("--json").args(args);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
@@ -23,12 +23,12 @@ pub(super) async fn prune(archive: &Path, flags: &[&str]) -> (i32, Value) {
     headwater(&[], &[&["archive", "prune", archive.to_str().unwrap()], flags].concat()).await
 }
 
-pub(super) fn rfc3339(unix_ms: u64) -> String {
+pub(crate) fn rfc3339(unix_ms: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
 }
 
 /// The objects whose names end with `suffix`, by epoch and LSN.
-pub(super) fn objects(archive: &Path, suffix: &str) -> Vec<PathBuf> {
+pub(crate) fn objects(archive: &Path, suffix: &str) -> Vec<PathBuf> {
     let entries = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let mut paths = Vec::from_iter(entries(archive).flat_map(|dir| entries(&dir)));
     paths.retain(|path| path.to_str().unwrap().ends_with(suffix));
@@ -45,12 +45,12 @@ pub(super) fn end_of(log_object: &Path) -> u64 {
     start_of(log_object) + log_object.metadata().unwrap().len()
 }
 
-pub(super) fn delete(objects: impl IntoIterator<Item = impl AsRef<Path>>) {
+pub(crate) fn delete(objects: impl IntoIterator<Item = impl AsRef<Path>>) {
     objects.into_iter().for_each(|object| fs::remove_file(object).unwrap());
 }
 
 /// A second call undoes the first.
-pub(super) fn flip_bit(file: &Path) {
+pub(crate) fn flip_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
