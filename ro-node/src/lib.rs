@@ -39,7 +39,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
+use headwater_layer_copy::{Access, LogPrefix, Repair, Sender};
 use headwater_node::config::Switch;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
@@ -47,7 +49,7 @@ use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_replica::{Held, SeedAddresses};
 use headwater_wal::checkpoint::{About, Checkpointer, Sources};
-use headwater_wal::layers::{Progress, Worker};
+use headwater_wal::layers::{LayerStore, Progress, Worker};
 use headwater_wal::{AnyRecord, DataDir, OpenError, Standing};
 use thiserror::Error;
 use uuid::Uuid;
@@ -151,6 +153,8 @@ pub fn run(
     };
     let (rdma, identity_here) = (host.common.rdma.clone(), host.identity.clone());
     let peer = Peer { rw, hello, at_least: Epoch::NONE, rdma, identity: identity_here };
+    let access = Access::new(host, beginning.archive.clone());
+    let repair = start_repair(host, &state, beginning.archive.clone())?;
     let archive =
         beginning.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
     let read_lease = config.read_lease == Switch::On;
@@ -162,6 +166,7 @@ pub fn run(
         read_lease,
         kept,
         archive,
+        access,
         runtime: host.control().handle().clone(),
     };
     let held = Held { applied: beginning.applied, pending: beginning.tail };
@@ -175,6 +180,7 @@ pub fn run(
         health: HealthProbe::of(host),
         doors: host.doors.clone(),
         read_lease,
+        layers: Sender::new(LayerStore::of(&state.log), stop.clone()),
         recovered: Instant::now(),
         state: state.clone(),
         node,
@@ -191,7 +197,7 @@ pub fn run(
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
     let stopped = follower.stop();
-    drop(layers);
+    drop((layers, repair));
     // Only now: the follower has closed the read queue, so no read depends on its timer.
     fetcher.abort();
     // A promise whose request has timed out may still be on its way to the disk, where the next role reads it.
@@ -228,6 +234,20 @@ fn progress(state: &State) -> Progress {
     let applied = applied.lsn.max(state.positions.applied.get());
     let whole = Lsn::new(state.positions.whole.load(Ordering::Acquire));
     Progress::new(applied, applied.max(whole), on_disk.max(whole))
+}
+
+/// Repairs history files, if the node has a data directory.
+fn start_repair(
+    host: &Host,
+    state: &Arc<State>,
+    archive: Option<Archive>,
+) -> Result<Option<Repair>, OpenError> {
+    let (Some(dir), observed) = (&state.dir, state.clone()) else { return Ok(None) };
+    let log = move || {
+        let (applied, on_disk) = observed.place();
+        Some(LogPrefix::new(applied.lsn.min(on_disk), observed.identity.lock().clone()?))
+    };
+    Ok(Some(Repair::spawn(host, dir, LayerStore::of(&state.log), archive, log)?))
 }
 
 /// Writes checkpoints of what is applied, and keeps the log from the older of them on.

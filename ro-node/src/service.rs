@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
+use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::{
     Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes,
     stream_entries,
@@ -40,6 +41,7 @@ pub(crate) struct Ro {
     pub(crate) cluster: String,
     /// The setting `read_lease`.
     pub(crate) read_lease: bool,
+    pub(crate) layers: Sender,
     /// When recovery ended (F11).
     pub(crate) recovered: Instant,
 }
@@ -87,19 +89,18 @@ impl Service for Ro {
         }
     }
 
-    fn attach(self: &Arc<Self>, mut stream: Wire) {
-        let rw = self.state.about.lock().rw_address.clone();
-        let message = match rw.as_str() {
-            "" => "it is an RO, and knows no RW".to_owned(),
-            rw => format!("it is an RO, and its last known RW is at {rw}"),
-        };
-        debug!("redirecting an attaching RO to the RW");
-        // It fits the socket's buffer; if the peer is gone already there is nobody to tell.
-        let _ = send(&mut stream, &ToRo::Refused { refusal: Refusal::NotRw, message, rw });
+    fn attach(self: &Arc<Self>, stream: Wire) {
+        let applied = self.state.positions.applied.get();
+        match self.layers.has_layers().then(|| self.state.identity.lock().clone()).flatten() {
+            Some(identity) => {
+                self.layers.serve_or_redirect(stream, LogPrefix::new(applied, identity), &self.redirect())
+            }
+            None => self.send_redirect(stream),
+        }
     }
 
     fn attach_restricted(self: &Arc<Self>, stream: Wire, _: String) {
-        self.attach(stream);
+        self.send_redirect(stream);
     }
 
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
@@ -112,6 +113,22 @@ impl Service for Ro {
 }
 
 impl Ro {
+    /// The response to a replica that tries to attach here.
+    fn redirect(&self) -> ToRo {
+        let rw = self.state.about.lock().rw_address.clone();
+        let message = match rw.as_str() {
+            "" => "it is an RO, and knows no RW".to_owned(),
+            rw => format!("it is an RO, and its last known RW is at {rw}"),
+        };
+        ToRo::Refused { refusal: Refusal::NotRw, message, rw }
+    }
+
+    fn send_redirect(&self, mut stream: Wire) {
+        debug!("redirecting an attaching RO to the RW");
+        // It fits into the socket's buffer, and fails only if the peer has left.
+        let _ = send(&mut stream, &self.redirect());
+    }
+
     fn not_writable(&self) -> Error {
         Error::NotWritable { rw: self.state.about.lock().rw_address.clone() }
     }

@@ -70,6 +70,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
+use headwater_layer_copy::Sender;
 use headwater_node::config::Switch;
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
@@ -169,6 +170,7 @@ pub fn run(
     let commit = new_commit(config, &wal, &log, &writer, &table_region);
     let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;
+    let repair = replication::repair::start(host, &wal, &commit, archive.clone())?;
     if needs_format {
         host.control().block_on(initial_format::write(&commit));
     }
@@ -205,6 +207,7 @@ pub fn run(
         pledged: Default::default(),
         refused_history: Default::default(),
         handshakes: Handshakes::new(config.embedded_max.into()),
+        layers: Sender::new(LayerStore::of(&log), stop.clone()),
         memory: host.memory().clone(),
         places: host.places.clone(),
         fence: fence.clone(),
@@ -230,7 +233,7 @@ pub fn run(
     host.serve(server, service, entry_bytes_max, &stop)?;
 
     // The close record must reach the disk and the ROs before the listeners close.
-    drop((checkpointer, layers));
+    drop((checkpointer, layers, repair));
     tasks.abort();
     let drained = drain_and_close_wal(host, &wal, &commit);
     // Only now: draining may have to wait for a read lease to expire.

@@ -8,3 +8,4 @@ pub(crate) mod embedded;
 mod ship;
 pub(crate) mod rdma_listener;
 pub(crate) mod attach;
+pub(crate) mod repair;

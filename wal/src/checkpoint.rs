@@ -87,7 +87,7 @@ pub use keeper::{Checkpointer, Sources};
 pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
 pub(crate) use load::load_within;
-pub use load::{load, verify};
+pub use load::{evicted_memory, load, verify};
 pub use write::{write, write_alone};
 
 /// The log that a checkpoint belongs to, and its position in that log.

@@ -11,6 +11,8 @@
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
 //! | `<from LSN>.adopting` | such a checkpoint while it replaces the log (`data_dir/adopt.rs`) |
 //! | `history/` | the evicted entries (`layers.rs`) |
+//! | `history.staged/` | fetched layers that enter `history/` when such a checkpoint replaces the log |
+//! | `history.repair/` | fetched layers that replace corrupt ones |
 //! | `log.origin` | where the log starts after such a checkpoint |
 //! | `log.copied` | how much of an RO's log is durable (`marker.rs`) |
 //! | `reserve.*` | disk space for a failover (`reserve.rs`) |
@@ -39,7 +41,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use self::adopt::ADOPTING;
+use self::adopt::{ADOPTING, STAGED};
 use self::node_file::NodeFile;
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
@@ -110,7 +112,7 @@ impl DataDir {
             checkpoint_request: Mutex::default(),
             _lock: lock,
         };
-        dir.complete_adoption()?;
+        dir.complete_adoption(None)?;
         Ok(dir)
     }
 
@@ -311,8 +313,8 @@ const MOVING: &str = "moving";
 pub(crate) const DAMAGED: &str = "damaged";
 
 /// Extensions of the files that make up a log.
-const KEPT_OF_A_LOG: [&str; 8] =
-    [SEGMENT_EXTENSION, UNNAMED, "checkpoint", DAMAGED, "partial", ADOPTING, "origin", "copied"];
+const KEPT_OF_A_LOG: [&str; 9] =
+    [SEGMENT_EXTENSION, UNNAMED, "checkpoint", DAMAGED, "partial", ADOPTING, STAGED, "origin", "copied"];
 
 fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     let mut files = files_with(dir, &KEPT_OF_A_LOG)?;

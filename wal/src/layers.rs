@@ -17,6 +17,8 @@ mod merge;
 mod policy;
 mod read;
 mod readers;
+mod staging;
+mod transfer;
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -40,6 +42,7 @@ use crate::error::FileError;
 use crate::segment::{remove_if_there, remove_unnamed, sync_dir};
 pub use maintenance::{Maintenance, Progress, Worker};
 pub use policy::Limits;
+pub use staging::Staging;
 
 /// The subdirectory of a data directory that holds its layers.
 pub const DIRECTORY: &str = "history";

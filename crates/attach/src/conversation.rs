@@ -101,10 +101,10 @@ pub(crate) fn join(peer: &Peer, token: Uuid) -> Result<Wire, AttachError> {
     Ok(stream)
 }
 
-/// Connects and authenticates.
+/// Opens a replication connection, and authenticates.
 ///
-/// Only the first lookup of a name can be slow, so none delays [`join`] while the RW waits for that connection.
-fn dial(address: &str, identity: &Identity) -> Result<Wire, AttachError> {
+/// Only the first lookup of a name can be slow, so none delays a link's second connection while the RW waits for it.
+pub fn dial(address: &str, identity: &Identity) -> Result<Wire, AttachError> {
     let io = AttachError::io(address);
     let mut failure = io::Error::other("the host name resolves to no address");
     for resolved in resolve_blocking(address).map_err(&io)? {

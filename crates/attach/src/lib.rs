@@ -19,6 +19,7 @@ pub use checkpoint::{Partial, discard, fetch_checkpoint, look};
 pub use choose::{Attached, Better, Choice, attach_with_tos, layout};
 #[allow(deprecated)]
 pub use compat::{attach, attach_with_formats, probe};
+pub use conversation::dial;
 pub use embedded::request_copy;
 pub use error::AttachError;
 pub use probe::probe_with_tos;

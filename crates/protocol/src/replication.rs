@@ -34,6 +34,8 @@
 //! `headwater_rdma` specifies the traffic from there on, and [`regions`](crate::regions) what each side
 //! exports. After `probe`, the RW exports only the probe region, and closes the link within [`STEP_MAX`].
 
+pub mod layers;
+
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;

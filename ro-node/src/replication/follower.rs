@@ -21,6 +21,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use headwater_attach::{AttachError, Choice, Peer};
+use headwater_layer_copy::Access;
 use headwater_node::Stop;
 use headwater_rdma::Region;
 use headwater_replica::{ApplyError, Backoff, Held};
@@ -69,6 +70,8 @@ pub(crate) struct FollowerTask {
     pub(crate) kept: Option<Kept>,
     /// A source of checkpoints that spares the RW from sending one.
     pub(crate) archive: Option<ArchiveSource>,
+    /// For the layers that a checkpoint needs.
+    pub(crate) access: Access,
     pub(crate) runtime: Handle,
 }
 
@@ -191,8 +194,13 @@ impl Driver {
 
     /// S4. Gets past the log that the RW has deleted.
     fn rebuild(&mut self, peer: Peer, try_archive: bool) -> Result<Event, FollowError> {
-        let rebuilt =
-            Driver::rebuilder(&self.task).rebuild(&peer, &mut self.held, try_archive, &self.shared.stop);
+        let rebuilt = Driver::rebuilder(&self.task).rebuild(
+            &self.task.access,
+            &peer,
+            &mut self.held,
+            try_archive,
+            &self.shared.stop,
+        );
         Ok(match rebuilt {
             Ok(()) => Event::Rebuilt { rw: peer.rw },
             Err(RebuildError::State(error)) => return Err(FollowError::Rebuild(error)),

@@ -1,15 +1,19 @@
 //! Rebuilds an RO from a checkpoint when it is empty or the RW has deleted the log it needs (S4).
 
+mod layers;
+
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_archive::{Archive, ArchiveError};
 use headwater_attach::{AttachError, Partial, Peer, discard, fetch_checkpoint, look};
+use headwater_layer_copy::{Access, FetchError, Fetcher};
 use headwater_node::Stop;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_replica::{Held, TooSmall};
+use headwater_wal::layers::LayerStore;
 use headwater_wal::{FileError, OpenError, checkpoint};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -36,6 +40,8 @@ pub(crate) enum RebuildError {
     Attach(#[from] AttachError),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Layers(#[from] FetchError),
     #[error("listing the archive timed out")]
     Silent,
     #[error("the checkpoint belongs to another cluster")]
@@ -101,6 +107,17 @@ impl ArchiveSource {
     }
 }
 
+/// How a verified checkpoint is installed.
+struct Plan {
+    about: checkpoint::About,
+    /// Its consistency point, without the horizons of the layers.
+    whole: Lsn,
+    /// Loading replaces the shards one by one, so for a time the node may hold both states.
+    fits_beside_state: bool,
+    /// The LSN up to which layers are needed first.
+    layers_end: Lsn,
+}
+
 /// Fetches a checkpoint and installs it in memory and in the data directory.
 pub(crate) struct Rebuilder<'a> {
     pub(crate) state: &'a State,
@@ -113,13 +130,17 @@ impl Rebuilder<'_> {
     /// If none can be had from there, the RW sends everything.
     pub(crate) fn begin_from_archive(
         &self,
+        access: &Access,
+        peer: &Peer,
         rw: &Welcome,
         held: &mut Held,
         stop: &Stop,
     ) -> Result<(), OpenError> {
         let Some(archive) = self.archive else { return Ok(()) };
+        let leaves = || self.leaves(rw, stop);
+        let mut fetcher = layers::fetcher(access, peer, rw, &leaves);
         let begun = self.in_folder(|folder| match archive.fetch(folder, rw, Lsn::ZERO, stop)? {
-            Some(file) => self.take(folder, &file, rw, held),
+            Some(file) => self.stage_and_take(&mut fetcher, folder, &file, rw, held),
             None => Ok(()),
         });
         match begun {
@@ -137,6 +158,7 @@ impl Rebuilder<'_> {
     /// than before.
     pub(crate) fn rebuild(
         &self,
+        access: &Access,
         peer: &Peer,
         held: &mut Held,
         ask_archive: bool,
@@ -145,6 +167,8 @@ impl Rebuilder<'_> {
         self.state.about.lock().why = "fetching a checkpoint".into();
         let rw = look(peer)?;
         self.check_history(held, &rw)?;
+        let leaves = || self.leaves(&rw, stop);
+        let mut fetcher = layers::fetcher(access, peer, &rw, &leaves);
         self.in_folder(|folder| {
             let archived = match self.archive.filter(|_| ask_archive) {
                 Some(archive) => archive.fetch(folder, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {
@@ -159,22 +183,40 @@ impl Rebuilder<'_> {
             let file = match archived {
                 Some(file) => file,
                 None => {
-                    let control = &self.state.control;
-                    let leaves = || {
-                        stop.is_stopped()
-                            || !control.may_follow(rw.history.epoch())
-                            || control.is_redirected_from(&rw.address)
-                    };
+                    // The first checkpoint shows whether layers are needed. Once they are here, the RW may have deleted
+                    // its log, so the newest one is requested. If that is still the same, no byte is sent again.
+                    if !self.kept.is_some_and(|kept| kept.dir.staging().dir().exists()) {
+                        let file = fetch_checkpoint(peer, folder, &leaves)?;
+                        let plan = self.plan(folder, &file, &rw, held)?;
+                        if plan.layers_end <= self.store(folder)?.end() {
+                            return self.take(folder, &file, plan, &rw, held);
+                        }
+                    }
+                    self.catch_up(&mut fetcher, folder, &peer.rw)?;
                     fetch_checkpoint(peer, folder, &leaves)?
                 }
             };
-            self.take(folder, &file, &rw, held)
+            self.stage_and_take(&mut fetcher, folder, &file, &rw, held)
         })
+    }
+
+    /// Whether a download for this RW has become obsolete.
+    fn leaves(&self, rw: &Welcome, stop: &Stop) -> bool {
+        let control = &self.state.control;
+        stop.is_stopped()
+            || !control.may_follow(rw.history.epoch())
+            || control.is_redirected_from(&rw.address)
     }
 
     /// A checkpoint replaces only what is older: what this node has of an epoch that the RW's log never had would stay in the state. The RW can tell
     /// that by the log as long as it has it, and then only by the epoch's number, which two may have begun who did not know of each other.
     fn check_history(&self, held: &Held, rw: &Welcome) -> Result<(), RebuildError> {
+        // The previous checkpoint and its layers may be ahead of the log, and the next consistency point would hide that.
+        let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
+        if whole > held.applied.lsn && !rw.history.has(whole) {
+            let what = "this node's checkpoint contains records that the RW's log lacks".into();
+            return Err(RebuildError::Diverged(OpenError::Replay { lsn: whole, what }));
+        }
         let identity = self.state.identity.lock();
         let own = identity.iter().flat_map(|identity| &identity.history.0);
         let mut applied = own.filter(|epoch| epoch.epoch <= held.applied.epoch);
@@ -195,23 +237,65 @@ impl Rebuilder<'_> {
         }
     }
 
-    /// Advances `held` to a fetched checkpoint. Deletes one that is corrupt, or of another cluster than `rw`'s.
-    fn take(&self, folder: &Path, file: &Path, rw: &Welcome, held: &mut Held) -> Result<(), RebuildError> {
-        // All of it before any of it is in the state: it may have been damaged where it comes from.
-        let verified = checkpoint::verify(file).map_err(RebuildError::Checkpoint);
-        let bytes_max = self.state.memory.plan().recovery_max;
-        let usable = verified.and_then(|(about, info)| match checkpoint_memory(&info) {
-            _ if about.cluster_id != rw.cluster_id => Err(RebuildError::OtherCluster),
-            needed if needed > bytes_max => Err(RebuildError::TooSmall(TooSmall)),
-            needed => Ok((about, info.whole, needed)),
-        });
-        let (about, whole, needed) = match usable {
-            Ok(usable) => usable,
-            Err(error) => {
-                discard(folder)?;
-                return Err(error);
+    /// Verifies a fetched checkpoint. Deletes one that is corrupt, too large, or of another cluster than `rw`'s.
+    fn plan(&self, folder: &Path, file: &Path, rw: &Welcome, held: &Held) -> Result<Plan, RebuildError> {
+        let (log, bytes_max) = (&self.state.log, self.state.memory.plan().recovery_max);
+        let fits_beside_state = |needed| log.memory_bytes().saturating_add(needed) <= bytes_max;
+        let plan = || {
+            let (about, info) = checkpoint::verify(file).map_err(RebuildError::Checkpoint)?;
+            if about.cluster_id != rw.cluster_id {
+                return Err(RebuildError::OtherCluster);
             }
+            let mut needed = checkpoint_memory(&info);
+            if log.store().is_none() && fits_beside_state(needed) {
+                needed = needed
+                    .saturating_add(checkpoint::evicted_memory(file).map_err(RebuildError::Checkpoint)?);
+            }
+            if needed > bytes_max {
+                return Err(RebuildError::TooSmall(TooSmall));
+            }
+            let fits_beside_state = fits_beside_state(needed);
+            let is_installed = !held.has_pending(&about.from) && (fits_beside_state || self.kept.is_some());
+            let layers_end = if is_installed {
+                checkpoint::layers_end(file).map_err(RebuildError::Checkpoint)?
+            } else {
+                Lsn::ZERO
+            };
+            Ok(Plan { about, whole: info.whole, fits_beside_state, layers_end })
         };
+        plan().or_else(|error| {
+            discard(folder)?;
+            Err(error)
+        })
+    }
+
+    fn stage_and_take(
+        &self,
+        fetcher: &mut Fetcher<'_>,
+        folder: &Path,
+        file: &Path,
+        rw: &Welcome,
+        held: &mut Held,
+    ) -> Result<(), RebuildError> {
+        let plan = self.plan(folder, file, rw, held)?;
+        if plan.layers_end > Lsn::ZERO {
+            self.stage(fetcher, folder, plan.layers_end)?;
+        }
+        self.take(folder, file, plan, rw, held)
+    }
+
+    /// Advances `held` to a checkpoint whose layers are in the store or staged.
+    fn take(
+        &self,
+        folder: &Path,
+        file: &Path,
+        plan: Plan,
+        rw: &Welcome,
+        held: &mut Held,
+    ) -> Result<(), RebuildError> {
+        let (Plan { about, whole, fits_beside_state, .. }, store) = (plan, self.store(folder)?);
+        // First, so that promises do not wait for a compaction.
+        let _paused = store.pause();
         if !self.state.control.replace_log(rw.history.epoch()) {
             return Err(RebuildError::Pledged);
         }
@@ -225,19 +309,18 @@ impl Rebuilder<'_> {
             self.apply_pending(held, about.from.lsn)?;
             return Ok(discard(folder)?);
         }
-        // Loading replaces the shards one by one, so for a time the node may hold both states.
-        if self.state.log.memory_bytes() > bytes_max - needed {
-            self.adopt(file, &about)?;
+        if !fits_beside_state {
+            self.adopt(&store, file, &about)?;
             info!(target: LOG_TARGET, from = %about.from.lsn, "dropping the state to load a checkpoint");
             return Err(RebuildError::Reload);
         }
         // Before the first shard is replaced: from then on, reads must know that the state is of no single LSN.
         // It never falls, because shards that are newer than this checkpoint stay.
         self.state.positions.whole.fetch_max(whole.get(), Ordering::AcqRel);
-        // Should a node die after this, it starts from its old files, or from this one: never from both.
-        let (about, info) = checkpoint::load(file, &self.state.log).map_err(RebuildError::State)?;
-        // There is no way back: the state is that of the checkpoint.
-        self.adopt(file, &about)?;
+        // H8. The layers are in the store before any shard refers to them. There is no way back from here.
+        let file = self.adopt(&store, file, &about)?;
+        self.state.positions.whole.fetch_max(store.horizon().get(), Ordering::AcqRel);
+        let (about, info) = checkpoint::load(&file, &self.state.log).map_err(RebuildError::State)?;
         *self.state.identity.lock() = Some(identity_of(rw));
         info!(
             target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
@@ -261,19 +344,23 @@ impl Rebuilder<'_> {
         Ok(())
     }
 
-    /// Replaces the data directory's log with the checkpoint, and waits for disk space if necessary.
-    fn adopt(&self, file: &Path, about: &checkpoint::About) -> Result<(), RebuildError> {
-        let Some(kept) = self.kept else { return Ok(()) };
-        while let Err(error) = kept.dir.adopt(file, about) {
-            match error {
-                OpenError::Io(error) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
+    /// Replaces the data directory's log with the checkpoint, and returns its path. Waits for disk space if necessary.
+    fn adopt(
+        &self,
+        store: &LayerStore,
+        file: &Path,
+        about: &checkpoint::About,
+    ) -> Result<PathBuf, RebuildError> {
+        let Some(kept) = self.kept else { return Ok(file.to_owned()) };
+        loop {
+            match kept.dir.adopt_into(Some(store), file, about) {
+                Err(OpenError::Io(error)) if error.is_shortage() && !self.state.role_stop.is_stopped() => {
                     report_full_disk(self.state, &error);
                     std::thread::park_timeout(DISK_FULL_RETRY);
                 }
-                error => return Err(RebuildError::State(error)),
+                adopted => return adopted.map_err(RebuildError::State),
             }
         }
-        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
+use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, Places, Stop};
 use headwater_protocol::Lsn;
@@ -107,6 +108,7 @@ pub(crate) struct Attacher {
     /// An RO's log was refused as diverged in this epoch.
     pub(crate) refused_history: AtomicBool,
     pub(crate) handshakes: Handshakes,
+    pub(crate) layers: Sender,
     pub(crate) memory: Memory,
     pub(crate) places: Places,
     /// `None` without etcd.
@@ -208,6 +210,10 @@ impl Attacher {
                 self.embedded_handshake(wire, hello, format)
             }
             (_, Some(user)) => Err(AttachError::Denied(user)),
+            (Stream::Tcp(wire), None) if hello.is_for_layers() => {
+                self.layers.serve(wire, LogPrefix::new(self.wal.appended(), self.wal.identity()));
+                Ok(())
+            }
             (stream, None) => self.ro_handshake(stream, hello, format),
         }
     }

@@ -3,6 +3,8 @@
 mod limits;
 mod archive;
 mod reads;
+pub(crate) mod repair;
+mod replicas;
 
 use std::fs;
 use std::ops::Range;

@@ -2,6 +2,7 @@
 
 mod embedded;
 mod expiry;
+mod history_files;
 mod listing;
 mod page;
 mod prefixes;

@@ -100,6 +100,22 @@ pub fn verify(path: &Path) -> Result<(About, Info), OpenError> {
     Ok((opened.about, opened.info))
 }
 
+/// About the memory that a checkpoint's evicted entries take in a state without a store. Reads one shard at a time.
+pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
+    let opened = Opened::open(path)?;
+    let (mut blocks, mut memory) = (Blocks::new(&opened), 0u64);
+    while opened.layers_end.is_some() && !blocks.at_end() {
+        if let Some(cold) = Shard::read(&mut blocks, &opened, &Budget::unlimited(), 0)?.cold {
+            // A checkpoint can claim any size, so these are capped far above any memory.
+            let entries = (cold.seqnos().end - cold.seqnos().start).min(1 << 48);
+            memory = memory.saturating_add(
+                entries_memory(entries, cold.data_bytes().min(1 << 56)) + metas_memory(entries),
+            );
+        }
+    }
+    Ok(memory)
+}
+
 /// A shard as it is in the file. Without entries it is a tombstone, and `lo` is its head.
 struct Shard {
     name: ShardName,

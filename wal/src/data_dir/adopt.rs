@@ -2,35 +2,60 @@
 //!
 //! The old log's files can contradict the checkpoint, so recovery must never see both. Renaming the checkpoint to
 //! `<from LSN>.adopting` commits the change. If the rest is interrupted, opening the directory repeats it.
+//!
+//! Recovery treats the horizons in `history/` as committed, and the old log does not reach those of the checkpoint's
+//! layers. So they are staged before that rename, and enter `history/` after it (H5, H8).
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use headwater_protocol::Lsn;
 
 use super::{DataDir, files_with};
 use crate::checkpoint::{self, About};
 use crate::error::{FileError, OpenError};
+use crate::layers::{self, LayerStore, Limits, Staging};
 use crate::marker;
 use crate::segment::{SEGMENT_EXTENSION, remove_if_there, sync_dir};
 
 /// Extension of a checkpoint that is replacing the log.
 pub(super) const ADOPTING: &str = "adopting";
+/// Extension of the directory with its layers.
+pub(super) const STAGED: &str = "staged";
 
 impl DataDir {
+    /// The layers for the next checkpoint that is [adopted](DataDir::adopt).
+    pub fn staging(&self) -> Staging {
+        Staging::at(self.path.join(layers::DIRECTORY).with_extension(STAGED))
+    }
+
     /// Installs `file`, a complete and durable checkpoint from elsewhere, in place of this node's log. After a crash,
     /// the directory opens with either the whole old log or the checkpoint. May be repeated after an error.
     pub fn adopt(&self, file: &Path, about: &About) -> Result<(), OpenError> {
-        let staged = self.path.join(checkpoint::file_name(about.from.lsn)).with_extension(ADOPTING);
+        self.adopt_into(None, file, about).map(drop)
+    }
+
+    /// Like [`DataDir::adopt`], for a directory whose `store` may be in use. The caller must [pause](LayerStore::pause) it.
+    /// Returns the checkpoint's new path.
+    pub fn adopt_into(
+        &self,
+        store: Option<&LayerStore>,
+        file: &Path,
+        about: &About,
+    ) -> Result<PathBuf, OpenError> {
+        let path = self.path.join(checkpoint::file_name(about.from.lsn));
+        let staged = path.with_extension(ADOPTING);
         if !staged.exists() {
+            self.staging().flush()?;
             // An older release must stop at the node file: it would treat the checkpoint as corrupt.
             self.raise_format(checkpoint::format(file)?)?;
             fs::rename(file, &staged).map_err(FileError::of("rename a file to", &staged))?;
         }
-        Ok(self.complete_adoption()?)
+        self.complete_adoption(store)?;
+        Ok(path)
     }
 
-    pub(super) fn complete_adoption(&self) -> Result<(), FileError> {
+    pub(super) fn complete_adoption(&self, store: Option<&LayerStore>) -> Result<(), FileError> {
         for staged in files_with(&self.path, &[ADOPTING])? {
             let from = staged.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
             let Some(from) = from.map(Lsn::new) else { continue };
@@ -42,10 +67,31 @@ impl DataDir {
             marker::remove(&self.path)?;
             // This also flushes the deletions.
             self.set_origin(from)?;
+            self.adopt_layers(store, &staged)?;
             let path = self.path.join(checkpoint::file_name(from));
             fs::rename(&staged, &path).map_err(FileError::of("rename a file to", &path))?;
             sync_dir(&self.path)?;
         }
+        Ok(())
+    }
+
+    /// Moves the staged layers that the checkpoint needs into the store, and deletes the others.
+    fn adopt_layers(&self, store: Option<&LayerStore>, checkpoint: &Path) -> Result<(), FileError> {
+        let staging = self.staging();
+        if !staging.dir().exists() {
+            return Ok(());
+        }
+        let end = match checkpoint::layers_end(checkpoint) {
+            Err(OpenError::Io(error)) => return Err(error),
+            // Loading reports a corrupt checkpoint.
+            end => end.unwrap_or_default(),
+        };
+        match store {
+            Some(store) => store.adopt(&staging, end)?,
+            None => LayerStore::open(&self.path, Limits::default())?.adopt_at_start(&staging, end)?,
+        }
+        // If this fails, the next attach deletes them.
+        let _ = staging.discard();
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ impl Driver {
             machine.take_archive_attempt();
             let rebuilder = Driver::rebuilder(&self.task);
             rebuilder
-                .begin_from_archive(&rw, &mut self.held, &self.shared.stop)
+                .begin_from_archive(&self.task.access, &peer, &rw, &mut self.held, &self.shared.stop)
                 .map_err(FollowError::Rebuild)?;
             machine.redirect(peer.rw);
             return Ok(Event::Resumed);
@@ -159,6 +159,8 @@ impl Driver {
         }
 
         let Some(kept) = &self.task.kept else { return Ok(None) };
+        // An interrupted rebuild has become unnecessary. If this fails, the files only take space.
+        let _ = kept.dir.staging().discard();
         let (region, stop) = (Arc::clone(&attached.log_region), state.role_stop.clone());
         let on_failed = |error| {
             error!(target: LOG_TARGET, %error, "WAL write or fsync failed; exiting");

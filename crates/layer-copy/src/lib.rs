@@ -1,0 +1,40 @@
+//! Copies history files, or *layers*, between nodes and from the archive (H7 and H8 in `docs/history.md`).
+//!
+//! [`headwater_protocol::replication::layers`] specifies the messages. Both roles run these threads:
+//!
+//! | Thread | Job | Sleeps on |
+//! | --- | --- | --- |
+//! | `history-send`, per receiver | Sends layers ([`Sender`]). | The socket |
+//! | `history-repair` | Replaces corrupt and missing layers ([`Repair`]). | A timer |
+
+mod connection;
+mod fetch;
+mod repair;
+mod send;
+
+use headwater_protocol::Lsn;
+use headwater_protocol::replication::layers::Lineage;
+use headwater_wal::LogIdentity;
+
+pub use fetch::{Access, FetchError, Fetcher, Source};
+pub use repair::Repair;
+pub use send::Sender;
+
+/// This node's log, up to some LSN.
+#[derive(Clone, Debug)]
+pub struct LogPrefix {
+    lineage: Lineage,
+    end: Lsn,
+}
+
+impl LogPrefix {
+    /// Read `end` before `identity`, so that the epochs include that of `end`.
+    pub fn new(end: Lsn, identity: LogIdentity) -> LogPrefix {
+        LogPrefix { lineage: Lineage::new(identity.cluster_id, identity.history), end }
+    }
+
+    /// Whether it contains `horizon` of the log `of`.
+    fn contains(&self, of: &Lineage, horizon: Lsn) -> bool {
+        horizon <= self.end && self.lineage.shares(of, horizon)
+    }
+}

@@ -1,0 +1,76 @@
+//! Stages the layers that a checkpoint needs and this node lacks (H8).
+
+use std::path::Path;
+use std::sync::Arc;
+
+use headwater_attach::Peer;
+use headwater_layer_copy::{Access, FetchError, Fetcher, Source};
+use headwater_protocol::Lsn;
+use headwater_protocol::replication::Welcome;
+use headwater_protocol::replication::layers::Lineage;
+use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging};
+use tracing::info;
+
+use super::{LOG_TARGET, Rebuilder};
+
+/// Prefers the archive, which spares the RW. The other members have what is corrupt on the RW.
+pub(super) fn fetcher<'a>(
+    access: &'a Access,
+    peer: &Peer,
+    rw: &Welcome,
+    leaves: &'a dyn Fn() -> bool,
+) -> Fetcher<'a> {
+    let others =
+        rw.members.others(peer.hello.node, &peer.hello.address).filter(|member| member.node != rw.node);
+    let others = others.map(|member| Source::Node(member.address.clone()));
+    let sources = [Source::Archive, Source::Node(peer.rw.clone())].into_iter().chain(others);
+    Fetcher::new(access, Lineage::new(rw.cluster_id, rw.history.clone()), sources, leaves)
+}
+
+impl Rebuilder<'_> {
+    /// The layers with which a checkpoint in `folder` is loaded.
+    pub(super) fn store(&self, folder: &Path) -> Result<Arc<LayerStore>, FetchError> {
+        Ok(LayerStore::of(&self.state.log).map_or_else(|| LayerStore::open(folder, Limits::default()), Ok)?)
+    }
+
+    /// Fetches the layers from the end of the node's own up to `end`.
+    pub(super) fn stage(&self, fetcher: &mut Fetcher<'_>, folder: &Path, end: Lsn) -> Result<(), FetchError> {
+        let mut at = self.store(folder)?.end();
+        if at < end {
+            info!(target: LOG_TARGET, from = %at, to = %end, "fetching history files");
+            self.state.about.lock().why = "fetching history files".into();
+        }
+        let Some(kept) = self.kept else {
+            return fetcher.fetch(&Staging::at(folder.join(DIRECTORY)), at..end);
+        };
+        let staging = kept.dir.staging();
+        fetcher.fetch(&staging, at..end)?;
+        // The adoption rewrites a file that overlaps the previous one. Promises would wait if it lacked the space.
+        for layer in staging.layers(at..end)? {
+            if std::mem::replace(&mut at, layer.name.to) > layer.name.from {
+                staging.check_room(layer.bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches the RW's layers, and then those that it has written meanwhile, for as long as that backlog shrinks.
+    ///
+    /// This needs none of the RW's log, so it may take any time. It ends by checking that the RW's epoch is the same.
+    pub(super) fn catch_up(
+        &self,
+        fetcher: &mut Fetcher<'_>,
+        folder: &Path,
+        rw: &str,
+    ) -> Result<(), FetchError> {
+        let (mut staged, mut backlog) = (Lsn::ZERO, u64::MAX);
+        loop {
+            let end = fetcher.end_at(rw)?;
+            if !(1..backlog).contains(&end.since(staged)) {
+                return Ok(());
+            }
+            self.stage(fetcher, folder, end)?;
+            (staged, backlog) = (end, end.since(staged));
+        }
+    }
+}
