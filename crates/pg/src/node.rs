@@ -3,6 +3,7 @@
 mod catalog;
 mod history;
 mod requests;
+mod search;
 
 pub(crate) use catalog::CatalogCache;
 pub(crate) use history::History;

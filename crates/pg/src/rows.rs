@@ -182,7 +182,7 @@ impl Rows {
             } else {
                 // Few rows are smaller than this.
                 let fitting = room.div_ceil(256) as u64;
-                let record = cursor.next(node, wanted.min(fitting), pin).await?;
+                let record = cursor.next(node, wanted.min(fitting), room, pin).await?;
                 record.map(|record| Ready::projected(outputs, arguments, &record))
             };
             let ready = ready.expect("the cursor counts its rows")?;

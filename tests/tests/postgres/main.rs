@@ -17,6 +17,7 @@ mod script;
 mod transactions;
 mod snapshots;
 mod hidden;
+mod cold;
 mod tables;
 mod catalog;
 mod excess;

@@ -25,7 +25,7 @@ impl Executor<'_> {
             }
             if let Some(outputs) = outputs {
                 cursor.push(&group, groups.range, self.transaction)?;
-                while let Some(record) = cursor.next(self.node, u64::MAX, None).await? {
+                while let Some(record) = cursor.next(self.node, u64::MAX, usize::MAX, None).await? {
                     rows.push(outputs, self.arguments, &record)?;
                     pace().await;
                 }

@@ -78,8 +78,9 @@ impl Direct<'_> {
         } else if !seqnos_descend && from > MARKER {
             let wanted = limit.min(to.abs_diff(from) + 1);
             let asked = wanted.min(rows_max).min(SCAN_ROWS);
+            let bytes_max = read_ahead_bytes(&self.node.account);
             let (mut entries, metas, more) =
-                self.node.scan(&shard, from, asked, select.with_meta, level).await?;
+                self.node.scan(&shard, from, asked, bytes_max, select.with_meta, level).await?;
             if more && (entries.len() as u64) < wanted {
                 return Ok(None);
             }
@@ -92,7 +93,6 @@ impl Direct<'_> {
             }
             // If the start was truncated, the scan begins and ends further on.
             entries.retain(|entry| number_of(entry.seqno) <= to);
-            let bytes_max = read_ahead_bytes(&self.node.account);
             for (index, entry) in entries.into_iter().enumerate() {
                 // The general path streams what is too large to hold.
                 if rows.bytes() > bytes_max {
@@ -153,9 +153,9 @@ impl Direct<'_> {
             None => true,
             // PostgreSQL finds the expected row and then its successor, or does not find that row.
             Some(GuardTest::Row(_)) if previous < head => {
-                let (entries, ..) =
-                    self.node.scan(&shard, previous, 1, false, Consistency::AtLeast(lsn)).await?;
-                entries.first().is_some_and(|entry| number_of(entry.seqno) == previous)
+                // The bounds suffice, so a write never reads a history file (H1).
+                let (states, _) = self.node.states(&[shard], Consistency::AtLeast(lsn)).await?;
+                states[0].span().is_some_and(|(lo, head)| (lo..=head).contains(&previous))
             }
             Some(_) => false,
         };

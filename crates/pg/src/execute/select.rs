@@ -172,12 +172,12 @@ impl Executor<'_> {
     }
 
     /// The inclusive range of a group's seqnos that can match.
-    async fn seqnos(&self, query: &Query<'_>, group: &Group) -> Result<Option<(i64, i64)>, SqlError> {
+    async fn seqnos(&mut self, query: &Query<'_>, group: &Group) -> Result<Option<(i64, i64)>, SqlError> {
         let Query { table, groups, history, .. } = query;
         let Some(hidden) = &query.hidden else { return Ok(Some(groups.range)) };
         // The search relies on bounds from the same log.
         history.check(self.node)?;
-        hidden.seqnos(group, table.shape, groups.range, history, groups.pin()).await
+        hidden.seqnos(self.node, group, table.shape, groups.range, history, groups.pin()).await
     }
 
     /// The cursor's next row that meets the conditions on hidden columns.
@@ -188,7 +188,7 @@ impl Executor<'_> {
         wanted: u64,
     ) -> Result<Option<Input>, SqlError> {
         let wanted = if query.select.filter.hidden.tests_rows() { u64::MAX } else { wanted };
-        while let Some(row) = cursor.next(self.node, wanted, query.groups.pin()).await? {
+        while let Some(row) = cursor.next(self.node, wanted, usize::MAX, query.groups.pin()).await? {
             if cursor.rows() % SCAN_ROWS == 1 {
                 self.node.check_interrupts()?;
             }

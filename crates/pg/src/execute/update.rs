@@ -20,7 +20,7 @@ impl Executor<'_> {
         let (mut rows, mut updated) = (Rows::new(&self.node.account), 0);
         while let Some(mut group) = self.next(&mut groups).await? {
             cursor.push(&group, ALL, self.transaction)?;
-            let Some(old) = cursor.next(self.node, 1, None).await? else { continue };
+            let Some(old) = cursor.next(self.node, 1, usize::MAX, None).await? else { continue };
             let mut record = std::array::from_fn(|column| old[column].clone());
             for (column, value) in &update.assignments {
                 record[*column] = value.evaluate(self.arguments, &old)?;

@@ -4,12 +4,12 @@
 
 use std::ops::RangeInclusive;
 
-use headwater_protocol::{PackedMeta, Seqno};
-use headwater_shard_log::{Pin, Shard};
+use headwater_protocol::Lsn;
+use headwater_shard_log::Pin;
 
 use super::{COLUMNS, LSN};
 use crate::error::SqlError;
-use crate::node::{History, number_of, seqno_of};
+use crate::node::{History, Node, seqno_of};
 use crate::scalar::{Arguments, Scalar};
 use crate::table::Shape;
 use crate::transaction::Group;
@@ -79,6 +79,7 @@ impl HiddenSelection {
     /// Narrows an inclusive range of a group's seqnos to those with a selected LSN; `None` if there are none.
     pub(crate) async fn seqnos(
         &self,
+        node: &mut Node,
         group: &Group,
         shape: Shape,
         range: (i64, i64),
@@ -90,34 +91,25 @@ impl HiddenSelection {
         }
         // An entry without metadata has the LSN 0.
         let (from, to) = (*self.ranges[0].start().max(&1), *self.ranges[0].end());
-        let has_changed = i128::from(group.entries.stored.lsn().get()) >= from;
-        let Some((first, last)) = group.committed(shape, range).filter(|_| has_changed) else {
+        let newest = i128::from(group.entries.stored.lsn().get());
+        let Some((first, last)) = group.committed(shape, range).filter(|_| from <= to.min(newest)) else {
             return Ok(None);
         };
-        let lsn = |meta: PackedMeta| i128::from(meta.lsn().get());
-        let search = |shard: &Shard| {
-            let lo = first.max(number_of(shard.bounds().lo));
-            // Removed entries do not matter if a later one is still below the range.
-            (lo == first || lsn(shard.meta(seqno_of(lo))) < from).then(|| {
-                let below = last_where(lo, last, |seqno| lsn(shard.meta(seqno)) < from);
-                let end = last_where(lo, last, |seqno| lsn(shard.meta(seqno)) <= to);
-                (below < end).then(|| (below + 1, end))
-            })
+        let shard = &group.entries.shard;
+        // Both bounds that are searched for lie between 0 and `newest`.
+        let lsn = |bound: i128| Lsn::new(bound as u64);
+        let below = history.last_up_to(node, shard, (first, last), lsn(from - 1)).await?;
+        let end = match below {
+            Some(below) if below < last && to < newest => {
+                history.last_up_to(node, shard, (below + 1, last), lsn(to)).await?
+            }
+            _ => Some(last),
         };
-        let pinned_head = || {
-            let (_, meta) = pin?.entry(&group.entries.shard, seqno_of(first))?;
-            Some((from..=to).contains(&lsn(meta)).then_some((first, first)))
-        };
-        history.read(&group.entries.shard, search).await.or_else(pinned_head).ok_or_else(SqlError::truncated)
+        if let Some((below, end)) = below.zip(end) {
+            return Ok((below < end).then(|| (below + 1, end)));
+        }
+        let (_, head) =
+            pin.and_then(|pin| pin.entry(shard, seqno_of(first))).ok_or_else(SqlError::truncated)?;
+        Ok((from..=to).contains(&head.lsn().get().into()).then_some((first, first)))
     }
-}
-
-/// The last seqno of an inclusive range that passes `test`, or `first - 1`. Those that pass must come first.
-fn last_where(first: i64, mut last: i64, test: impl Fn(Seqno) -> bool) -> i64 {
-    let mut passed = first - 1;
-    while passed < last {
-        let middle = last - (last - passed) / 2;
-        if test(seqno_of(middle)) { passed = middle } else { last = middle - 1 }
-    }
-    passed
 }

@@ -36,7 +36,7 @@ impl History {
     }
 
     /// Reads a live shard, in a state at least as new as any earlier response. See [`ShardLog::read`].
-    pub(crate) async fn read<R>(
+    pub(super) async fn read<R>(
         &self,
         shard: &ShardName,
         read: impl FnOnce(&Shard) -> Option<R>,

@@ -90,17 +90,20 @@ impl Node {
         }
     }
 
-    /// Returns entries, the metadata of each if that is requested, and whether more follow.
+    /// Returns entries, the metadata of each if that is requested, and whether more follow. Only the first entry can
+    /// exceed `bytes_max`.
     pub(crate) async fn scan(
         &mut self,
         shard: &ShardName,
         from: i64,
         limit: u64,
+        bytes_max: usize,
         with_meta: bool,
         consistency: Consistency,
     ) -> Result<(Vec<Entry>, Vec<PackedMeta>, bool), SqlError> {
         let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
-        let read = Read::Scan { shard, from, limit, bytes_max: SCAN_BYTES_MAX, with_meta };
+        let bytes_max = bytes_max.min(SCAN_BYTES_MAX as usize) as u32;
+        let read = Read::Scan { shard, from, limit, bytes_max, with_meta };
         match self.ask(Operation::Read(read, consistency)).await?.split_meta() {
             (Reply::Scan { entries, more, .. }, mut metas) => {
                 if with_meta {

@@ -8,7 +8,7 @@ use headwater_protocol::{Consistency, Entry, PackedMeta, ShardName};
 use headwater_shard_log::Pin;
 
 use super::held::{Held, Item, Queue};
-use super::{SCAN_ROWS, Totals};
+use super::{SCAN_ROWS, Totals, read_ahead_bytes};
 use crate::error::SqlError;
 use crate::hidden::Input;
 use crate::node::{Node, number_of, seqno_of};
@@ -184,12 +184,13 @@ impl Cursor {
         Some(totals)
     }
 
-    /// The next row. `wanted` is how many the caller expects to take, this one included. `pin` may have a head that
-    /// was deleted after the bounds were read.
+    /// The next row. `wanted` is how many the caller expects to take, this one included, and `room` is the most data
+    /// that it takes. `pin` may have a head that was deleted after the bounds were read.
     pub(crate) async fn next(
         &mut self,
         node: &mut Node,
         wanted: u64,
+        room: usize,
         pin: Option<&Pin>,
     ) -> Result<Option<Input>, SqlError> {
         if self.current.as_ref().is_none_or(|(span, _)| span.rows() == 0) {
@@ -214,7 +215,7 @@ impl Cursor {
                 if self.scanned.is_empty() {
                     let last = buffered.as_ref().map_or(last, |buffered| last.min(buffered.first - 1));
                     (self.scanned, self.metas) =
-                        scan(node, &span.shard, (span.first, last), wanted, self.reading, pin).await?;
+                        scan(node, &span.shard, (span.first, last), wanted, room, self.reading, pin).await?;
                 }
                 meta = meta.and_then(|_| self.metas.pop());
                 let entry = self.scanned.pop().expect("a scan returns at least one entry");
@@ -238,15 +239,18 @@ async fn scan(
     shard: &ShardName,
     (first, last): (i64, i64),
     wanted: u64,
-    Reading { seqnos_descend: descends, with_meta, .. }: Reading,
+    room: usize,
+    Reading { seqnos_descend: descends, with_data, with_meta, .. }: Reading,
     pin: Option<&Pin>,
 ) -> Result<(Vec<Entry>, Vec<PackedMeta>), SqlError> {
     let mut count = (last.abs_diff(first) + 1).min(wanted).min(SCAN_ROWS);
+    // Evicted entries take the session's memory, and those that the caller leaves must be read from disk again.
+    let bytes_max = read_ahead_bytes(&node.account).min(if with_data { room } else { usize::MAX });
     loop {
         let from = if descends { last - (count as i64 - 1) } else { first };
         // The node already had these entries when their bounds were read.
         let (mut entries, mut metas, _) =
-            node.scan(shard, from, count, with_meta, Consistency::Eventual).await?;
+            node.scan(shard, from, count, bytes_max, with_meta, Consistency::Eventual).await?;
         if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
             let head = pin.and_then(|pin| pin.entry(shard, seqno_of(from)));
             return head.map(|(head, meta)| (vec![head], vec![meta])).ok_or_else(SqlError::truncated);

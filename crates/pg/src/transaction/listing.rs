@@ -230,7 +230,7 @@ impl Pages {
         let is_selected =
             |name: &str| covers(&self.prefix, name) && self.range.contains(&name[self.key_start..]);
         for info in page.into_iter().filter(|info| is_selected(info.name.as_str())) {
-            let state = pinned.state(&info.name, State::of(&info), transaction).await;
+            let state = pinned.state(node, &info.name, State::of(&info), transaction).await?;
             self.page.push_back((info.name, state));
         }
         Ok(())

@@ -50,13 +50,19 @@ impl Pinned {
     }
 
     /// A shard's pinned state. Returns `now` if that is lost, or if the transaction's snapshot remembers it.
-    pub(super) async fn state(&self, shard: &ShardName, now: State, transaction: &Transaction) -> State {
+    pub(super) async fn state(
+        &self,
+        node: &mut Node,
+        shard: &ShardName,
+        now: State,
+        transaction: &Transaction,
+    ) -> Result<State, SqlError> {
         if now.lsn() <= self.lsn || transaction.has_snapshot() && transaction.seen.contains_key(shard) {
-            return now;
+            return Ok(now);
         }
-        let earlier = self.history.read(shard, |shard| shard.at(self.lsn)).await;
+        let earlier = self.history.state_at(node, shard, self.lsn).await?;
         // The pin can be later than a transaction's snapshot. The state's own LSN then shows whether it is too new.
-        earlier.or_else(|| self.pin.as_ref()?.before(shard)).and_then(State::earlier).unwrap_or(now)
+        Ok(earlier.or_else(|| State::earlier(self.pin.as_ref()?.before(shard)?)).unwrap_or(now))
     }
 
     /// Fails if the result of [`Pinned::state`] is too new. A transaction with a snapshot checks that itself.

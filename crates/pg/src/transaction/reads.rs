@@ -111,7 +111,7 @@ impl Transaction {
         let mut keys = keys.into_iter().peekable();
         for (name, mut state) in names.into_iter().zip(states) {
             if let Some(pinned) = pinned {
-                state = pinned.state(&name, state, self).await;
+                state = pinned.state(node, &name, state, self).await?;
                 pinned.check_state(state, self)?;
             }
             let view = self.view(name, state)?;
