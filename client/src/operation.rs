@@ -111,8 +111,18 @@ fn head_of(response: Response) -> Option<Head> {
 }
 
 pub(crate) fn scan(shard: &ShardName, from: Seqno, limit: u32, consistency: Consistency) -> Operation<Scan> {
+    scan_up_to(shard, from, limit, SCAN_BYTES_MAX, consistency)
+}
+
+pub(crate) fn scan_up_to(
+    shard: &ShardName,
+    from: Seqno,
+    limit: u32,
+    bytes_max: u32,
+    consistency: Consistency,
+) -> Operation<Scan> {
     Operation {
-        request: Request::Scan { shard: shard.clone(), from, limit, bytes_max: SCAN_BYTES_MAX, consistency },
+        request: Request::Scan { shard: shard.clone(), from, limit, bytes_max, consistency },
         answer: scanned,
     }
 }

@@ -1,10 +1,11 @@
 //! Reads all shards with a prefix as they are at one LSN.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_protocol::limits::SCAN_ENTRIES_MAX;
+use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, v2};
 use tokio::time::{Instant, timeout_at};
 
@@ -15,6 +16,9 @@ use crate::{Client, ClientError, Connection, operation};
 
 /// The head data in one snapshot.
 const HEAD_BYTES_MAX: usize = 32 << 20;
+
+/// Pages shrink to this size at most.
+const PAGE_BYTES_MIN: u32 = 16 << 10;
 
 /// How many states per shard a node may send without reaching a consistent point.
 const STATES_PER_SHARD_MAX: usize = 32;
@@ -42,6 +46,9 @@ pub struct SnapshotReader {
     deadline: Duration,
     epoch: Epoch,
     lsn: Lsn,
+    page_bytes: u32,
+    /// A scan has failed as it does if a history file is corrupt or slow.
+    is_unreadable: AtomicBool,
 }
 
 impl SnapshotReader {
@@ -49,13 +56,37 @@ impl SnapshotReader {
     ///
     /// Transient errors are retried until the client's deadline. Each request to a node may also take that long.
     pub async fn open(client: &Client, prefix: &str) -> Result<(SnapshotReader, Snapshot), ClientError> {
+        SnapshotReader::open_avoiding(client, prefix, None).await
+    }
+
+    /// Like [`SnapshotReader::open`]. If this reader's node could not read its history in time, it is tried last, and
+    /// pages become smaller: concurrent scans of evicted entries wait for each other within their deadline.
+    pub async fn reopen(
+        &self,
+        client: &Client,
+        prefix: &str,
+    ) -> Result<(SnapshotReader, Snapshot), ClientError> {
+        let avoided = self.is_unreadable.load(Relaxed).then(|| self.scans.address());
+        let (reader, snapshot) = SnapshotReader::open_avoiding(client, prefix, avoided).await?;
+        let page_bytes =
+            if avoided.is_some() { (self.page_bytes / 8).max(PAGE_BYTES_MIN) } else { self.page_bytes };
+        Ok((SnapshotReader { page_bytes, ..reader }, snapshot))
+    }
+
+    async fn open_avoiding(
+        client: &Client,
+        prefix: &str,
+        avoided: Option<&str>,
+    ) -> Result<(Self, Snapshot), ClientError> {
         // Waits for a failover in progress.
         client.bounds(&[], Consistency::Strong).await?;
         let expires = client.expiry();
         let mut retries = Retries::until(expires);
         loop {
             let (began, mut errors) = (Instant::now(), Vec::new());
-            for address in client.readers() {
+            let mut readers = client.readers();
+            readers.sort_by_key(|address| Some(address.as_str()) == avoided);
+            for address in readers {
                 match SnapshotReader::open_on(client, &address, prefix).await {
                     Ok(opened) => return Ok(opened),
                     Err(error) => errors.push(error),
@@ -82,7 +113,15 @@ impl SnapshotReader {
             return Err(states.malformed("two connections to this address reached different nodes"));
         }
         states.send_watch(v2::Request::WatchPrefix { prefix: prefix.into() }).await?;
-        let mut reader = SnapshotReader { scans, states, deadline, epoch: scanned.epoch, lsn: Lsn::ZERO };
+        let mut reader = SnapshotReader {
+            scans,
+            states,
+            deadline,
+            epoch: scanned.epoch,
+            lsn: Lsn::ZERO,
+            page_bytes: SCAN_BYTES_MAX,
+            is_unreadable: false.into(),
+        };
         let snapshot = reader.advance().await?;
         Ok((reader, snapshot))
     }
@@ -139,9 +178,17 @@ impl SnapshotReader {
         let limit = (last.get().saturating_sub(first.get()) + 1).min(SCAN_ENTRIES_MAX.into()) as u32;
         let mut retries = Retries::until(expiry(self.deadline));
         let mut page = loop {
-            match self.scans.scan(shard, first, limit, Consistency::AtLeast(self.lsn), self.deadline).await {
+            let scan =
+                operation::scan_up_to(shard, first, limit, self.page_bytes, Consistency::AtLeast(self.lsn));
+            match self.scans.perform(scan, self.deadline).await {
                 Err(ClientError::Refused(Error::Overloaded(_))) if retries.pause().await => {}
-                result => break result?,
+                Err(
+                    error @ (ClientError::Refused(Error::ReplicaBehind { .. }) | ClientError::Timeout { .. }),
+                ) => {
+                    self.is_unreadable.store(true, Relaxed);
+                    return Err(error);
+                }
+                result => break result?.0,
             }
         };
         page.entries.retain(|entry| entry.seqno <= last);

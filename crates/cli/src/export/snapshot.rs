@@ -107,7 +107,7 @@ impl Copies {
         earlier: &SnapshotReader,
         room: &Cell<usize>,
     ) -> Result<(SnapshotReader, Snapshot), ClientError> {
-        let opened = SnapshotReader::open(client, prefix).await;
+        let opened = earlier.reopen(client, prefix).await;
         if !opened.as_ref().is_ok_and(|(reader, _)| reader.continues(earlier)) {
             self.pending.append(&mut self.done);
             for copy in self.pending.values_mut() {

@@ -46,7 +46,8 @@ pub(super) enum Written {
 
 /// The largest commit size to try, shared by all shards of an import. It only shrinks.
 ///
-/// Clients do not know the RW's `entry_bytes_max`, so a rejected commit halves it. At 0, entries are written singly.
+/// Clients do not know the RW's `entry_bytes_max` or free memory, so a rejected commit halves it. At 0, entries are
+/// written singly.
 pub(super) struct BatchLimit(AtomicUsize);
 
 impl Default for BatchLimit {
@@ -83,6 +84,7 @@ impl BatchLimit {
                 Err(error) if error.is_upgrade_needed() => 0,
                 // If the size was not the cause, the single write reports it.
                 Err(ClientError::Refused(Error::InvalidArgument(_))) => commit.bytes() / 2,
+                Err(error) if error.is_memory_quota() => commit.bytes() / 2,
                 Err(error) => return Err(error),
             };
             self.0.fetch_min(smaller, Ordering::Relaxed);
