@@ -70,6 +70,16 @@ groups:
           description: Restart the RO with more memory or a higher `memory_quota`.
           runbook: docs/runbooks.md#free-memory
 
+      - alert: HeadwaterHistoryCorrupt
+        expr: headwater_problem{problem="history-corrupt"} == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          problem: history-corrupt
+          summary: "{{ $labels.instance }}: A history file is corrupt or missing"
+          description: Automatic repair has not succeeded. Restore the file from a backup, or truncate its entries.
+          runbook: docs/runbooks.md#repair-history-files
+
       - alert: HeadwaterTooFewReplicas
         expr: >-
           headwater_commit_replicas > 0 unless on (instance) headwater_commit_replicas <= on (instance) sum by (instance) (headwater_replica_counts)
@@ -143,6 +153,16 @@ groups:
           description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
           runbook: docs/runbooks.md#repair-the-archive
 
+      - alert: HeadwaterHistoryFailing
+        expr: headwater_problem{problem="history-failing"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: history-failing
+          summary: "{{ $labels.instance }}: History files cannot be written"
+          description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
+          runbook: docs/runbooks.md#repair-history-files
+
       - alert: HeadwaterMemoryLow
         expr: headwater_problem{problem="memory-low"} == 1
         for: 5m
@@ -150,7 +170,7 @@ groups:
         annotations:
           problem: memory-low
           summary: "{{ $labels.instance }}: The memory quota is nearly exhausted"
-          description: Truncate or delete shards, or give the nodes more memory.
+          description: If it lasts, check that eviction keeps up. Then truncate or delete shards, or add memory.
           runbook: docs/runbooks.md#free-memory
 
       - alert: HeadwaterCheckpointFailing

@@ -18,6 +18,7 @@ use crate::output::{Output, Verdict};
 use crate::units;
 
 mod embedded;
+mod history;
 mod problems;
 mod read_leases;
 
@@ -90,7 +91,9 @@ impl Report {
 
     fn people(&self, out: Output) -> String {
         let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
-        tables.extend(read_leases::table(out, &Vec::from_iter(self.known())));
+        let known = Vec::from_iter(self.known());
+        tables.extend(history::table(out, &known));
+        tables.extend(read_leases::table(out, &known));
         tables.extend(self.known().filter_map(|node| embedded::table(out, node)));
         tables.extend(problems::list(self));
         tables.join("\n\n")
@@ -295,6 +298,21 @@ mod tests {
         let json = serde_json::to_value(&report).unwrap();
         assert!(json["nodes"][0]["error"].as_str().unwrap().contains("refused"));
         assert_eq!(json["nodes"][1]["status"]["positions"]["applied"], 4096);
+    }
+
+    #[test]
+    fn history_files_have_a_table_once_there_are_any() {
+        let mut rw = node("rw", Value::Null);
+        (rw.history, rw.archive) = (Some(Default::default()), Some(Default::default()));
+        assert!(!text_of([rw.clone()]).contains("history files"));
+        let history = json!({
+            "files": 1, "disk_bytes": 2, "entries": 3, "data_bytes": 4, "read_bytes": 5, "written_bytes": 6,
+        });
+        rw.history = serde_json::from_value(history).unwrap();
+        let archive = rw.archive.as_mut().unwrap();
+        (archive.history_files, archive.history_bytes) = (7, 8);
+        let text = Vec::from_iter(text_of([rw]).split_whitespace()).join(" ");
+        assert!(text.contains("rw 1 2 B 3 4 B 5 B 6 B (archive) 7 8 B - - - -"), "{text}");
     }
 
     fn ro_with_lease(state: &str) -> NodeReport {

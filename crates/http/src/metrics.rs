@@ -7,6 +7,7 @@
 
 mod embedded;
 mod health;
+mod history;
 mod read_leases;
 
 use headwater_protocol::CommitMode;
@@ -37,6 +38,9 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         text.log(status);
         if let Some(format) = status.log_format {
             text.gauge("headwater_log_format", "Format of the applied log.", f64::from(format));
+        }
+        if let Some(history) = &status.history {
+            text.history(history);
         }
         text.requests(status);
         text.replicas(status);

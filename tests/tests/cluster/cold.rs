@@ -2,6 +2,8 @@
 
 mod limits;
 mod archive;
+mod export;
+mod monitoring;
 mod reads;
 pub(crate) mod repair;
 mod replicas;

@@ -36,6 +36,10 @@ impl Text {
         if let Some(archive) = &report.archive {
             let help = "Age of the oldest committed change that is not archived.";
             self.gauge("headwater_archive_lag_seconds", help, archive.lag_ms as f64 / 1e3);
+            let help = "History files in the archive.";
+            self.gauge("headwater_archive_history_files", help, archive.history_files as f64);
+            let help = "Size of the history files in the archive.";
+            self.gauge("headwater_archive_history_bytes", help, archive.history_bytes as f64);
         }
     }
 }

@@ -18,6 +18,10 @@ fn report(role: Role) -> NodeReport {
         "strong_reads": 9, "fetches": 3, "served": { "page": 1200 }, "errors": { "overloaded": 7 },
         "timings": { "read": timing }, "ring_bytes": 65536, "commit": "local", "log_format": 3,
         "memory": { "used_bytes": 512, "quota_bytes": 2048, "client_bytes": 64, "client_budget_bytes": 128 },
+        "history": {
+            "files": 1, "disk_bytes": 2, "corrupt_files": 3, "entries": 4, "data_bytes": 5, "read_bytes": 6,
+            "written_bytes": 7,
+        },
     });
     let embedded = |lag_bytes: u64, read_lease: bool| {
         json!({
@@ -29,7 +33,9 @@ fn report(role: Role) -> NodeReport {
         Role::Rw => json!({
             "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
             "timings": { "write": timing, "flush": timing },
-            "archive": { "interval_ms": 1000, "lag_ms": 90_000, "has_gap": false },
+            "archive": {
+                "interval_ms": 1000, "lag_ms": 90_000, "has_gap": false, "history_files": 8, "history_bytes": 9,
+            },
             "read_lease_grants": {
                 "duration_ms": 100, "suspensions": 2, "expirations": 3,
                 "holders": [{ "name": "ro", "address": "b:2", "remaining_ms": 90 }],
@@ -147,6 +153,18 @@ fn embedded_replicas_are_exported_without_labels() {
     let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
     let samples = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("headwater_embedded_")));
     assert_eq!(samples, ["replicas 2", "replicas_max 64", "read_lease_holders 1", "lag_bytes 40"]);
+}
+
+#[test]
+fn history_files_are_exported() {
+    let text = text(Some(&report(Role::Rw)));
+    let samples =
+        |prefix| Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix(prefix))).join(", ");
+    assert_eq!(
+        samples("headwater_history_"),
+        "files 1, disk_bytes 2, corrupt_files 3, entries 4, data_bytes 5, read_bytes_total 6, written_bytes_total 7"
+    );
+    assert_eq!(samples("headwater_archive_history_"), "files 8, bytes 9");
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::ProblemKind::{self, *};
 use super::{
-    ArchiveStatus, HealthStatus, MemoryStatus, NodeReport, NodeStatus, Problem, ReadLeaseState, Role,
-    UpstreamStatus,
+    ArchiveStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeReport, NodeStatus, Problem,
+    ReadLeaseState, Role, UpstreamStatus,
 };
 use crate::CommitMode;
 
@@ -89,6 +89,9 @@ impl Findings<'_> {
         if let Some(memory) = &report.memory {
             self.memory(report.role, memory);
         }
+        if let Some(history) = &report.history {
+            self.history(history);
+        }
         if report.role == Role::Rw {
             self.quorum(report);
             self.members(report);
@@ -140,6 +143,18 @@ impl Findings<'_> {
                 self.add(MemoryLow, usage);
             }
             _ => {}
+        }
+    }
+
+    fn history(&mut self, history: &HistoryStatus) {
+        if history.corrupt_files > 0 {
+            self.add(
+                HistoryCorrupt,
+                format!("{} awaiting repair; see the node's log", history.corrupt_files),
+            );
+        }
+        if let Some(error) = &history.error {
+            self.add(HistoryFailing, error);
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 #[non_exhaustive]
 pub struct MemoryStatus {
-    /// The data and the overhead of all entries and shards. On the RW, it includes uncommitted writes.
+    /// The data and the overhead of all resident entries and shards. On the RW, it includes uncommitted writes.
     pub used_bytes: u64,
     /// The setting `memory_quota`, or its default.
     pub quota_bytes: u64,

@@ -56,14 +56,18 @@ problem_kinds! {
         "Restart the RO with more memory or a higher `memory_quota`.";
     TooFewReplicas, "too-few-replicas", Critical, "Too few ROs to commit",
         "Start the missing ROs, or restore their network.";
+    HistoryCorrupt, "history-corrupt", Critical, "A history file is corrupt or missing",
+        "The node repairs it from another node or the archive. Without a copy, restore it or truncate its entries.";
     ArchiveGap, "archive-gap", Critical, "The archive has a gap",
         "Make the archive writable; the next archived checkpoint makes it usable again.";
     FsyncOff, "fsync-off", Critical, "Unsafe: fsync is off",
         "Restart the node with `fsync` on.";
     Unreachable, "unreachable", Warning, "The node is unreachable",
         "Check that it runs and listens at this address, and check firewalls and credentials.";
+    HistoryFailing, "history-failing", Warning, "History files cannot be written",
+        "Check the data directory's free space and permissions; the memory quota fills meanwhile.";
     MemoryLow, "memory-low", Warning, "The memory quota is nearly exhausted",
-        "Truncate or delete shards, or give the nodes more memory.";
+        "If it lasts, check that eviction keeps up. Then truncate or delete shards, or add memory.";
     ArchiveFailing, "archive-failing", Warning, "Archiving fails",
         "Check the archive's mount, credentials, free space and storage class.";
     ArchiveLate, "archive-late", Warning, "The archive is late",

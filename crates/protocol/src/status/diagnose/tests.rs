@@ -13,7 +13,7 @@ fn node(role: &str, changes: &Value) -> NodeReport {
         "role": role, "name": role, "address": role, "cluster": "c", "version": "1", "uptime_s": 5, "epoch": 1,
         "positions": {}, "shards": 0, "entries": 0, "data_bytes": 0, "connections": 0, "served": {}, "timed_out": 0,
         "strong_reads": 0, "fetches": 0, "commit": "flushed 1", "health": {}, "failover": {},
-        "memory": { "used_bytes": 90, "quota_bytes": 100 },
+        "memory": { "used_bytes": 90, "quota_bytes": 100 }, "history": { "files": 3 },
         "members": { "epoch": 1, "revision": 1, "nodes": [member(0, "rw"), member(1, "ro")] },
     });
     if role == "rw" {
@@ -51,6 +51,9 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/memory/used_bytes": 91 }), &[MemoryLow]),
         ("rw", json!({ "/memory/used_bytes": 99, "/memory/exhausted": true }), &[MemoryFull]),
         ("ro", json!({ "/memory/exhausted": true, "/upstream/connected": false }), &[ReplicaTooSmall]),
+        ("ro", json!({ "/history": null }), &[]),
+        ("ro", json!({ "/history/corrupt_files": 1 }), &[HistoryCorrupt]),
+        ("rw", json!({ "/history/error": "e", "/memory/used_bytes": 91 }), &[HistoryFailing, MemoryLow]),
         ("rw", json!({ "/replicas": [] }), &[TooFewReplicas, MemberMissing]),
         ("rw", json!({ "/replicas": [], "/commit": "local" }), &[MemberMissing]),
         ("rw", json!({ "/members/nodes": [member(1, "ro"), member(2, "ro")] }), &[MemberMissing]),
