@@ -28,8 +28,8 @@ pub(super) struct Pressure {
     unevictable: AtomicU64,
     /// A writer is waiting.
     is_urgent: AtomicBool,
-    /// The oldest resident entries are ahead of the applied log.
-    awaits_replay: AtomicBool,
+    /// Unless 0, the entries of a checkpoint are ahead of the log, and eviction continues once this LSN is applied.
+    resume_at: AtomicU64,
     pub(super) thread: Mutex<Option<Thread>>,
     error: Mutex<Option<String>>,
 }
@@ -56,7 +56,7 @@ impl Pressure {
             return Relief::None;
         }
         self.is_urgent.store(true, Relaxed);
-        let relief = if self.awaits_replay.load(Relaxed) { Relief::AfterReplay } else { Relief::Coming };
+        let relief = if self.resume_at.load(Relaxed) > 0 { Relief::AfterReplay } else { Relief::Coming };
         if self.wake() { self.error().map_or(relief, Relief::Blocked) } else { Relief::None }
     }
 
@@ -117,6 +117,10 @@ impl Worker {
         let (_working, pressure) = (self.store.working.read(), &self.store.pressure);
         // Layers are ordered by LSN, so the first one must include all entries without one.
         let Some(first_end) = self.log.features().meta_since else { return Ok(false) };
+        if (self.progress)().is_none_or(|progress| progress.applied.get() < pressure.resume_at.load(Relaxed)) {
+            return Ok(false);
+        }
+        pressure.resume_at.store(0, Relaxed);
         let (before, census) = (self.log.memory_bytes(), self.log.census());
         let used = before.min(self.log.memory_bytes());
         pressure.unevictable.store(used.saturating_sub(census.evictable), Relaxed);
@@ -125,7 +129,11 @@ impl Worker {
         let Some(progress) = (self.progress)() else { return Ok(false) };
         let has_progressed = progress.applied >= first_end
             && self.evict_to(self.fit(end.clamp(first_end, progress.applied), first_end)?)?;
-        pressure.awaits_replay.store(!has_progressed && progress.applied < progress.newest, Relaxed);
+        if end.max(first_end) > progress.applied {
+            // Otherwise each replayed record would get a file.
+            let after_batch = progress.applied.get() + self.store.limits.batch_min();
+            pressure.resume_at.store(after_batch.min(progress.newest.get()), Relaxed);
+        }
         pressure.is_urgent.store(false, Relaxed);
         *pressure.error.lock() = None;
         Ok(has_progressed)

@@ -224,3 +224,18 @@ fn h2_a_shard_that_is_evicted_while_a_checkpoint_copies_it_loses_nothing() {
         assert_eq!(node.log.data_bytes(), model.data_bytes());
     }
 }
+
+#[test]
+fn entries_that_are_ahead_of_the_replay_are_evicted_in_batches() {
+    let (dir, applied) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(0)));
+    let store = LayerStore::empty(dir.path(), Limits::new(u64::MAX, Some(1000)));
+    let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
+    replay(&log, &workload(9, 500, u32::MAX).0, 0..500);
+    let progress = move || Some(Progress::new(Lsn::new(position.load(SeqCst)), lsn(499), lsn(499)));
+    let worker = Worker::new(&log, progress).unwrap();
+    for number in 0..500 {
+        applied.store(lsn(number).get(), SeqCst);
+        worker.evict_excess().unwrap();
+    }
+    assert!(log.evicted().0 > 480 && store.layers().len() < 8, "{:?}", LayerStore::status(&log));
+}
