@@ -49,6 +49,8 @@ pub struct SnapshotReader {
     page_bytes: u32,
     /// A scan has failed as it does if a history file is corrupt or slow.
     is_unreadable: AtomicBool,
+    /// The nodes on which earlier readers have failed that way, the latest last.
+    avoided: Vec<String>,
 }
 
 impl SnapshotReader {
@@ -56,7 +58,7 @@ impl SnapshotReader {
     ///
     /// Transient errors are retried until the client's deadline. Each request to a node may also take that long.
     pub async fn open(client: &Client, prefix: &str) -> Result<(SnapshotReader, Snapshot), ClientError> {
-        SnapshotReader::open_avoiding(client, prefix, None).await
+        SnapshotReader::open_avoiding(client, prefix, &[]).await
     }
 
     /// Like [`SnapshotReader::open`]. If this reader's node could not read its history in time, it is tried last, and
@@ -66,17 +68,20 @@ impl SnapshotReader {
         client: &Client,
         prefix: &str,
     ) -> Result<(SnapshotReader, Snapshot), ClientError> {
-        let avoided = self.is_unreadable.load(Relaxed).then(|| self.scans.address());
-        let (reader, snapshot) = SnapshotReader::open_avoiding(client, prefix, avoided).await?;
-        let page_bytes =
-            if avoided.is_some() { (self.page_bytes / 8).max(PAGE_BYTES_MIN) } else { self.page_bytes };
-        Ok((SnapshotReader { page_bytes, ..reader }, snapshot))
+        let (mut avoided, mut page_bytes) = (self.avoided.clone(), self.page_bytes);
+        if self.is_unreadable.load(Relaxed) {
+            avoided.retain(|address| address != self.scans.address());
+            avoided.push(self.scans.address().into());
+            page_bytes = (page_bytes / 8).max(PAGE_BYTES_MIN);
+        }
+        let (reader, snapshot) = SnapshotReader::open_avoiding(client, prefix, &avoided).await?;
+        Ok((SnapshotReader { page_bytes, avoided, ..reader }, snapshot))
     }
 
     async fn open_avoiding(
         client: &Client,
         prefix: &str,
-        avoided: Option<&str>,
+        avoided: &[String],
     ) -> Result<(Self, Snapshot), ClientError> {
         // Waits for a failover in progress.
         client.bounds(&[], Consistency::Strong).await?;
@@ -85,7 +90,7 @@ impl SnapshotReader {
         loop {
             let (began, mut errors) = (Instant::now(), Vec::new());
             let mut readers = client.readers();
-            readers.sort_by_key(|address| Some(address.as_str()) == avoided);
+            readers.sort_by_key(|address| avoided.iter().position(|failed| failed == address));
             for address in readers {
                 match SnapshotReader::open_on(client, &address, prefix).await {
                     Ok(opened) => return Ok(opened),
@@ -121,6 +126,7 @@ impl SnapshotReader {
             lsn: Lsn::ZERO,
             page_bytes: SCAN_BYTES_MAX,
             is_unreadable: false.into(),
+            avoided: Vec::new(),
         };
         let snapshot = reader.advance().await?;
         Ok((reader, snapshot))

@@ -219,5 +219,5 @@ impl Archive {
 
 /// The `report` of [`Archive::salvage_log`] for operations that continue.
 pub(crate) fn warn_skipped(error: ArchiveError) {
-    warn!(%error, "skipping a corrupt history file in the archive");
+    warn!(%error, "skipping a corrupt history.json in the archive");
 }

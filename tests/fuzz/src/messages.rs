@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use headwater_attach::layout;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::replication::{Members, ToRo, ToRw, Welcome, receive};
+use headwater_protocol::replication::{Members, ToRo, ToRw, Welcome, layers, receive};
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::{LogCopy, LogIdentity, Receiver, turn_flushing_off};
@@ -29,6 +29,9 @@ pub(crate) fn run(input: &[u8]) {
     read_json::<WithFormats<ToRo>>(input);
     read_json::<WithFormats<Order>>(input);
     read_json::<WithFormats<Members>>(input);
+    if let Ok(layers::Response::Layers { lineage, end }) = serde_json::from_slice(input) {
+        assert_eq!(lineage.shares(&lineage, end), lineage.history.has(end));
+    }
     read_json::<Obeyed>(input);
     read_json::<NodeStatus>(input);
     if let Ok(ToRo::Welcome(welcome)) = serde_json::from_slice(input)

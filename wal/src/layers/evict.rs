@@ -117,7 +117,8 @@ impl Worker {
         let (_working, pressure) = (self.store.working.read(), &self.store.pressure);
         // Layers are ordered by LSN, so the first one must include all entries without one.
         let Some(first_end) = self.log.features().meta_since else { return Ok(false) };
-        if (self.progress)().is_none_or(|progress| progress.applied.get() < pressure.resume_at.load(Relaxed)) {
+        if (self.progress)().is_none_or(|progress| progress.applied.get() < pressure.resume_at.load(Relaxed))
+        {
             return Ok(false);
         }
         pressure.resume_at.store(0, Relaxed);

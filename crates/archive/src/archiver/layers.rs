@@ -56,8 +56,10 @@ impl Archiver {
         let sizes = Vec::from_iter(valid.iter().map(|layer| (layer.name, layer.bytes)));
         for index in coverage::replacements(&inventory.layers, &sizes) {
             self.upload_layer(inventory, valid[index]).await?;
+            // These uploads are optional, and can take hours.
+            self.archive_new_checkpoint(inventory).await?;
         }
-        inventory.compared = error.is_none().then_some(local);
+        inventory.compared = (error.is_none() && inventory.needed <= end).then_some(local);
         Ok(())
     }
 

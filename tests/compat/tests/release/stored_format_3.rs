@@ -1,7 +1,8 @@
 //! Stored data of log format 3, and the upgrade of both releases' data to it.
 //!
 //! `format-3.tar.gz` has a killed `rw`, its `archive` and `expected.json`. The shard `mixed` has entries from before the
-//! format record, from before the checkpoint and from after it.
+//! format record, from before the checkpoint and from after it. `format-3-history.tar.gz` has the same parts, with most
+//! entries in history files.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,12 +26,14 @@ fn json(dir: &Path, node: &Node, args: &str) -> Value {
 
 #[tokio::test]
 async fn the_directory_and_the_archive_open_with_and_without_their_checkpoint() {
-    for has_checkpoint in [true, false] {
-        let dir = unpack("format-3.tar.gz");
+    let fixtures = ["format-3.tar.gz", "format-3-history.tar.gz"];
+    for (fixture, has_checkpoint) in fixtures.into_iter().flat_map(|name| [(name, true), (name, false)]) {
+        let dir = unpack(fixture);
         let (dir, archive) = (dir.path(), dir.path().join("archive"));
         for files in file_names(&archive).iter().map(|epoch| archive.join(epoch)).chain([dir.join("rw")]) {
             // Without its first segment or object, the log needs the checkpoint.
-            let is_first = |file: &str| file.starts_with("00000000000000000000");
+            let is_first =
+                |file: &str| file.starts_with("00000000000000000000") && !file.ends_with(".parquet");
             remove_files(
                 &files,
                 |file| if has_checkpoint { is_first(file) } else { file.ends_with(".checkpoint") },

@@ -54,16 +54,18 @@ async fn an_export_under_writes_is_a_snapshot_and_imports_into_little_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exports_and_prefix_watches_leave_a_node_that_cannot_read_its_history() {
-    let cluster = Cluster::start_of_equals(&TINY, &["tcp"]).await;
-    let ro = &cluster.ros[0];
+    let cluster = Cluster::start_of_equals(&TINY, &["tcp", "tcp"]).await;
     fill(&cluster, 0..150).await;
-    assert_serves(ro, 0..150).await;
-    // No repair can undo this.
-    let dir = ro.data_dir().join(layers::DIRECTORY);
-    ro.pause();
-    fs::remove_dir_all(&dir).unwrap();
-    fs::write(&dir, "not a directory").unwrap();
-    ro.resume();
+    for ro in &cluster.ros {
+        assert_serves(ro, 0..150).await;
+        // No repair can undo this.
+        let dir = ro.data_dir().join(layers::DIRECTORY);
+        ro.pause();
+        fs::remove_dir_all(&dir).unwrap();
+        fs::write(&dir, "not a directory").unwrap();
+        ro.resume();
+    }
+    let ro = &cluster.ros[0];
     let refusals = async || ro.status().await.errors.get("replica-behind").copied().unwrap_or(0);
 
     let report = transfer(&cluster, cluster.rw.address(), "export").await;
