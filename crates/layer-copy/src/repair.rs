@@ -115,7 +115,7 @@ impl Worker {
                 }
                 Err(FetchError::Cancelled) => break,
                 Err(error) => {
-                    // The log may need their space, or one of them is corrupt. If this fails, the next attempt repeats it.
+                    // The log may need their space, or one of them is corrupt. A later attempt retries this.
                     let _ = self.staging.discard();
                     (at, failure) = (layer.name.to, Some(error));
                 }

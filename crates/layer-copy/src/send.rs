@@ -46,7 +46,7 @@ impl Sender {
         self.spawn(wire, refuse, move |sender, wire| sender.run(wire, log));
     }
 
-    /// Like [`Sender::serve`], before the `hello`. Any other peer receives `redirect`, as do all while no thread is free.
+    /// Like [`Sender::serve`], before the `hello`. Other peers receive `redirect`, as do all if no thread is free.
     pub fn serve_or_redirect(&self, wire: Wire, log: LogPrefix, redirect: &ToRo) {
         let owned = redirect.clone();
         let run = move |sender: &Sender, wire: &mut Wire| match receive(&mut wire.take(MESSAGE_BYTES_MAX)) {

@@ -211,7 +211,7 @@ impl Rebuilder<'_> {
     /// A checkpoint replaces only what is older: what this node has of an epoch that the RW's log never had would stay in the state. The RW can tell
     /// that by the log as long as it has it, and then only by the epoch's number, which two may have begun who did not know of each other.
     fn check_history(&self, held: &Held, rw: &Welcome) -> Result<(), RebuildError> {
-        // The previous checkpoint and its layers may be ahead of the log, and the next consistency point would hide that.
+        // The previous checkpoint and its layers may be ahead of the log. A later consistency point would hide that.
         let whole = Lsn::new(self.state.positions.whole.load(Ordering::Acquire));
         if whole > held.applied.lsn && !rw.history.has(whole) {
             let what = "this node's checkpoint contains records that the RW's log lacks".into();

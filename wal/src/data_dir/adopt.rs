@@ -35,7 +35,7 @@ impl DataDir {
         self.adopt_into(None, file, about).map(drop)
     }
 
-    /// Like [`DataDir::adopt`], for a directory whose `store` may be in use. The caller must [pause](LayerStore::pause) it.
+    /// Like [`DataDir::adopt`], for a directory whose `store` is in use and [paused](LayerStore::pause).
     /// Returns the checkpoint's new path.
     pub fn adopt_into(
         &self,

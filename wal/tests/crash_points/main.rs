@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod adopted_layers;
 mod crashes;
 
 use std::fs::{self, File};

@@ -8,8 +8,8 @@
 //!                            <-      layer, and the file | refused
 //! ```
 //!
-//! The encoding is that of the [handshake](super), and the receiver needs the permissions of an RO. Either side may close
-//! the connection between two files.
+//! The encoding is that of the [handshake](super), and the receiver needs the permissions of an RO. Either side may
+//! close the connection between two files.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
