@@ -115,3 +115,44 @@ async fn h7_a_sender_bounds_its_transfers_and_finds_its_own_corruption() {
     std::io::copy(&mut wire, &mut std::io::sink()).unwrap();
     assert_eq!(history(ro).await.corrupt_files, 1);
 }
+
+/// The history files under a directory.
+fn archived(dir: &std::path::Path) -> Vec<layers::LayerName> {
+    let dirs = fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
+    dirs.flat_map(|dir| archived(&dir)).chain(layers::list(dir).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_the_archive_provides_what_no_node_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().to_str().unwrap();
+    let flags = [("archive", archive), ("archive-every", "50ms"), SHORT_LOG[0], SHORT_LOG[1]];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    fill(&cluster, 0..200).await;
+    let end = outrun_log(&cluster, &cluster.rw, 200).await;
+    eventually("the files are archived", async || {
+        let range = Lsn::ZERO..history(&cluster.rw).await.end;
+        layers::cover(archived(dir.path()), range).1.is_empty().then_some(())
+    })
+    .await;
+    // A file in place of its directory keeps the RW from repairing itself first.
+    let obstacle = cluster.rw.data_dir().join("history.repair");
+    fs::write(&obstacle, "").unwrap();
+    restart(&mut cluster.rw, delete_all_files).await;
+    let mut ro = new_ro(&cluster, "ro");
+    ro.set("archive", archive).start().await;
+    ro.attached().await;
+    assert_serves(&ro, 0..end).await;
+
+    restart(&mut ro, corrupt_first_file).await;
+    // Compaction may have extended that file past the RW's last one.
+    fill(&cluster, end..end + 120).await;
+    let end = end + 120;
+    repaired(&ro, 0).await;
+    ro.kill();
+    cluster.rw.kill();
+    fs::remove_file(obstacle).unwrap();
+    cluster.rw.start().await;
+    repaired(&cluster.rw, 0).await;
+    assert_serves(&cluster.rw, 0..end).await;
+}
