@@ -39,6 +39,7 @@ enum Suite {
     Ablations(ablations::Args),
     MeasureRecovery(recovery::Args),
     HeavyRequests(heavy_requests::Args),
+    History(history::Args),
     Measure(measure::Args),
 }
 
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
         Suite::Ablations(args) => ablations::main(args),
         Suite::MeasureRecovery(args) => recovery::main(args),
         Suite::HeavyRequests(args) => heavy_requests::main(args),
+        Suite::History(args) => history::main(args),
         Suite::Measure(args) => measure::main(args),
     };
     let Err(error) = done else { return ExitCode::SUCCESS };

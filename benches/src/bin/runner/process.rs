@@ -58,6 +58,12 @@ pub(crate) fn proc_bytes(path: &str, field: &str) -> Result<u64> {
     Ok(fs::read_to_string(path)?.lines().find_map(kib).ok_or(format!("{path} lacks {field}"))? << 10)
 }
 
+/// A counter in a file such as `/proc/vmstat`.
+pub(crate) fn proc_count(path: &str, field: &str) -> Result<u64> {
+    let count = |line: &str| line.strip_prefix(field)?.trim().parse::<u64>().ok();
+    Ok(fs::read_to_string(path)?.lines().find_map(count).ok_or(format!("{path} lacks {field}"))?)
+}
+
 /// The resident anonymous memory. It excludes the ring buffers, which are shared memory.
 pub(crate) fn anonymous_bytes(member: &Member) -> Result<u64> {
     proc_bytes(&format!("/proc/{}/status", member.node.pid()), "RssAnon:")

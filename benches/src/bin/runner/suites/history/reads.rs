@@ -1,0 +1,144 @@
+//! Head reads, and scans of evicted entries against PostgreSQL.
+
+use std::env::temp_dir;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use benches::load::{self, Summary};
+use benches::system::{Connection, Reads};
+use headwater_harness::cluster::PATIENCE;
+use headwater_protocol::{Consistency, ShardName};
+use headwater_tests::postgresql::PostgreSql;
+use serde_json::json;
+use tokio_postgres::binary_copy::BinaryCopyInWriter;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, NoTls, Statement};
+
+use super::data::{Data, Store};
+use super::{BESIDE_SCANS, FULL, IN_MEMORY, files};
+use crate::clients::{lasting, without_errors};
+use crate::engine::{Run, case};
+use crate::workload::{Load, Pick, Worker, readers};
+use crate::{Result, machine, process};
+
+pub(super) const SCAN_ENTRIES: u64 = 100;
+/// Bounds what a round brings into the page cache.
+const SCANS_PER_ROUND: u64 = 100;
+const HEADS_ROUND: Duration = Duration::from_millis(200);
+
+enum Scanner {
+    Headwater(headwater_client::Connection),
+    Postgresql(Box<Client>, Statement),
+}
+
+impl Scanner {
+    /// Scans at a random position, and checks the result. Returns the latency without the check.
+    async fn scan(&self, data: Data) -> Result<Duration> {
+        let first = fastrand::u64(..(data.cold_seqnos - SCAN_ENTRIES + 1) * data.shards);
+        let ((shard, from), began) = (data.key(first), Instant::now());
+        let check = |found: Vec<(u64, &[u8])>| {
+            let took = began.elapsed();
+            let is_right = |(&(seqno, bytes), n): (&(u64, &[u8]), u64)| {
+                seqno == from + n && bytes == data.payload(first + n * data.shards)
+            };
+            if found.len() as u64 != SCAN_ENTRIES || !found.iter().zip(0..).all(is_right) {
+                return Err(format!("the scan of {shard} from {from} returned wrong entries").into());
+            }
+            Ok(took)
+        };
+        match self {
+            Scanner::Headwater(node) => {
+                let (shard, from) = (ShardName::new(&shard)?, benches::seqno(from));
+                let scan =
+                    node.scan(&shard, from, SCAN_ENTRIES as u32, Consistency::Strong, PATIENCE).await?;
+                check(scan.entries.iter().map(|entry| (entry.seqno.get(), &entry.data[..])).collect())
+            }
+            Scanner::Postgresql(client, scan) => {
+                let rows = client.query(scan, &[&shard, &from.cast_signed()]).await?;
+                check(rows.iter().map(|row| (row.get::<_, i64>(0).cast_unsigned(), row.get(1))).collect())
+            }
+        }
+    }
+
+    async fn headwater(store: &Store) -> Result<Scanner> {
+        Ok(Scanner::Headwater(headwater_client::Connection::open(store.reader().address(), PATIENCE).await?))
+    }
+
+    /// Loads the entries. They are frozen, so that no scan has to set hint bits.
+    async fn postgresql(server: &PostgreSql, data: Data) -> Result<Scanner> {
+        let url = format!("postgresql://postgres@{}/postgres", server.address());
+        let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
+        tokio::spawn(connection);
+        let create = "BEGIN; CREATE UNLOGGED TABLE log (shard text, seqno int8, data bytea, PRIMARY KEY (shard, seqno))";
+        client.batch_execute(create).await?;
+        let sink = client.copy_in("COPY log FROM STDIN (FORMAT binary, FREEZE)").await?;
+        let mut rows = pin!(BinaryCopyInWriter::new(sink, &[Type::TEXT, Type::INT8, Type::BYTEA]));
+        for number in 0..data.entries {
+            let (shard, seqno) = data.key(number);
+            rows.as_mut().write(&[&shard, &seqno.cast_signed(), &data.payload(number)]).await?;
+        }
+        rows.finish().await?;
+        client.batch_execute("ALTER TABLE log SET (autovacuum_enabled = off); ANALYZE log; COMMIT").await?;
+        // A plan that sorts would read the rest of the shard.
+        client.batch_execute("SET enable_sort = off; CHECKPOINT").await?;
+        let scan = format!(
+            "SELECT seqno, data FROM log WHERE shard = $1 AND seqno >= $2 ORDER BY seqno LIMIT {SCAN_ENTRIES}"
+        );
+        let scan = client.prepare(&scan).await?;
+        Ok(Scanner::Postgresql(client.into(), scan))
+    }
+}
+
+pub(super) async fn heads(run: &mut Run, full: &Store, in_memory: &Store, rounds: usize) -> Result {
+    let (data, scanner) = (full.data, Scanner::headwater(full).await?);
+    let shards = Arc::from_iter((0..data.shards).map(|number| data.key(number).0));
+    let load = Load { pick: Pick::Uniform, ..readers(1, data.entry_bytes) };
+    let cases = [(FULL, full), (IN_MEMORY, in_memory), (BESIDE_SCANS, full)];
+    let cases = cases.map(|(name, store)| case("heads", name, rounds, (store, name == BESIDE_SCANS)));
+    run.rounds(&cases, async |&(store, has_scans), _| {
+        files::uncache(&full.reader().data_dir())?;
+        let connection = Connection::to_node(store.reader().address(), Reads::Replica).await?;
+        let worker = Worker {
+            load,
+            index: 0,
+            turn: 0,
+            connection,
+            shards: Arc::clone(&shards),
+            streams: Arc::default(),
+        };
+        let (heads, began, mut scans) =
+            (tokio::spawn(load::run(vec![worker], lasting(HEADS_ROUND))), Instant::now(), 0.0);
+        while has_scans && !heads.is_finished() {
+            scanner.scan(data).await?;
+            scans += 1.0;
+        }
+        let (done, rate) = (heads.await?, has_scans.then(|| scans / began.elapsed().as_secs_f64()));
+        without_errors(json!({ "reads": done.reads(), "scans_per_s": rate, "first_error": done.first_error }))
+    })
+    .await
+}
+
+pub(super) async fn cold_scans(run: &mut Run, store: &Store, rounds: usize) -> Result {
+    // PostgreSQL may run as another user.
+    let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir()?;
+    let (server, node) = (PostgreSql::durable(dir.path()).await, store.reader());
+    let postgresql = Scanner::postgresql(&server, store.data).await?;
+    let cases = [
+        case("cold scans", "PostgreSQL", rounds, (postgresql, dir.path().to_owned())),
+        case("cold scans", "Headwater", rounds, (Scanner::headwater(store).await?, node.data_dir())),
+    ];
+    let disk_kib = || process::proc_count("/proc/vmstat", "pgpgin");
+    run.rounds(&cases, async |(scanner, dir), _| {
+        machine::sync(&temp_dir()).and_then(|()| files::uncache(dir))?;
+        let (mut times, before, began) = (load::times(), disk_kib()?, Instant::now());
+        for _ in 0..SCANS_PER_ROUND {
+            times.record(scanner.scan(store.data).await?.as_nanos() as u64)?;
+        }
+        let reads = Summary::of(&times, began.elapsed());
+        Ok(json!({ "reads": reads, "disk_kib": (disk_kib()? - before) / SCANS_PER_ROUND }))
+    })
+    .await
+}
