@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use benches::load::{self, Summary};
 use benches::system::{Connection, Reads};
+use futures_util::future::OptionFuture;
 use headwater_harness::cluster::PATIENCE;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::postgresql::PostgreSql;
@@ -20,7 +21,7 @@ use tokio_postgres::{Client, NoTls, Statement};
 use super::data::{Data, Store};
 use super::{BESIDE_SCANS, FULL, IN_MEMORY, files};
 use crate::clients::{lasting, without_errors};
-use crate::engine::{Run, case};
+use crate::engine::{Run, case, runtime};
 use crate::workload::{Load, Pick, Worker, readers};
 use crate::{Result, machine, process};
 
@@ -63,8 +64,8 @@ impl Scanner {
         }
     }
 
-    async fn headwater(store: &Store) -> Result<Scanner> {
-        Ok(Scanner::Headwater(headwater_client::Connection::open(store.reader().address(), PATIENCE).await?))
+    async fn headwater(address: &str) -> Result<Scanner> {
+        Ok(Scanner::Headwater(headwater_client::Connection::open(address, PATIENCE).await?))
     }
 
     /// Loads the entries. They are frozen, so that no scan has to set hint bits.
@@ -92,8 +93,18 @@ impl Scanner {
     }
 }
 
+/// Returns the scans per second.
+async fn scan_for(address: &str, data: Data, duration: Duration) -> Result<f64> {
+    let (scanner, began, mut scans) = (Scanner::headwater(address).await?, Instant::now(), 0.0);
+    while began.elapsed() < duration {
+        scanner.scan(data).await?;
+        scans += 1.0;
+    }
+    Ok(scans / began.elapsed().as_secs_f64())
+}
+
 pub(super) async fn heads(run: &mut Run, full: &Store, in_memory: &Store, rounds: usize) -> Result {
-    let (data, scanner) = (full.data, Scanner::headwater(full).await?);
+    let data = full.data;
     let shards = Arc::from_iter((0..data.shards).map(|number| data.key(number).0));
     let load = Load { pick: Pick::Uniform, ..readers(1, data.entry_bytes) };
     let cases = [(FULL, full), (IN_MEMORY, in_memory), (BESIDE_SCANS, full)];
@@ -109,13 +120,11 @@ pub(super) async fn heads(run: &mut Run, full: &Store, in_memory: &Store, rounds
             shards: Arc::clone(&shards),
             streams: Arc::default(),
         };
-        let (heads, began, mut scans) =
-            (tokio::spawn(load::run(vec![worker], lasting(HEADS_ROUND))), Instant::now(), 0.0);
-        while has_scans && !heads.is_finished() {
-            scanner.scan(data).await?;
-            scans += 1.0;
-        }
-        let (done, rate) = (heads.await?, has_scans.then(|| scans / began.elapsed().as_secs_f64()));
+        let (schedule, address) = (lasting(HEADS_ROUND), full.reader().address().to_owned());
+        let scan =
+            move || runtime(Some(1))?.block_on(scan_for(&address, data, schedule.warmup + schedule.measured));
+        let scans = OptionFuture::from(has_scans.then(|| tokio::task::spawn_blocking(scan)));
+        let (done, rate) = (load::run(vec![worker], schedule).await, scans.await.transpose()?.transpose()?);
         without_errors(json!({ "reads": done.reads(), "scans_per_s": rate, "first_error": done.first_error }))
     })
     .await
@@ -128,7 +137,7 @@ pub(super) async fn cold_scans(run: &mut Run, store: &Store, rounds: usize) -> R
     let postgresql = Scanner::postgresql(&server, store.data).await?;
     let cases = [
         case("cold scans", "PostgreSQL", rounds, (postgresql, dir.path().to_owned())),
-        case("cold scans", "Headwater", rounds, (Scanner::headwater(store).await?, node.data_dir())),
+        case("cold scans", "Headwater", rounds, (Scanner::headwater(node.address()).await?, node.data_dir())),
     ];
     let disk_kib = || process::proc_count("/proc/vmstat", "pgpgin");
     run.rounds(&cases, async |(scanner, dir), _| {

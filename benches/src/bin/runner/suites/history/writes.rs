@@ -37,14 +37,15 @@ impl Work for Classifying {
 }
 
 pub(super) async fn measure(run: &mut Run, args: &Args, store: &mut Store) -> Result {
-    let (rounds, mut baseline) = (args.rounds.get(), None);
+    let (rounds, rate, mut baseline) = (args.rounds.get(), Some(args.write_rate.get() as f64), None);
     let mut cases = vec![
-        case("paced writes", "this build", rounds, (false, Some(args.write_rate.get() as f64))),
+        case("paced writes", "this build", rounds, (false, rate)),
         case("writes", "this build", rounds, (false, None)),
     ];
     if let Some(programs) = &args.baseline {
         baseline = Some(Store::launch(args, Some(programs), &[]).await?);
         cases.push(case("writes", "baseline", rounds, (true, None)));
+        cases.push(case("paced writes", "baseline", 1, (true, rate)));
     }
     run.rounds(&cases, async |&(is_baseline, rate), _| {
         let store = baseline.as_mut().filter(|_| is_baseline).unwrap_or(&mut *store);
