@@ -5,11 +5,13 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use headwater_layer::Writer;
 use headwater_protocol::{Entry, Lsn, PackedMeta};
+use rustix::fs::{Advice, fadvise};
 
 use super::{Layer, LayerName, LayerStore};
 use crate::durable::{flush_all, flush_data};
@@ -17,21 +19,35 @@ use crate::error::FileError;
 use crate::segment::{UNNAMED, remove_if_there, sync_dir};
 
 /// The file is flushed in parts of this size, because a WAL flush can have to wait for all unwritten bytes.
-const FLUSH_BYTES: usize = 1 << 20;
-const BUFFER_BYTES: usize = 256 << 10;
+const FLUSH_BYTES: u64 = 4 * PART_BYTES;
+/// Writeback starts after this many bytes. The pause that follows leaves the disk and the CPU to the WAL.
+const PART_BYTES: u64 = 256 << 10;
+const PAUSE: Duration = Duration::from_micros(500);
 
-struct Output {
+struct Output<'a> {
     file: File,
-    unflushed: usize,
+    written: u64,
+    /// There are no pauses while a write waits for an eviction.
+    is_urgent: &'a AtomicBool,
 }
 
-impl Write for Output {
+impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.unflushed >= FLUSH_BYTES {
-            flush_data(&self.file)?;
-            self.unflushed = 0;
+        let room = PART_BYTES - self.written % PART_BYTES;
+        if self.written > 0 && room == PART_BYTES {
+            if self.written.is_multiple_of(FLUSH_BYTES) {
+                flush_data(&self.file)?;
+            } else {
+                // For dirty pages, this advice starts the writeback without waiting for it.
+                let _ = fadvise(&self.file, self.written - PART_BYTES, None, Advice::DontNeed);
+            }
+            if !self.is_urgent.load(Relaxed) {
+                thread::sleep(PAUSE);
+            }
         }
-        self.file.write(&bytes[..bytes.len().min(FLUSH_BYTES)]).inspect(|written| self.unflushed += written)
+        self.file
+            .write(&bytes[..bytes.len().min(room as usize)])
+            .inspect(|count| self.written += *count as u64)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -53,7 +69,7 @@ impl Drop for Unnamed {
 pub(super) struct Draft<'a> {
     store: &'a LayerStore,
     pub(super) range: Range<Lsn>,
-    writer: Writer<BufWriter<Output>>,
+    writer: Writer<BufWriter<Output<'a>>>,
     unnamed: Unnamed,
 }
 
@@ -62,7 +78,8 @@ impl<'a> Draft<'a> {
         store.create_dir()?;
         let unnamed = Unnamed(store.dir.join(format!("{}-{}.{UNNAMED}", range.start.get(), range.end.get())));
         let file = File::create(&unnamed.0).map_err(FileError::of("create", &unnamed.0))?;
-        let out = BufWriter::with_capacity(BUFFER_BYTES, Output { file, unflushed: 0 });
+        let out = Output { file, written: 0, is_urgent: &store.pressure.is_urgent };
+        let out = BufWriter::with_capacity(PART_BYTES as usize, out);
         let writer = Writer::new(out, range.clone()).map_err(FileError::of("write", &unnamed.0))?;
         Ok(Draft { store, range, writer, unnamed })
     }

@@ -27,7 +27,7 @@ pub(super) struct Pressure {
     /// As of the last census, or the lowest usage since. Later growth counts as evictable until the next census.
     unevictable: AtomicU64,
     /// A writer is waiting.
-    is_urgent: AtomicBool,
+    pub(super) is_urgent: AtomicBool,
     /// Unless 0, the entries of a checkpoint are ahead of the log, and eviction continues once this LSN is applied.
     resume_at: AtomicU64,
     pub(super) thread: Mutex<Option<Thread>>,
