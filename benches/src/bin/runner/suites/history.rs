@@ -71,6 +71,7 @@ const COLUMNS: &[Column] = &[
     Median("to checkpoints", InUnits("/all_checkpoints_bytes", MIB)),
     Median("disk MiB", InUnits("/disk_bytes", MIB)),
     Median("history files", Field("/history/files")),
+    Median("retried writes", Field("/retries")),
     Median("checkpoint MiB", InUnits("/checkpoint_bytes", MIB)),
     Median("peak resident MiB", InUnits("/peak_bytes", MIB)),
     Range("s", Field("/restart_s")),

@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use benches::system::{Connection, Dirs, Failure, Headwater, Reads};
-use headwater_harness::cluster::Node;
+use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::Lsn;
 use headwater_wal::checkpoint;
 use serde_json::{Value, json};
@@ -57,6 +57,7 @@ pub(super) struct Writer {
     data: Data,
     connection: Connection,
     next: Arc<AtomicU64>,
+    retries: Arc<AtomicU64>,
 }
 
 impl Writer {
@@ -67,8 +68,18 @@ impl Writer {
     pub(super) async fn write(&self) -> std::result::Result<(), Failure> {
         let number = self.next.fetch_add(1, Relaxed);
         let ((shard, seqno), data) = (self.data.key(number), self.data.payload(number).into());
-        let is_written = self.connection.compare_and_set(&shard, seqno.checked_sub(1), &data).await?;
-        is_written.then_some(()).ok_or_else(|| format!("{shard}: mismatch at seqno {seqno}"))
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            match self.connection.compare_and_set(&shard, seqno.checked_sub(1), &data).await {
+                Ok(true) => return Ok(()),
+                // At the quota, a write can overtake its predecessor, or be rejected.
+                Ok(false) => {}
+                Err(error) if error.starts_with("overloaded") => {}
+                Err(error) => return Err(error),
+            }
+            self.retries.fetch_add(1, Relaxed);
+        }
+        Err(format!("{shard}: seqno {seqno} was not accepted within {PATIENCE:?}"))
     }
 }
 
@@ -93,7 +104,7 @@ impl Store {
             flags.iter().fold(cluster, |cluster, (flag, value)| cluster.set(flag, value)).launch().await?;
         let (data, connection) =
             (Data::of(args), Connection::Headwater(cluster.connect(Reads::Primary).await?));
-        let writer = Writer { data, connection, next: Arc::default() };
+        let writer = Writer { data, connection, next: Arc::default(), retries: Arc::default() };
         Ok(Store { cluster, data, writer, checkpoints: BTreeMap::new() })
     }
 
@@ -174,6 +185,7 @@ impl Store {
             "log_bytes": self.cluster.caught_up().await.get(),
             "written_bytes": process::proc_count(&format!("/proc/{}/io", rw.pid()), "write_bytes:")?,
             "peak_bytes": process::proc_bytes(&format!("/proc/{}/status", rw.pid()), "VmHWM:")?,
+            "retries": self.writer.retries.load(Relaxed),
             "disk_bytes": blocks * 512,
             "history": rw.report().await.history,
             "checkpoint_bytes": last.clone().sum::<u64>().checked_div(last.len() as u64),
