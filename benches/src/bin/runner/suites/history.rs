@@ -137,8 +137,7 @@ async fn measure(run: &mut Run, args: &Args) -> Result {
     run.rounds(&[FULL, TENTH].map(|name| case("restart", name, rounds, name)), async |&name, _| {
         let store = if name == FULL { &mut full } else { &mut tenth };
         store.settle().await?;
-        let log_bytes = store.log_after_checkpoint().await;
-        Ok(json!({ "log_bytes": log_bytes, "restart_s": restart(&mut store.cluster, 0).await? }))
+        Ok(json!({ "restart_s": restart(&mut store.cluster, 0).await? }))
     })
     .await?;
     drop(tenth);

@@ -145,7 +145,7 @@ impl Store {
         log_bytes.div_ceil(self.data.entry_bytes as u64 + 80)
     }
 
-    pub(super) async fn log_after_checkpoint(&self) -> u64 {
+    async fn log_after_checkpoint(&self) -> u64 {
         self.cluster.caught_up().await.since(self.checkpoints.keys().next_back().copied().unwrap_or_default())
     }
 
