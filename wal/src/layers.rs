@@ -93,8 +93,8 @@ impl Layer {
         headwater_layer::verify(&File::open(&self.path)?, &self.name, |_| Ok(()))
     }
 
-    fn open(&self) -> io::Result<Cursor<File>> {
-        Cursor::open(File::open(&self.path)?, &self.name.range())
+    fn open(&self) -> io::Result<Cursor<Arc<File>>> {
+        Cursor::open(File::open(&self.path)?.into(), &self.name.range())
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno};
@@ -34,6 +35,16 @@ impl ReadAt for File {
     fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.read_exact_at(&mut bytes, range.start).map(|()| bytes.into())
+    }
+}
+
+impl<R: ReadAt> ReadAt for Arc<R> {
+    fn size(&self) -> io::Result<u64> {
+        R::size(self)
+    }
+
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
+        R::read_range(self, range)
     }
 }
 
@@ -79,6 +90,7 @@ pub enum Found {
 /// A position among a layer's runs, initially before the first. Everything that it returns is verified.
 ///
 /// Discard it after an error.
+#[derive(Clone)]
 pub struct Cursor<R> {
     source: R,
     size: u64,
@@ -141,6 +153,11 @@ impl<R: ReadAt> Cursor<R> {
     /// The current run.
     pub fn run(&self) -> &Run {
         &self.leaf.run
+    }
+
+    /// The source, and the offset and length of what [`Cursor::entries`] reads from it.
+    pub fn place(&self) -> (&R, u64, u64) {
+        (&self.source, self.leaf.group.extent.offset, self.leaf.group.extent.bytes)
     }
 
     /// The entries of the current run. Their data keeps its whole row group in memory.

@@ -156,7 +156,7 @@ pub(crate) fn decode_trailer(mut trailer: Bytes, range: &Range<Lsn>) -> io::Resu
 }
 
 /// The unread part of the root.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Root {
     input: Bytes,
     /// The first entry of the leaf `next`.
@@ -184,7 +184,7 @@ impl Root {
 }
 
 /// A position in a leaf. `run` is at `rows` of `group`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Leaf {
     input: Bytes,
     pub(crate) group: Group,

@@ -283,12 +283,13 @@ impl Shard {
         let first = self.index(from);
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for (i, data) in (first..).zip(self.entries_from(from)).take(limit as usize) {
+        for (seqno, data) in (self.first() + first as u64..).zip(self.entries_from(from)).take(limit as usize)
+        {
             bytes += data.len();
             if bytes > bytes_max as usize && !entries.is_empty() {
                 break;
             }
-            entries.push(Entry { seqno: self.seqno(i), data: data.clone() });
+            entries.push(Entry { seqno: valid(seqno), data: data.clone() });
         }
         let more = first + entries.len() < self.len();
         Scan { entries, more, bounds: self.bounds() }

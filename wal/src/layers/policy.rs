@@ -54,7 +54,7 @@ pub(super) fn eviction_end(census: &Census, threshold: u64, end: Lsn) -> Option<
         freed += if *is_head { 0 } else { census.sample_bytes };
         written += if *lsn > end { census.sample_bytes } else { 0 };
         last = Some(*lsn);
-        if freed >= census.evictable - threshold / 2 || written >= LAYER_BYTES_MAX {
+        if freed >= census.evictable - threshold / 3 || written >= LAYER_BYTES_MAX {
             break;
         }
     }

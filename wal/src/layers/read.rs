@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZero;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use headwater_layer::{Cursor, Found};
 use headwater_protocol::{Entry, PackedMeta};
 use headwater_shard_log::{ColdEntries, ColdRead, LargeEntry, entries_memory};
+use rustix::fs::{Advice, fadvise};
 
 use super::{Layer, LayerStore};
 
@@ -19,6 +21,11 @@ use super::{Layer, LayerStore};
 const LARGE_BYTES: u64 = 64 << 10;
 /// A read that has an entry ends after opening this many layers, so that other reads get their turn.
 const OPENED_MAX: u32 = 64;
+/// The runs whose row groups the disk reads at the same time. Each can keep a file open.
+const PREFETCHED_MAX: usize = 8;
+
+/// A layer's index, and a run in it.
+type Position = (usize, Cursor<Arc<File>>);
 
 pub(super) fn execute(store: &LayerStore, read: &ColdRead) -> ColdEntries {
     loop {
@@ -38,7 +45,7 @@ struct Search<'a> {
     layers: &'a [Arc<Layer>],
     read: &'a ColdRead,
     /// The layer that was probed last.
-    open: Option<(usize, Cursor<File>)>,
+    open: Option<Position>,
     opened: u32,
     /// A layer that could not be read has been replaced.
     is_outdated: bool,
@@ -48,34 +55,58 @@ impl Search<'_> {
     fn collect(&mut self, entries: &mut Vec<(Entry, PackedMeta)>) -> io::Result<()> {
         let (mut left, mut memory) = (self.read.seqnos.clone(), 0);
         let is_descending = self.read.is_descending;
-        while !left.is_empty()
-            && self.opened < OPENED_MAX
-            && self.find(if is_descending { left.end - 1 } else { left.start })?
-        {
-            let (index, cursor) = self.open.as_mut().expect("the entry's layer is open");
-            let (index, bytes) = (*index, cursor.run().data_bytes);
-            if bytes > self.read.entry_bytes_max.max(LARGE_BYTES) {
-                return Err(LargeEntry::error(bytes));
+        loop {
+            let runs = self.prefetch(left.clone(), memory)?;
+            if runs.is_empty() {
+                return Ok(());
             }
-            // Decoding takes twice an entry's size, so large ones take turns.
-            let large = (bytes > LARGE_BYTES).then(|| self.store.readers.large.lock());
-            let mut run = cursor.entries().map_err(|error| self.failed(index, error))?;
-            run.retain(|(entry, _)| left.contains(&entry.seqno.get()));
-            if is_descending {
-                run.reverse();
-            }
-            for (Entry { seqno, data }, meta) in run {
-                left = if is_descending { left.start..seqno.get() } else { seqno.get() + 1..left.end };
-                memory += entries_memory(1, data.len() as u64);
-                self.store.read_bytes.fetch_add(data.len() as u64, Relaxed);
-                let data = if large.is_some() { data } else { Bytes::copy_from_slice(&data) };
-                entries.push((Entry { seqno, data }, meta));
-                if memory >= self.read.memory_max {
-                    return Ok(());
+            for (index, mut cursor) in runs {
+                // Decoding takes twice an entry's size, so large ones take turns.
+                let large = (cursor.run().data_bytes > LARGE_BYTES).then(|| self.store.readers.large.lock());
+                let mut run = cursor.entries().map_err(|error| self.failed(index, error))?;
+                run.retain(|(entry, _)| left.contains(&entry.seqno.get()));
+                if is_descending {
+                    run.reverse();
+                }
+                for (Entry { seqno, data }, meta) in run {
+                    left = if is_descending { left.start..seqno.get() } else { seqno.get() + 1..left.end };
+                    memory += entries_memory(1, data.len() as u64);
+                    self.store.read_bytes.fetch_add(data.len() as u64, Relaxed);
+                    let data = if large.is_some() { data } else { Bytes::copy_from_slice(&data) };
+                    entries.push((Entry { seqno, data }, meta));
+                    if memory >= self.read.memory_max {
+                        return Ok(());
+                    }
                 }
             }
         }
-        Ok(())
+    }
+
+    /// Finds the next runs of `left` in the indexes, and has the kernel start to read them. Fails only for the first.
+    fn prefetch(&mut self, mut left: Range<u64>, mut memory: u64) -> io::Result<Vec<Position>> {
+        let (mut runs, is_descending) = (Vec::new(), self.read.is_descending);
+        while !left.is_empty()
+            && runs.len() < PREFETCHED_MAX
+            && self.opened < OPENED_MAX
+            && memory <= self.read.memory_max
+        {
+            match self.find(if is_descending { left.end - 1 } else { left.start }) {
+                Ok(true) => {}
+                Err(error) if runs.is_empty() => return Err(error),
+                _ => break,
+            }
+            let (index, cursor) = self.open.clone().expect("the entry's layer is open");
+            let (run, (file, offset, bytes)) = (cursor.run(), cursor.place());
+            if run.data_bytes > self.read.entry_bytes_max.max(LARGE_BYTES) {
+                return if runs.is_empty() { Err(LargeEntry::error(run.data_bytes)) } else { Ok(runs) };
+            }
+            // After a failure, the bytes are read when they are needed.
+            let _ = fadvise(file, offset, NonZero::new(bytes), Advice::WillNeed);
+            left = if is_descending { left.start..run.seqnos.start } else { run.seqnos.end..left.end };
+            memory += entries_memory(run.seqnos.end - run.seqnos.start, run.data_bytes);
+            runs.push((index, cursor));
+        }
+        Ok(runs)
     }
 
     /// Opens the run with `seqno`. False if no layer has it.
