@@ -233,7 +233,7 @@ pub fn run(
     host.serve(server, service, entry_bytes_max, &stop)?;
 
     // The close record must reach the disk and the ROs before the listeners close.
-    drop((checkpointer, layers, repair));
+    drop(checkpointer);
     tasks.abort();
     let drained = drain_and_close_wal(host, &wal, &commit);
     // Only now: draining may have to wait for a read lease to expire.
@@ -244,6 +244,8 @@ pub fn run(
     if let Some(thread) = shm_thread {
         stop_shm_listener(thread, &socket);
     }
+    // After the handover, which a slow read of a history file must not delay.
+    drop((layers, repair));
     // The next RW continues the archive, but after a shutdown there may be none.
     if let Some(keeper) = archive.filter(|_| host.stop.is_stopped()) {
         // The handover does not wait for the archive, nor the archive for etcd.

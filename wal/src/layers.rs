@@ -24,6 +24,7 @@ use std::any::Any;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -127,6 +128,12 @@ impl LayerStore {
     /// Lists the layers in a data directory, without opening or changing any.
     pub fn open(data_dir: &Path, limits: Limits) -> Result<Arc<LayerStore>, FileError> {
         let store = LayerStore::empty(data_dir, limits);
+        let device = |dir: &Path| fs::metadata(dir).ok().filter(fs::Metadata::is_dir).map(|dir| dir.dev());
+        if device(&store.dir).is_some_and(|own| Some(own) != device(data_dir)) {
+            // Fetched layers are renamed into it.
+            let error = io::Error::other("it must be on the file system of the data directory");
+            return Err(FileError::of("use", &store.dir)(error));
+        }
         let names = list(&store.dir)?;
         let end = names.iter().map(|name| name.to).max().unwrap_or_default();
         let (names, gaps) = cover(names, Lsn::ZERO..end);

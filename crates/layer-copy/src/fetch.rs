@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_archive::{Archive, ArchiveError, ArchivedLayer};
+use headwater_archive::{Archive, ArchivedLayer};
 use headwater_node::Host;
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
@@ -224,7 +224,7 @@ impl Job<'_> {
             staging.check_room(layer.bytes)?;
             match self.wait(archive.fetch_layer(&layer, staging.dir()))? {
                 Ok(_) => return Ok(layer.name),
-                Err(error @ ArchiveError::Damaged { .. }) => {
+                Err(error) if error.is_corrupt_layer() => {
                     warn!(%error, "corrupt history file in the archive")
                 }
                 Err(error) => *state = archive_down(error),

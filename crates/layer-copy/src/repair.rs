@@ -147,7 +147,7 @@ impl Worker {
         if !(self.log)().is_some_and(|log| log.contains(lineage, horizon)) {
             return Err(unavailable(format!("the replacement needs this node's log to reach LSN {horizon}")));
         }
-        self.store.repair(&layer, &fetched)?;
+        self.store.repair(&layer, &fetched, &|| self.stop.is_stopped())?;
         info!(%from, %to, "history file repaired");
         self.staging.retain(|name| name.to <= from || to < name.to)?;
         Ok(to)

@@ -10,6 +10,7 @@ mod replicas;
 
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -79,11 +80,10 @@ pub(crate) fn files(node: &Node) -> Vec<PathBuf> {
     layers::list(&dir).unwrap().iter().map(|name| dir.join(name.to_string())).collect()
 }
 
-/// Flips a bit in the first row group of a stopped node's first history file.
+/// Flips a bit in the first row group of a node's first history file.
 pub(crate) fn corrupt_first_file(node: &Node) {
     // After a crash, a merged file can lie beside those that it replaces.
     let file = &layers::LayerStore::open(&node.data_dir(), Default::default()).unwrap().layers()[0].path;
-    let mut bytes = fs::read(file).unwrap();
-    bytes[100] ^= 1;
-    fs::write(file, bytes).unwrap();
+    let byte = fs::read(file).unwrap()[100];
+    fs::File::options().write(true).open(file).unwrap().write_all_at(&[byte ^ 1], 100).unwrap();
 }

@@ -19,17 +19,27 @@ impl LayerStore {
     /// The caller ensures that recovery reaches the file's horizon, in the same history (H3).
     pub fn extend(&self, fetched: &Arc<Layer>) -> Result<(), FileError> {
         let range = self.end()..fetched.name.to;
-        if range.is_empty() { Ok(()) } else { self.import(range, std::slice::from_ref(fetched)) }
+        if range.is_empty() { Ok(()) } else { self.import(range, std::slice::from_ref(fetched), &|| false) }
     }
 
     /// Replaces a corrupt layer with its range of the `fetched` files, as for [`LayerStore::extend`]. The maintenance
-    /// threads may be running.
-    pub fn repair(&self, corrupt: &Arc<Layer>, fetched: &[Arc<Layer>]) -> Result<(), FileError> {
+    /// threads may be running. Fails soon after `is_stopped` returns true.
+    pub fn repair(
+        &self,
+        corrupt: &Arc<Layer>,
+        fetched: &[Arc<Layer>],
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<(), FileError> {
         let _exclusive = (self.working.read(), self.replacing.lock());
-        if self.has(corrupt) { self.import(corrupt.name.range(), fetched) } else { Ok(()) }
+        if self.has(corrupt) { self.import(corrupt.name.range(), fetched, is_stopped) } else { Ok(()) }
     }
 
-    fn import(&self, range: Range<Lsn>, fetched: &[Arc<Layer>]) -> Result<(), FileError> {
+    fn import(
+        &self,
+        range: Range<Lsn>,
+        fetched: &[Arc<Layer>],
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<(), FileError> {
         let (names, gaps) = cover(fetched.iter().map(|layer| layer.name), range.clone());
         if let Some(Range { start, end }) = gaps.first() {
             let error = io::Error::other(format!("no file has the LSNs from {start} to {end}"));
@@ -46,7 +56,9 @@ impl LayerStore {
             return self.publish(&only.path, only.name);
         }
         let horizon = names.iter().map(|name| name.horizon).max().unwrap_or(range.end);
-        self.merge(range, &sources, |_| Ok(0))?.publish(horizon)
+        let stopped =
+            || FileError::of("add history files to", &self.dir)(io::Error::other("the role is ending"));
+        self.merge(range, &sources, |_| if is_stopped() { Err(stopped()) } else { Ok(0) })?.publish(horizon)
     }
 
     /// Copies the entries of `range` from `sources`, which may overlap. `lowest` gives the first seqno to keep of a shard.

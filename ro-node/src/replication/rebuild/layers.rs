@@ -43,6 +43,8 @@ impl Rebuilder<'_> {
         let Some(kept) = self.kept else {
             return fetcher.fetch(&Staging::at(folder.join(DIRECTORY)), at..end);
         };
+        // Now, because an adoption must be able to complete on a full disk.
+        self.store(folder)?.create_dir()?;
         let staging = kept.dir.staging();
         fetcher.fetch(&staging, at..end)?;
         // The adoption rewrites a file that overlaps the previous one. Promises would wait if it lacked the space.

@@ -135,6 +135,11 @@ async fn h7_the_archive_provides_what_no_node_has() {
         layers::cover(archived(dir.path()), range).1.is_empty().then_some(())
     })
     .await;
+    // A corrupt object that looks like the best source must not hide the others.
+    let last = archived(dir.path()).into_iter().max_by_key(|name| (name.to, name.horizon)).unwrap();
+    let widest = layers::LayerName::new(Lsn::ZERO..last.to, last.horizon, 1);
+    let epoch = fs::read_dir(&dir).unwrap().next().unwrap().unwrap().path();
+    fs::write(epoch.join(layers::DIRECTORY).join(widest.to_string()), "corrupt").unwrap();
     // A file in place of its directory keeps the RW from repairing itself first.
     let obstacle = cluster.rw.data_dir().join("history.repair");
     fs::write(&obstacle, "").unwrap();

@@ -111,6 +111,7 @@ async fn h5_a_lagging_ro_keeps_its_own_files_even_if_it_crashes_in_the_adoption(
     copy_all(&cluster.rw.data_dir().join(layers::DIRECTORY), &staging(&ros[1])).unwrap();
     cluster.rw.start().await;
 
+    let logged = ros.each_ref().map(|ro| ro.log().len());
     for ro in &mut ros {
         for _ in 0..2 {
             ro.start().await;
@@ -118,8 +119,9 @@ async fn h5_a_lagging_ro_keeps_its_own_files_even_if_it_crashes_in_the_adoption(
             ro.kill();
         }
     }
-    assert!(ros[0].log().contains("history files from=") && !ros[0].log().contains("history files from=0 "));
-    assert!(!ros[1].log().contains("fetching history files"));
+    let [lagging, crashed] = [0, 1].map(|ro| ros[ro].log().split_off(logged[ro]));
+    assert!(lagging.contains("history files from=") && !lagging.contains("history files from=0 "));
+    assert!(!crashed.contains("fetching history files"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,6 +181,7 @@ async fn h8_a_copy_resumes_after_both_nodes_are_killed() {
 async fn h8_another_member_provides_what_is_corrupt_on_the_rw() {
     let mut cluster = Cluster::start_of_equals(&SHORT_LOG, &["tcp"]).await;
     fill(&cluster, 0..200).await;
+    assert_serves(&cluster.ros[0], 0..200).await;
     cluster.rw.kill();
     corrupt_first_file(&cluster.rw);
     // A file in place of its directory keeps the RW from repairing itself first.

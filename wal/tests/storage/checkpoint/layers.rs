@@ -179,8 +179,9 @@ fn h3_a_missing_layer_is_rebuilt_from_layers_with_other_ranges() {
         node.store.layers().iter().filter(|layer| layer.is_corrupt()).cloned().collect();
     assert_eq!(missing.len(), 3);
     for layer in missing {
-        assert!(node.store.repair(&layer, &peer.store.layers()[..1]).is_err());
-        node.store.repair(&layer, &peer.store.layers()).unwrap();
+        assert!(node.store.repair(&layer, &peer.store.layers()[..1], &|| false).is_err());
+        assert!(node.store.repair(&layer, &peer.store.layers(), &|| true).is_err());
+        node.store.repair(&layer, &peer.store.layers(), &|| false).unwrap();
     }
     assert_equal(&node, &model);
 }
@@ -238,4 +239,12 @@ fn entries_that_are_ahead_of_the_replay_are_evicted_in_batches() {
         worker.evict_excess().unwrap();
     }
     assert!(log.evicted().0 > 480 && store.layers().len() < 8, "{:?}", LayerStore::status(&log));
+}
+
+#[test]
+fn a_history_directory_on_another_file_system_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("/proc/self/fdinfo", dir.path().join(layers::DIRECTORY)).unwrap();
+    let error = LayerStore::open(dir.path(), Limits::default()).err().unwrap();
+    assert!(error.to_string().contains("file system of the data directory"), "{error}");
 }
