@@ -209,10 +209,10 @@ impl Shard {
     fn read_cold(&mut self, blocks: &mut Blocks<'_>, opened: &Opened, words: u16) -> Result<(), OpenError> {
         self.cold = None;
         if words > 0 {
+            let end = opened.layers_end.ok_or_else(|| blocks.malformed("invalid run header"))?;
             let words: Vec<u64> =
                 (0..words).map(|_| blocks.take(8).map(|bytes| word(bytes, 0))).collect::<Result<_, _>>()?;
-            let cold = Cold::from_words(&words, self.lo)
-                .filter(|cold| Some(cold.last_lsn()) <= opened.layers_end.min(Some(self.lsn)));
+            let cold = Cold::from_words(&words, self.lo).filter(|cold| cold.last_lsn() <= end.min(self.lsn));
             self.cold = Some(cold.ok_or_else(|| blocks.malformed("invalid range of evicted entries"))?);
         }
         Ok(())
