@@ -5,6 +5,7 @@
 
 mod cold;
 mod entries;
+mod range;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,7 +21,7 @@ use crate::pace::offload_detached;
 use crate::{Handled, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
 pub use entries::PlannedScan;
-use entries::{Range, Start};
+use range::{Range, Start};
 
 /// A read of more shards occupies the thread for longer than a slice, so it waits for its turn first.
 pub(crate) const SHORT_SHARDS: u32 = 256;
