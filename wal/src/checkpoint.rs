@@ -88,7 +88,7 @@ pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
 pub(crate) use load::load_within;
 pub use load::{evicted_memory, load, verify};
-pub use write::{write, write_alone};
+pub use write::{write, write_alone, write_with_pauses};
 
 /// The log that a checkpoint belongs to, and its position in that log.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -58,22 +58,23 @@ pub fn write(
     whole: impl FnOnce() -> Lsn,
     stop: &AtomicBool,
 ) -> Result<Option<Info>, FileError> {
-    write_with_pauses(dir, about, log, whole, stop, PAUSE)
+    write_with_pauses(dir, about, log, whole, stop, &|took| thread::sleep((took * PAUSE).min(PAUSE_MAX)))
 }
 
 /// Like [`write()`], without pauses, for a state that does not change meanwhile.
 pub fn write_alone(dir: &Path, about: &About, log: &ShardLog) -> Result<Info, FileError> {
-    let written = write_with_pauses(dir, about, log, || about.from.lsn, &AtomicBool::new(false), 0)?;
+    let written = write_with_pauses(dir, about, log, || about.from.lsn, &AtomicBool::new(false), &|_| {})?;
     Ok(written.expect("the stop flag is never set"))
 }
 
-fn write_with_pauses(
+/// Like [`write()`]. After each block it calls `pause` with the time that the block took, and holds no lock meanwhile.
+pub fn write_with_pauses(
     dir: &Path,
     about: &About,
     log: &ShardLog,
     whole: impl FnOnce() -> Lsn,
     stop: &AtomicBool,
-    pause: u32,
+    pause: &dyn Fn(Duration),
 ) -> Result<Option<Info>, FileError> {
     let name = file_name(about.from.lsn);
     let (path, unnamed) = (dir.join(&name), dir.join(name + ".creating"));
@@ -110,7 +111,7 @@ fn create(
     log: &ShardLog,
     whole: impl FnOnce() -> Lsn,
     stop: &AtomicBool,
-    pause: u32,
+    pause: &dyn Fn(Duration),
 ) -> Result<Info, Halt> {
     let (created, has_layers, format) = (now_ms(), log.has_evicted(), log.features());
     let (head, header_checksum) = encode_head(about, created, format, has_layers);
@@ -338,8 +339,7 @@ struct Blocks<'a> {
     file: &'a File,
     path: &'a Path,
     stop: &'a AtomicBool,
-    /// How long to leave the disk to others after each block, as a multiple of the time that it took.
-    pause: u32,
+    pause: &'a dyn Fn(Duration),
     /// Where in the file the block under way goes.
     at: u64,
     /// It, as far as it is filled; room for a checksum is always left.
@@ -380,7 +380,7 @@ impl Blocks<'_> {
         flush_data(self.file).map_err(FileError::of("flush", self.path))?;
         self.at += self.block.len() as u64;
         self.block.clear();
-        thread::sleep((started.elapsed() * self.pause).min(PAUSE_MAX));
+        (self.pause)(started.elapsed());
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! A state that evicts, compacts and reloads equals one that keeps everything in memory.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Once};
 
 use headwater_protocol::{Entry, PackedMeta};
 use headwater_shard_log::{ColdRead, Shard, Step, StepKind};
@@ -206,24 +206,49 @@ fn h2_a_shard_that_is_evicted_while_a_checkpoint_copies_it_loses_nothing() {
         let node = Node::open(source.dir);
         node.apply(&steps, 0..500);
         node.log.evict(lsn(30));
-        let creating = node.dir.path().join(format!("{:020}.checkpoint.creating", 8 * 500));
-        let info = std::thread::scope(|scope| {
-            let writer = scope.spawn(|| checkpoint_of(&node, 500));
-            while !writer.is_finished()
-                && fs::metadata(&creating).map_or(true, |file| file.len() < BLOCK_BYTES)
-            {
-                std::thread::yield_now();
-            }
-            node.apply(&steps, 500..600);
-            node.log.evict(lsn(end));
-            writer.join().unwrap()
-        });
+        let first_block = Once::new();
+        let evict = |_| {
+            first_block.call_once(|| {
+                node.apply(&steps, 500..600);
+                node.log.evict(lsn(end));
+            });
+        };
+        let (dir, stop) = (node.dir.path(), AtomicBool::new(false));
+        let info = checkpoint::write_with_pauses(dir, &about(500), &node.log, || lsn(599), &stop, &evict);
+        let info = info.unwrap().unwrap();
+        assert_eq!(info.entries, if end == 400 { 99 } else { 1 }, "the eviction overtook the copy");
         let node = Node::open(node.dir);
         checkpoint::load(&info.path, &node.log).unwrap();
         node.apply(&steps, 500..600);
         assert_equal(&node, &model);
         assert_eq!(node.log.data_bytes(), model.data_bytes());
     }
+}
+
+/// Runs `work` while the log becomes durable one record at a time. Nothing may change before the last one.
+fn assert_waits_for_the_log(node: &Node, last: usize, work: impl Fn(&Worker)) {
+    let (log, store, flushed) = (node.log.clone(), node.store.clone(), Arc::new(AtomicU64::new(0)));
+    let state = move || (layers::list(store.dir()).unwrap(), log.evicted().0);
+    let (before, next) = (state(), flushed.clone());
+    let progress = move || {
+        assert_eq!(state(), before);
+        let durable = last - 20 + next.fetch_add(1, SeqCst) as usize;
+        Some(Progress::new(lsn(last - 5), lsn(last), lsn(durable)))
+    };
+    work(&Worker::new(&node.log, progress).unwrap());
+    assert_eq!((flushed.load(SeqCst), node.store.horizon()), (21, lsn(last)));
+}
+
+#[test]
+fn h5_eviction_and_compaction_publish_a_file_only_once_its_horizon_is_durable() {
+    let ((steps, model), node) = (workload(10, 500, u32::MAX), Node::new());
+    node.apply(&steps, 0..450);
+    for end in (50..=400).step_by(50) {
+        assert_waits_for_the_log(&node, 449, |worker| assert!(worker.evict_to(lsn(end)).unwrap()));
+    }
+    node.apply(&steps, 450..500);
+    assert_waits_for_the_log(&node, 499, |worker| assert_eq!(worker.compact().unwrap().0, 1));
+    assert_equal(&node, &model);
 }
 
 #[test]
