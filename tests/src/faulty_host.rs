@@ -41,7 +41,7 @@ impl FaultyHost {
         self.set(1, hangs.into());
     }
 
-    /// Makes the next flush fail. Later ones succeed.
+    /// Makes the next `fdatasync` fail. Later ones succeed.
     pub fn fail_one_flush(&self) {
         self.set(2, 1);
     }

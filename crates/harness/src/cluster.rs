@@ -13,8 +13,8 @@ mod wait;
 use std::sync::Arc;
 
 use headwater_client::Options;
+use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{Epoch, Lsn};
 use tempfile::TempDir;
 
 pub use self::error::LaunchError;
@@ -45,7 +45,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts an RW with these flags set and an RO for each transport, and waits until all have joined.
+    /// Starts an RW with these flags set and an RO for each transport, and waits for [`Cluster::all_persisted`].
     pub async fn start(flags: &[(&'static str, &str)], transports: &[&str]) -> Cluster {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let mut rw = Node::rw(dir.path(), "rw");
@@ -59,21 +59,23 @@ impl Cluster {
             cluster.start_ro(&rw, transport, &[]).await;
         }
         // All of them: the RW may need several before one of them may read strongly.
-        cluster.joined().await;
+        cluster.all_persisted().await;
         cluster
     }
 
-    /// Waits until every RO is attached, and has the start of the log on its disk. An RO that is killed earlier
-    /// restarts without a cluster id, and serves no client until it reaches the RW.
-    async fn joined(&self) {
+    /// Waits until every RO is attached, and has the RW's log so far on its disk. An RO that is killed before its first
+    /// flush restarts without a cluster id, and can neither serve clients nor be promoted.
+    pub async fn all_persisted(&self) {
         for ro in &self.ros {
             ro.attached().await;
-        }
-        let have_logs = |status: &NodeStatus| {
-            status.replicas.iter().filter(|ro| ro.persisted > Lsn::ZERO).count() == self.ros.len()
-        };
-        if !self.ros.is_empty() {
-            self.rw.until("every RO has a log on its disk", have_logs).await;
+            let end = self.rw.status().await.positions.flushed;
+            let has_log = |status: &NodeStatus| {
+                status
+                    .replicas
+                    .iter()
+                    .any(|replica| replica.name == ro.name() && Some(replica.persisted) >= end)
+            };
+            self.rw.until("the log is on each RO's disk", has_log).await;
         }
     }
 
@@ -85,7 +87,7 @@ impl Cluster {
             let rw = cluster.rw.address().to_owned();
             cluster.start_ro(&rw, transport, flags).await;
         }
-        cluster.joined().await;
+        cluster.all_persisted().await;
         for ro in &cluster.ros {
             ro.until("it lists all members", |status| status.members.nodes.len() == transports.len() + 1)
                 .await;

@@ -28,6 +28,7 @@ async fn cluster(etcd: &Etcd, ttl: &str, commit: &str) -> Cluster {
     for transport in ["shm", "tcp"] {
         add_ro(&mut cluster, transport, &flags).await;
     }
+    cluster.all_persisted().await;
     cluster
 }
 

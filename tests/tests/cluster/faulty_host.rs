@@ -67,6 +67,8 @@ async fn a_node_whose_disk_failed_to_flush_once_ends_and_comes_back_with_everyth
     cluster.all_attached().await;
     assert_equal(&cluster).await;
 
+    // A write in the same batch as the epoch's first record would need no `fdatasync`.
+    cluster.all_persisted().await;
     // An RO's disk is the RO's business.
     hosts[1].fail_one_flush();
     let client = cluster.rw.client(PATIENCE).await;
