@@ -5,25 +5,18 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_node::{Handled, Write, offload, pace, slice_is_over};
-use headwater_protocol::commit::{Commit, Operation};
-use headwater_protocol::{CommitMode, Error, ShardName};
-use headwater_shard_log::{entries_memory, metas_memory, shard_memory};
+use headwater_protocol::commit::Commit;
+use headwater_protocol::{CommitMode, Error};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
-use crate::write::writer::{Decided, EVICTION_BEHIND, PrefixChecks, Writer};
+use crate::write::writer::{Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Writer};
 
 /// A write with more data, or with more conditions and operations, is offloaded.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 const INLINE_ITEMS_MAX: usize = 1000;
 /// How often a write checks a busy writer lock, or a full quota.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
-
-/// An upper bound on the memory that an append adds.
-#[inline]
-fn memory_of(shard: &ShardName, data: &[u8]) -> u64 {
-    entries_memory(1, data.len() as u64) + metas_memory(1) + shard_memory(shard)
-}
 
 impl Rw {
     /// Executes a write. Its reply waits for the commit.
@@ -35,25 +28,19 @@ impl Rw {
     ) -> Handled {
         match write {
             Write::Commit(commit) => self.atomic(commit, mode, deadline),
-            Write::CompareAndSet { shard, expected, data } => self.sized(
-                data.len() > INLINE_BYTES_MAX,
-                memory_of(&shard, &data),
-                mode,
-                deadline,
-                move |writer, condition| writer.compare_and_set(shard, expected, data, condition),
-            ),
-            Write::Begin { shard, seqno, data } => self.sized(
-                data.len() > INLINE_BYTES_MAX,
-                memory_of(&shard, &data),
-                mode,
-                deadline,
-                move |writer, condition| writer.begin(shard, seqno, data, condition),
-            ),
-            Write::Truncate { shard, cut } => {
-                self.sized(false, 0, mode, deadline, move |writer, condition| {
-                    writer.truncate(shard, cut, condition)
+            Write::CompareAndSet { shard, expected, data } => {
+                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
+                    writer.compare_and_set(shard, expected, data, condition)
                 })
             }
+            Write::Begin { shard, seqno, data } => {
+                self.sized(data.len() > INLINE_BYTES_MAX, mode, deadline, move |writer, condition| {
+                    writer.begin(shard, seqno, data, condition)
+                })
+            }
+            Write::Truncate { shard, cut } => self.sized(false, mode, deadline, move |writer, condition| {
+                writer.truncate(shard, cut, condition)
+            }),
             _ => Handled::unsupported(),
         }
     }
@@ -99,16 +86,7 @@ impl Rw {
             || commit.bytes() > INLINE_BYTES_MAX
             // Each prefix is compared with every shard that has an uncommitted write.
             || prefixes.count() as u64 * self.wal.appended().since(self.wal.published()) > INLINE_BYTES_MAX as u64;
-        let adds = |operation: &&Operation| {
-            !matches!(operation, Operation::Truncate { .. } | Operation::Delete { .. })
-        };
-        let added = commit
-            .operations
-            .iter()
-            .filter(adds)
-            .map(|operation| memory_of(operation.shard(), operation.data()))
-            .sum();
-        self.sized(is_large, added, mode, deadline, move |writer, condition| {
+        self.sized(is_large, mode, deadline, move |writer, condition| {
             writer.commit(commit, prefixes, condition)
         })
     }
@@ -117,52 +95,88 @@ impl Rw {
     fn sized(
         self: &Arc<Self>,
         is_large: bool,
-        added: u64,
         mode: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
-        if is_large || self.commit.writer.is_busy() || self.commit.writer.awaits_eviction(added) {
-            return Handled::Preparing(
-                self.clone().decide_later(is_large, added, mode, deadline, decide).boxed(),
-            );
+        if is_large || self.commit.writer.is_busy() {
+            return Handled::Preparing(self.clone().decide_later(is_large, mode, deadline, decide).boxed());
         }
-        self.decide(mode, deadline, decide)
+        self.attempt(is_large, mode, deadline, decide)
     }
 
-    /// Waits for room, then offloads a large write, or lets a small one wait for the writer lock without blocking.
+    /// Offloads a large write, and lets a small one wait for the writer lock without blocking its thread.
     async fn decide_later(
         self: Arc<Self>,
         is_large: bool,
-        added: u64,
         mode: Option<CommitMode>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send,
     ) -> Handled {
-        let (writer, mut decide) = (&self.commit.writer, Some(decide));
-        let lacks_room = || !self.stop.is_stopped() && writer.awaits_eviction(added);
-        let mut attempt = || {
+        let decide = || {
             if Instant::now() >= deadline {
-                let why = if lacks_room() {
-                    EVICTION_BEHIND
-                } else {
-                    "timed out behind large requests; nothing was written"
-                };
-                return Some(Error::Overloaded(why.into()).into());
+                return Error::Overloaded("timed out behind large requests; nothing was written".into())
+                    .into();
             }
-            let decide = decide.take_if(|_| !lacks_room() && (is_large || !writer.is_busy()));
-            let handled = decide.map(|decide| self.decide(mode, deadline, decide));
-            // The task may be dropped before it ends its batch, and only committed entries can be evicted.
+            let handled = self.attempt(is_large, mode, deadline, decide);
+            // The task may be dropped before it ends its batch.
             self.wal.wake_flusher();
             handled
         };
-        loop {
-            if let Some(handled) = if is_large { offload(&mut attempt).await } else { attempt() } {
-                return handled;
-            }
+        if is_large {
+            return offload(decide).await;
+        }
+        while self.commit.writer.is_busy() && Instant::now() < deadline {
             tokio::time::sleep(BUSY_PAUSE).await;
             self.commit.log.ready().await;
         }
+        decide()
+    }
+
+    /// Decides a write, unless the writer defers it.
+    #[inline]
+    fn attempt(
+        self: &Arc<Self>,
+        is_large: bool,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
+    ) -> Handled {
+        let mut deferred = None;
+        let handled = self.decide(mode, deadline, |writer, condition| {
+            let mut decided = decide(writer, condition);
+            deferred = decided.deferred.take();
+            decided
+        });
+        deferred.map_or(handled, |write| self.clone().after_eviction(is_large, mode, deadline, write))
+    }
+
+    /// Attempts the write again once it seems to have room (H6).
+    #[cold]
+    fn after_eviction(
+        self: Arc<Self>,
+        is_large: bool,
+        mode: Option<CommitMode>,
+        deadline: Instant,
+        Deferred { added, decide }: Deferred,
+    ) -> Handled {
+        // Only committed entries can be evicted.
+        self.wal.wake_flusher();
+        Handled::Preparing(Box::pin(async move {
+            loop {
+                tokio::time::sleep(BUSY_PAUSE).await;
+                self.commit.log.ready().await;
+                if self.stop.is_stopped() {
+                    return Error::NotWritable { rw: String::new() }.into();
+                }
+                if Instant::now() >= deadline {
+                    return Error::Overloaded(EVICTION_BEHIND.into()).into();
+                }
+                if !self.commit.writer.awaits_eviction(added) {
+                    return self.decide_later(is_large, mode, deadline, decide).await;
+                }
+            }
+        }))
     }
 
     pub(super) fn decide(

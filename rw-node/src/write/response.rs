@@ -41,7 +41,7 @@ impl Commit {
             _ => None,
         };
         let began = Instant::now();
-        let Decided { reply, basis, after } =
+        let Decided { reply, basis, after, .. } =
             debug_span!(target: LOG_TARGET, "append").in_scope(|| decide(&self.writer, condition));
         let is_write = basis == Basis::Record;
         if is_write {

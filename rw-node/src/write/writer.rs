@@ -22,7 +22,7 @@ use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 
-pub(crate) use self::quota::EVICTION_BEHIND;
+pub(crate) use self::quota::{Deferred, EVICTION_BEHIND};
 use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
 pub(crate) use prefixes::PrefixChecks;
@@ -120,19 +120,21 @@ pub(crate) struct Decided {
     pub(crate) reply: Reply,
     pub(crate) basis: Basis,
     pub(crate) after: Lsn,
+    /// The write itself, if it was refused only until an eviction makes room.
+    pub(crate) deferred: Option<Deferred>,
 }
 
 impl Decided {
     fn written(reply: Reply, after: Lsn) -> Decided {
-        Decided { reply, basis: Basis::Record, after }
+        Decided { reply, basis: Basis::Record, after, deferred: None }
     }
 
     fn observed(reply: impl Into<Reply>, after: Lsn) -> Decided {
-        Decided { reply: reply.into(), basis: Basis::State, after }
+        Decided { reply: reply.into(), basis: Basis::State, after, deferred: None }
     }
 
     fn refused(error: Error) -> Decided {
-        Decided { reply: error.into(), basis: Basis::Request, after: Lsn::ZERO }
+        Decided { reply: error.into(), basis: Basis::Request, after: Lsn::ZERO, deferred: None }
     }
 
     /// Only a recreation may write to a deleted shard, so no stale write succeeds (W10).
@@ -178,6 +180,8 @@ struct State {
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
     added: quota::Added,
+    /// The shard log's memory, as the current write found it in [`State::must_defer`].
+    stored: u64,
     /// The LSN of the format record, committed or not.
     meta_since: Option<Lsn>,
     /// The node stands down.
@@ -197,6 +201,7 @@ impl Writer {
             tentative: HashMap::new(),
             in_flight: VecDeque::new(),
             added: Default::default(),
+            stored: 0,
             meta_since: log.features().meta_since,
             refuses: false,
         };
@@ -240,7 +245,7 @@ impl Writer {
                 )));
             }
         };
-        self.append(shard, seqno, data, condition, |interval| match interval {
+        self.append(shard, seqno, data, condition, move |interval| match interval {
             None if expected.is_none() => Ok(()),
             Some(interval) if expected == Some(interval.head) => Ok(()),
             None => Err(Reply::Mismatch { head: None, lsn: Lsn::ZERO }),
@@ -268,7 +273,7 @@ impl Writer {
         seqno: Seqno,
         data: Bytes,
         condition: CommitCondition,
-        check: impl FnOnce(Option<Tentative>) -> Result<(), Reply>,
+        check: impl FnOnce(Option<Tentative>) -> Result<(), Reply> + Send + 'static,
     ) -> Decided {
         if data.len() > self.entry_bytes_max {
             return Decided::refused(invalid(format!(
@@ -278,11 +283,18 @@ impl Writer {
             )));
         }
         self.memory.allocated(data.len());
+        let added = quota::append_memory(&shard, &data);
         let change = Change::Append { shard: shard.clone(), seqno, data };
         let record = Prepared::new(&change);
         let mut state = self.state.lock();
         if state.refuses {
             return Decided::not_writable();
+        }
+        if state.must_defer(added, self) {
+            let Change::Append { data, .. } = change else { unreachable!("it is an append") };
+            return Decided::deferred(added, move |writer, condition| {
+                writer.append(shard, seqno, data, condition, check)
+            });
         }
         let interval = state.interval(&self.log, &shard);
         if let Some(tombstone) = interval.filter(|interval| interval.deleted) {

@@ -6,6 +6,7 @@ use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_wal::Prepared;
 
 use super::plan::{Plan, plan};
+use super::quota::commit_memory;
 use super::{Decided, PrefixChecks, Tentative, Write, Writer};
 use crate::write::condition::CommitCondition;
 
@@ -33,11 +34,17 @@ impl Writer {
         prefixes: PrefixChecks,
         condition: CommitCondition,
     ) -> Result<Decided, Error> {
-        let Commit { conditions, operations, .. } = commit;
+        let added = commit_memory(&commit);
         let mut state = self.state.lock();
         if state.refuses {
             return Err(Error::NotWritable { rw: String::new() });
         }
+        if state.must_defer(added, self) {
+            return Ok(Decided::deferred(added, |writer, condition| {
+                writer.commit(commit, prefixes, condition)
+            }));
+        }
+        let Commit { conditions, operations, .. } = commit;
         let mut after = Lsn::ZERO;
         let mut read =
             |shard: &ShardName| state.interval(&self.log, shard).inspect(|read| after = after.max(read.lsn));

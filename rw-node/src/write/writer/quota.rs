@@ -4,17 +4,55 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use headwater_node::memory::{Demand, Frees, Memory};
-use headwater_protocol::Error;
+use headwater_protocol::commit::{Commit, Operation};
 use headwater_protocol::status::MemoryStatus;
+use headwater_protocol::{Error, ShardName};
 use headwater_shard_log::{
     Change, Relief, Shard, ShardLog, Step, entries_memory, metas_memory, shard_memory,
 };
 
-use super::{State, Write, Writer};
+use super::{Decided, State, Write, Writer};
+use crate::write::condition::CommitCondition;
 
 /// The reason for rejecting a write that did not get room from an eviction in time.
 pub(crate) const EVICTION_BEHIND: &str =
     "writes arrive faster than older entries move to disk; nothing was written";
+
+type Decide = dyn FnOnce(&Writer, CommitCondition) -> Decided + Send;
+
+/// A write that waits for an eviction (H6).
+pub(crate) struct Deferred {
+    /// An upper bound on the memory that it adds.
+    pub(crate) added: u64,
+    /// Its next attempt, which can be deferred again.
+    pub(crate) decide: Box<Decide>,
+}
+
+impl Decided {
+    #[cold]
+    pub(super) fn deferred(
+        added: u64,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
+    ) -> Decided {
+        let deferred = Some(Deferred { added, decide: Box::new(decide) });
+        Decided { deferred, ..Decided::refused(Error::Overloaded(EVICTION_BEHIND.into())) }
+    }
+}
+
+/// An upper bound on the memory that an append adds.
+#[inline]
+pub(super) fn append_memory(shard: &ShardName, data: &[u8]) -> u64 {
+    entries_memory(1, data.len() as u64) + metas_memory(1) + shard_memory(shard)
+}
+
+/// An upper bound on the memory that a commit adds.
+pub(super) fn commit_memory(commit: &Commit) -> u64 {
+    let memory = |operation: &Operation| match operation {
+        Operation::Truncate { .. } | Operation::Delete { .. } => 0,
+        _ => append_memory(operation.shard(), operation.data()),
+    };
+    commit.operations.iter().map(memory).sum()
+}
 
 /// Running totals of the memory that this epoch's records add.
 ///
@@ -39,14 +77,15 @@ impl Writer {
         Writer { memory, ..self }
     }
 
-    /// Whether a write that adds up to `added` bytes should wait for an eviction (H6).
-    #[inline]
+    /// Whether a write that adds up to `added` bytes would now be deferred. It takes no writer lock.
     pub(crate) fn awaits_eviction(&self, added: u64) -> bool {
-        let uncommitted = self.uncommitted.load(Relaxed);
-        // The margin is for the writes that other threads admit meanwhile.
-        let margin = self.memory.plan().quota / 64;
+        self.needs_eviction(self.log.memory_bytes(), self.uncommitted.load(Relaxed), added)
+    }
+
+    #[inline]
+    fn needs_eviction(&self, stored: u64, uncommitted: u64, added: u64) -> bool {
         added > 0
-            && !self.memory.is_within_quota(self.log.memory_bytes() + uncommitted + added + margin)
+            && !self.memory.is_within_quota(stored + uncommitted + added)
             && self.log.relieve(uncommitted) == Relief::Coming
     }
 
@@ -57,6 +96,14 @@ impl Writer {
 }
 
 impl State {
+    /// Whether a write that adds up to `added` bytes has to wait for an eviction (H6). Call it before [`State::admit`], under
+    /// the same lock: no other write can then take the room that this one has found.
+    #[inline]
+    pub(super) fn must_defer(&mut self, added: u64, writer: &Writer) -> bool {
+        self.stored = writer.log.memory_bytes();
+        writer.needs_eviction(self.stored, self.added.uncommitted(), added)
+    }
+
     /// Returns an upper bound on the memory that `write` adds, if it is admitted.
     #[inline]
     pub(super) fn admit(&self, write: &Write, writer: &Writer) -> Result<u64, Error> {
@@ -72,7 +119,7 @@ impl State {
                     + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
             }
         };
-        if writer.memory.has_room(writer.log.memory_bytes(), self.added.uncommitted(), added) {
+        if writer.memory.has_room(self.stored, self.added.uncommitted(), added) {
             return Ok(added);
         }
         self.admit_near_quota(write, added, writer)
@@ -99,14 +146,16 @@ impl State {
             }
         };
         let uncommitted = self.added.uncommitted();
+        // Under the lock, the shard log grows only by records that `uncommitted` still counts.
+        let stored = || self.stored.min(log.memory_bytes());
         let is_short = demand.frees == Frees::Nothing
-            && !writer.memory.is_within_quota(log.memory_bytes() + uncommitted + demand.added);
+            && !writer.memory.is_within_quota(stored() + uncommitted + demand.added);
         let relief = if is_short { log.relieve(uncommitted) } else { Relief::None };
         if relief == Relief::Coming {
-            // Another thread's write has taken the room that this one waited for.
+            // The estimate of the fragmentation, or of the evictable memory, has changed since `must_defer`.
             return Err(Error::Overloaded(EVICTION_BEHIND.into()));
         }
-        match (writer.memory.admit(log.memory_bytes(), uncommitted, demand), relief) {
+        match (writer.memory.admit(stored(), uncommitted, demand), relief) {
             (Err(_), Relief::Blocked(why)) => Err(Error::memory_quota(format_args!(
                 "older entries cannot move to disk: {why}; nothing was written"
             ))),

@@ -1,4 +1,5 @@
 mod commits;
+mod eviction;
 
 use std::sync::atomic::AtomicU64;
 
@@ -19,11 +20,15 @@ struct Unflushed {
 }
 
 fn unflushed(in_flight_max: usize, ring_bytes: u64) -> Unflushed {
+    unflushed_on(ShardLog::new(), in_flight_max, ring_bytes)
+}
+
+fn unflushed_on(log: ShardLog, in_flight_max: usize, ring_bytes: u64) -> Unflushed {
     let dir = tempfile::tempdir().unwrap();
     let ring: Vec<AtomicU64> = (0..ring_bytes / 8).map(|_| AtomicU64::new(0)).collect();
     let words: Words = Arc::new(ring);
     let (wal, appender) = Wal::alone(dir.path(), 64 << 10, words, ring_bytes).unwrap();
-    let log = Arc::new(ShardLog::new());
+    let log = Arc::new(log);
     Unflushed { writer: Writer::new(log.clone(), appender, in_flight_max, 4096), log, wal, _dir: dir }
 }
 

@@ -82,6 +82,30 @@ async fn h6_writes_that_outrun_eviction_wait_instead_of_failing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn h6_a_write_keeps_waiting_if_another_thread_takes_its_room() {
+    let flags = [("memory-quota", "128KiB"), ("session-threads", "8"), ("segment-bytes", "4MiB")];
+    let cluster = Cluster::start(&flags, &[]).await;
+    let write = async |client: u64| {
+        let (rw, shard) = (direct(&cluster.rw).await, client.to_string());
+        for number in 0..150 {
+            if number % 2 == 0 {
+                append(&rw, &shard, number).await.unwrap();
+            } else {
+                let commit = Commit::new().append(&name(&shard), data(&shard, number));
+                let outcome = rw.commit(&commit, PATIENCE).await;
+                assert!(matches!(outcome, Ok(headwater_client::Outcome::Committed { .. })), "{outcome:?}");
+            }
+        }
+        assert_entries(
+            &shard,
+            &rw.scan(&name(&shard), seqno(0), 1000, Strong, PATIENCE).await.unwrap().entries,
+            0..150,
+        );
+    };
+    join_all((0..16).map(write)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
     let cluster = Cluster::start(&TINY, &[]).await;
     let (link, rw, mut next) = (block_history(&cluster.rw), direct(&cluster.rw).await, 0);
