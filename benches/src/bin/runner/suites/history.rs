@@ -58,6 +58,8 @@ const FULL: &str = "full history";
 const TENTH: &str = "a tenth";
 const IN_MEMORY: &str = "in memory";
 const BESIDE_SCANS: &str = "beside cold scans";
+/// Shares only the machine with the scans.
+const CONTROL: &str = "beside another node's cold scans";
 
 const COLUMNS: &[Column] = &[
     Range("p99 beside a file, µs", Field("/beside_file_p99_us")),
@@ -89,6 +91,7 @@ const TARGETS: &[Target] = &[
     at_most(1.05, "head p99 / in memory").on("heads", FULL, Ratio(READ_P99, IN_MEMORY)),
     at_most(1.25, "head p50 / in memory").on("heads", BESIDE_SCANS, Ratio(READ_P50, IN_MEMORY)),
     at_most(1.25, "head p99 / in memory").on("heads", BESIDE_SCANS, Ratio(READ_P99, IN_MEMORY)),
+    at_most(1.25, "head p99 / in memory").on("heads", CONTROL, Ratio(READ_P99, IN_MEMORY)),
     at_least(0.8, "writes/s / baseline").on("writes", "this build", Ratio(WRITE_RATE, "baseline")),
     at_most(1.2, "write p99 beside a file / otherwise").on(
         ".*writes",

@@ -19,7 +19,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, NoTls, Statement};
 
 use super::data::{Data, Store};
-use super::{BESIDE_SCANS, FULL, IN_MEMORY, files};
+use super::{BESIDE_SCANS, CONTROL, FULL, IN_MEMORY, files};
 use crate::clients::{lasting, without_errors};
 use crate::engine::{Run, case, runtime};
 use crate::workload::{Load, Pick, Worker, readers};
@@ -107,8 +107,9 @@ pub(super) async fn heads(run: &mut Run, full: &Store, in_memory: &Store, rounds
     let data = full.data;
     let shards = Arc::from_iter((0..data.shards).map(|number| data.key(number).0));
     let load = Load { pick: Pick::Uniform, ..readers(1, data.entry_bytes) };
-    let cases = [(FULL, full), (IN_MEMORY, in_memory), (BESIDE_SCANS, full)];
-    let cases = cases.map(|(name, store)| case("heads", name, rounds, (store, name == BESIDE_SCANS)));
+    let cases = [(FULL, full), (IN_MEMORY, in_memory), (BESIDE_SCANS, full), (CONTROL, in_memory)];
+    let cases = cases
+        .map(|(name, store)| case("heads", name, rounds, (store, matches!(name, BESIDE_SCANS | CONTROL))));
     run.rounds(&cases, async |&(store, has_scans), _| {
         files::uncache(&full.reader().data_dir())?;
         let connection = Connection::to_node(store.reader().address(), Reads::Replica).await?;
