@@ -68,12 +68,9 @@ impl Cluster {
     pub async fn all_persisted(&self) {
         for ro in &self.ros {
             ro.attached().await;
-            let end = self.rw.status().await.positions.flushed;
+            let (address, end) = (ro.status().await.address, self.rw.status().await.positions.flushed);
             let has_log = |status: &NodeStatus| {
-                status
-                    .replicas
-                    .iter()
-                    .any(|replica| replica.name == ro.name() && Some(replica.persisted) >= end)
+                status.replicas.iter().any(|ro| ro.address == address && Some(ro.persisted) >= end)
             };
             self.rw.until("the log is on each RO's disk", has_log).await;
         }
