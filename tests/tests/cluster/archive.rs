@@ -310,23 +310,14 @@ async fn a_checkpoint_that_was_quicker_than_the_log_leaves_no_gap() {
     archived(&cluster.rw, writer.states[0].0).await;
     cluster.rw.kill();
     let earlier = support::objects(&archive, ".log");
-    cluster.rw.set("archive-every", "1h");
+    // The 400 writes cause exactly one checkpoint. After a second, the RW would recycle the log that is deleted below.
+    cluster.rw.set("archive-every", "1h").set("checkpoint-bytes", "380KiB");
     cluster.rw.start().await;
     writer.write(300).await;
     let (lsn, _, expected) = writer.states[2].clone();
-    // A checkpoint begins where the log is when there was enough of it, so that it may take some more.
-    let beyond = async |writer: &mut Writer| {
-        let (_, list) = restore(&[archive.to_str().unwrap()]).await;
-        let is_there = list["checkpoints"][0]["from"].as_u64().is_some_and(|from| from > lsn.get());
-        if !is_there {
-            writer.write(10).await;
-        }
-        is_there
-    };
-    let patience = Instant::now() + PATIENCE;
-    while !beyond(&mut writer).await {
-        assert!(Instant::now() < patience, "no checkpoint from beyond the archived log");
-    }
+    has_checkpoints(&archive, 1).await;
+    let (_, list) = restore(&[archive.to_str().unwrap()]).await;
+    assert!(list["checkpoints"][0]["from"].as_u64() > Some(lsn.get()), "{list}");
     cluster.rw.kill();
     // As if the RW had crashed before it uploaded any log after its checkpoints.
     support::delete(support::objects(&archive, ".log").iter().filter(|object| !earlier.contains(object)));
