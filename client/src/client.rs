@@ -313,6 +313,11 @@ impl Client {
         answers.into_iter().map(|(node, status)| (node.address.clone(), status)).collect()
     }
 
+    /// The level to request for `asked`, so that the result is not older than the session.
+    pub(crate) fn session_consistency(&self, asked: Consistency) -> Consistency {
+        self.session.consistency(asked)
+    }
+
     pub(crate) fn expiry(&self) -> Instant {
         expiry(self.deadline)
     }

@@ -95,7 +95,8 @@ impl ClientError {
         matches!(self, ClientError::NotHeadwater { why, .. } if why.starts_with(OLD_PROTOCOL))
     }
 
-    /// Whether the request needs a newer release on the node that the message names. Nothing was written.
+    /// Whether the request needs a newer release on the node that the message names, or a newer log format. Nothing
+    /// was written.
     pub fn is_upgrade_needed(&self) -> bool {
         self.is_old_protocol() || matches!(self, ClientError::Refused(error) if error.is_upgrade_needed())
     }
@@ -125,9 +126,10 @@ impl ClientError {
         ClientError::Malformed { address: address.into(), why, in_flight_write: false }
     }
 
-    /// Whether a watch ended because the cluster has lost or replaced entries that the watch had passed.
+    /// Whether a watch or feed ended because the cluster has lost or replaced entries that it had passed.
     pub fn is_history_changed(&self) -> bool {
         matches!(self, ClientError::Malformed { why, .. } if why.starts_with(HISTORY_CHANGED))
+            || matches!(self, ClientError::Refused(error) if error.is_history_lost())
     }
 
     /// Whether the operation may have happened.

@@ -22,6 +22,7 @@
 //! | List | [`shards`](Client::shards), [`list`](Client::list) |
 //! | Watch one shard | [`watch`](Client::watch), [`watch_next`](Client::watch_next) |
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
+//! | Read or follow a prefix in commit order | [`feed`](Client::feed) |
 //! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
@@ -39,6 +40,7 @@
 mod client;
 mod connection;
 mod error;
+mod feed;
 mod forget;
 mod member_address;
 mod nodes;
@@ -63,7 +65,11 @@ pub use bytes::Bytes;
 pub use client::{Client, Options, ReadFrom};
 pub use connection::Connection;
 pub use error::ClientError;
+pub use feed::{Feed, FeedError};
 pub use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
+pub use headwater_protocol::feed::{
+    ChangeKind, FeedBatch, FeedChange, FeedGap, FeedPosition, FeedStart, InvalidPosition,
+};
 pub use headwater_protocol::{
     CommitMode, Consistency, Entry, EntryMeta, ErrorKind, Lsn, Seqno, ShardInfo, ShardName,
 };

@@ -259,12 +259,11 @@ fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<C
     let sources = Sources {
         about: Box::new(move || about(&place)),
         whole: Box::new(move || progress(&whole).newest),
-        recycle: Box::new(move |before| match &*retaining.identity.lock() {
-            Some(identity) => {
-                let kept = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));
-                recycled.recycle(identity.segment_bytes, kept.map_or(before, |kept| kept.min(before)))
-            }
-            None => Ok(()),
+        recycle: Box::new(move |before| {
+            // Copied, because sessions take this lock, and must not wait for the disk.
+            let Some(identity) = retaining.identity.lock().clone() else { return Ok(()) };
+            let kept = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));
+            recycled.recycle(identity.segment_bytes, kept.map_or(before, |kept| kept.min(before)))
         }),
     };
     let log_bytes = host.common.checkpoint_bytes.as_u64();

@@ -8,10 +8,11 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::{
-    Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, stream_changes,
-    stream_entries,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
+    stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::AdminCommand;
+use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
@@ -63,6 +64,9 @@ impl Service for Ro {
                 let state = self.state.clone();
                 stream_changes(log.clone(), prefix, with_meta, move || state.positions.consistent(), account)
             }
+            Operation::Feed { prefix, start, consistency } => {
+                stream_feed(self.clone(), log.clone(), prefix, *start, consistency, origin)
+            }
             _ => return Handled::unsupported(),
         };
         Handled::Stream(replies.take_until(self.state.clone().is_left_alone()).boxed())
@@ -109,6 +113,22 @@ impl Service for Ro {
 
     fn counters(&self) -> &Arc<Counters> {
         &self.state.counters
+    }
+}
+
+impl FeedSource for Ro {
+    fn barrier(self: &Arc<Self>, consistency: Consistency, origin: Origin<'_>) -> Handled {
+        self.read(Lookup::Barrier(None), consistency, origin)
+    }
+
+    fn position(&self) -> Option<Lsn> {
+        self.state.positions.consistent()
+    }
+
+    fn update(&self, lineage: &mut Lineage) {
+        if let Some(identity) = &*self.state.identity.lock() {
+            lineage.update(identity.cluster_id, &identity.history);
+        }
     }
 }
 

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_archive::Archiver;
 use headwater_node::{
-    Counters, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop, Timer,
-    stream_changes, stream_entries,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop,
+    Timer, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::Pledge;
+use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
-use headwater_protocol::{Consistency, Error, Served};
+use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::{Query, ShardLog};
 use headwater_wal::layers::LayerStore;
@@ -74,6 +75,9 @@ impl Service for Rw {
                     account,
                 ))
             }
+            Operation::Feed { prefix, start, consistency } => {
+                Handled::Stream(stream_feed(self.clone(), log.clone(), prefix, *start, consistency, origin))
+            }
             Operation::Status => Handled::Now(self.status()),
             Operation::Command(json) => self.order(&json, deadline),
             _ => Handled::unsupported(),
@@ -128,6 +132,20 @@ impl Service for Rw {
 
     fn counters(&self) -> &Arc<Counters> {
         &self.counters
+    }
+}
+
+impl FeedSource for Rw {
+    fn barrier(self: &Arc<Self>, consistency: Consistency, origin: Origin<'_>) -> Handled {
+        self.guarded_read(Lookup::Barrier(None), consistency, origin.deadline)
+    }
+
+    fn position(&self) -> Option<Lsn> {
+        Some(self.commit.visible().get())
+    }
+
+    fn update(&self, lineage: &mut Lineage) {
+        lineage.update(self.attacher.welcome.cluster_id, self.wal.history());
     }
 }
 

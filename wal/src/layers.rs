@@ -12,6 +12,7 @@
 mod compact;
 mod create;
 mod evict;
+mod feed;
 mod maintenance;
 mod merge;
 mod policy;
@@ -34,6 +35,7 @@ use headwater_layer::Cursor;
 pub use headwater_layer::{LayerName, cover};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::HistoryStatus;
+use headwater_shard_log::feed::Window;
 use headwater_shard_log::{ColdEntries, ColdRead, ColdStore, Relief, ShardLog};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rustix::io::Errno;
@@ -249,6 +251,16 @@ impl ColdStore for LayerStore {
 
     fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries> {
         readers::submit(&self, read)
+    }
+
+    fn collect(
+        &self,
+        log: &ShardLog,
+        prefixes: &[String],
+        first: Lsn,
+        window: &mut Window<'_>,
+    ) -> io::Result<()> {
+        feed::collect(self, log, prefixes, first, window)
     }
 
     fn observe(&self, used: u64) {

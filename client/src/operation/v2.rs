@@ -185,7 +185,7 @@ impl Message for Request {
                 format!("the read names {} shards, but the limit is {HEADS_MAX}", shards.len()),
             )),
             Request::List { prefix, after, .. } => check_range(prefix, after),
-            Request::WatchPrefix { prefix } => check_range(prefix, ""),
+            Request::WatchPrefix { prefix } | Request::Feed { prefix, .. } => check_range(prefix, ""),
             _ => Ok(()),
         }
     }

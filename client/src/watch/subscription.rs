@@ -195,6 +195,14 @@ impl Subscription {
         self.send_read(WATCH_ID, 0, request).await
     }
 
+    /// Starts a feed. Its deadline covers only the wait for its consistency level.
+    pub(crate) async fn send_feed(&self, request: v2::Request) -> Result<(), ClientError> {
+        if self.version < v2::META_VERSION {
+            return Err(ClientError::old_protocol(&self.address, self.version));
+        }
+        self.send(WATCH_ID, CALL_DEADLINE_MS, request).await
+    }
+
     pub(crate) async fn send_scan(&self, scan: Request) -> Result<(), ClientError> {
         self.send_read(CALL_ID, CALL_DEADLINE_MS, scan).await
     }

@@ -150,6 +150,11 @@ impl<R: ReadAt> Cursor<R> {
         Ok(found)
     }
 
+    /// Moves to the first run whose shard is not below `prefix`, and reads only the index. False if there is none.
+    pub fn seek_prefix(&mut self, prefix: &[u8]) -> io::Result<bool> {
+        self.seek(prefix, 0).map(|_| !self.run().seqnos.is_empty() && *self.run().shard >= *prefix)
+    }
+
     /// The current run.
     pub fn run(&self) -> &Run {
         &self.leaf.run

@@ -1,6 +1,7 @@
 //! Converts between the native protocol's messages and [`Operation`]s. Only this module knows protocol versions.
 
 use headwater_protocol::commit::Outcome;
+use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
@@ -71,6 +72,9 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::WatchPrefix { prefix } => {
             Operation::WatchPrefix { prefix: prefix.into(), with_meta: false }
         }
+        v2::Request::Feed { prefix, start, consistency } => {
+            Operation::Feed { prefix: prefix.into(), start, consistency }
+        }
         v2::Request::WithMeta(request) => return message_with_meta(*request),
         _ => return Message::Unsupported,
     })
@@ -123,6 +127,7 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         }
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
+        Reply::Feed { gap, batch } => return v2::Response::Feed { gap, batch },
         Reply::Commit(outcome) => return v2::Response::Commit(outcome),
         Reply::Changed { shards, more, lsn } => return v2::Response::Changed { shards, more, lsn },
     })
@@ -159,6 +164,10 @@ impl Size {
             Reply::Commit(Outcome::Committed { effects, .. }) => frame.with(9 * effects.len()),
             Reply::Status(json) | Reply::Acknowledged(json) => frame.with_data(json.len()),
             Reply::WithMeta(reply, metas) => Size::of(reply).with(metas.len() * PackedMeta::BYTES),
+            Reply::Feed { gap, batch } => {
+                let gap = gap.iter().flat_map(|gap| &gap.shards).map(|(shard, _)| 10 + shard.as_str().len());
+                batch.changes.iter().fold(frame.with(64 + gap.sum::<usize>()), Size::with_change)
+            }
             Reply::Error(_) => frame.with(192),
             _ => frame,
         }
@@ -189,6 +198,11 @@ impl Size {
 
     fn with_entry(self, entry: &Entry) -> Size {
         self.with(12).with_data(entry.data.len())
+    }
+
+    fn with_change(self, change: &FeedChange) -> Size {
+        let (size, bytes) = (self.with(31 + change.shard.as_str().len()), change.data.len());
+        if bytes < feed::SHARED_BYTES_MIN { size.with(bytes) } else { size.with_data(bytes) }
     }
 
     fn with_shard(self, shard: &ShardInfo) -> Size {

@@ -17,6 +17,7 @@
 //! | `sessions` (cores - 1, at least 1) | clients, fetches, position waits, the archiver | Tokio |
 //! | `control` | leases, elections, membership, signals ([`Host::control`]) | Tokio |
 //! | `listener` | HTTP, native handshakes, status, control commands ([`Host::listener`]) | Tokio |
+//! | `feed`, up to four | collects and sorts one window of a feed | the disk; it ends when done |
 //! | `prefault`, during recovery | has the growing heap's pages allocated | its queue |
 //! | `reclaim`, on demand | returns freed memory to the system | a timer; it ends when done |
 //! | `log-writer` | writes to standard error, unless that is a regular file | its queue |
@@ -36,6 +37,7 @@ mod read;
 mod watch;
 mod prefix;
 mod prefix_watch;
+mod feed;
 mod counters;
 mod health;
 mod histogram;
@@ -52,6 +54,7 @@ pub use counters::{Counters, Timer};
 pub use current::Current;
 pub use door::{Admission, Door, Doors, Refusal, accept, accept_or_refuse};
 pub use fault::{EXIT_DISK_FAILED, EXIT_FAULT, exit_on_panic};
+pub use feed::{FeedSource, stream_feed};
 pub use health::HealthProbe;
 pub use histogram::Histogram;
 pub use host::Host;

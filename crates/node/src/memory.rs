@@ -82,6 +82,7 @@ struct Shared {
     /// What all [`Account`]s are billed.
     buffered: AtomicU64,
     evictable: clients::Evictable,
+    feeds: Arc<crate::feed::Pool>,
     reclaimer: Reclaimer,
     /// When a write was last rejected, and the stored bytes at that time.
     rejected: Mutex<Option<(Instant, u64)>>,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Outcome};
+use headwater_protocol::feed::{FeedBatch, FeedGap, FeedStart};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::text::Name;
 use headwater_protocol::{
@@ -27,6 +28,11 @@ pub enum Operation {
     WatchPrefix {
         prefix: Prefix,
         with_meta: bool,
+    },
+    Feed {
+        prefix: Prefix,
+        start: Box<FeedStart>,
+        consistency: Consistency,
     },
     Status,
     /// A control command, as JSON.
@@ -145,6 +151,10 @@ pub enum Reply {
         more: bool,
         lsn: Lsn,
     },
+    Feed {
+        gap: Option<FeedGap>,
+        batch: Box<FeedBatch>,
+    },
     WatchEnded,
     /// A reply, and the metadata of each of its entries or shards' heads. A reply that is not wrapped has none.
     WithMeta(Box<Reply>, Vec<PackedMeta>),
@@ -170,12 +180,12 @@ impl Operation {
         match self {
             Operation::Read(..) => Kind::Read,
             Operation::Write(..) => Kind::Write,
-            Operation::Watch { .. } | Operation::WatchPrefix { .. } => Kind::Watch,
+            Operation::Watch { .. } | Operation::WatchPrefix { .. } | Operation::Feed { .. } => Kind::Watch,
             Operation::Status | Operation::Command(_) => Kind::Control,
         }
     }
 
-    /// Narrows a listing or a prefix watch to the user's prefixes, then checks that the user's role suffices and that
+    /// Narrows a listing, prefix watch or feed to the user's prefixes, then checks that the user's role suffices and that
     /// every name and prefix is accessible.
     #[inline]
     pub fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
@@ -189,7 +199,8 @@ impl Operation {
                 shards.iter().try_for_each(|shard| user.require(Role::Reader, shard.as_str()))
             }
             Operation::Read(Read::Names { prefix, .. } | Read::List { prefix, .. }, _)
-            | Operation::WatchPrefix { prefix, .. } => prefix.narrow(user),
+            | Operation::WatchPrefix { prefix, .. }
+            | Operation::Feed { prefix, .. } => prefix.narrow(user),
             Operation::Write(
                 Write::CompareAndSet { shard, .. }
                 | Write::Begin { shard, .. }

@@ -1,4 +1,4 @@
-//! The names that a listing or a prefix watch covers.
+//! The names that a listing, a prefix watch or a feed covers.
 
 use headwater_protocol::Error;
 use headwater_security::Principal;

@@ -12,7 +12,7 @@ use crate::pace::offload_detached;
 use crate::read::{SHORT_SHARDS, loading};
 use crate::{Prefix, Reply, next_slice};
 
-/// Prefix watches per node. Each part of a [`Prefix`] counts as one.
+/// Prefix watches and feeds per node. Each part of a [`Prefix`] counts as one.
 const WATCHES_MAX: usize = 1024;
 /// The largest head that is sent with its data, which saves the client a scan.
 const HEAD_BYTES_MAX: usize = 4 << 10;
@@ -26,7 +26,7 @@ const SHARD_BYTES_MAX: u64 = 2304;
 
 /// Invariant: each shard with the prefix was sent in its current state, or is noted in `changes`, or is still
 /// ahead of `listing`.
-struct Feed {
+struct States {
     log: Arc<ShardLog>,
     account: Account,
     prefix: Prefix,
@@ -37,16 +37,9 @@ struct Feed {
     listing: Option<String>,
 }
 
-impl Feed {
+impl States {
     fn waiting(&self) -> u64 {
         self.changes.iter().map(PrefixWatch::waiting).fold(0, u64::saturating_add)
-    }
-
-    async fn changed(&self) {
-        match &self.changes[..] {
-            [one] => one.changed().await,
-            several => select_all(several.iter().map(|part| Box::pin(part.changed()))).await.0,
-        }
     }
 
     /// Like [`PrefixWatch::take`]. It visits every part, so that one listing serves all that have overflowed.
@@ -95,6 +88,35 @@ impl Feed {
     }
 }
 
+/// Subscribes to each part of `prefix`.
+pub(crate) fn subscribe(
+    log: &ShardLog,
+    prefix: &Prefix,
+    account: &Account,
+) -> Result<Vec<PrefixWatch>, Error> {
+    if log.prefix_watches() + prefix.parts().len() > WATCHES_MAX {
+        return Err(Error::Overloaded(format!(
+            "this node already serves {WATCHES_MAX} prefix watches and feeds"
+        )));
+    }
+    let subscribe = |part: &String| {
+        let mut charge = account.charge();
+        log.watch_prefix_within(part, move |bytes| {
+            charge.set(bytes.min(charge.bytes()));
+            charge.raise_to(bytes).is_ok()
+        })
+    };
+    Ok(prefix.parts().iter().map(subscribe).collect())
+}
+
+/// Returns once one of the subscriptions has a change waiting.
+pub(crate) async fn changed(subscriptions: &[PrefixWatch]) {
+    match subscriptions {
+        [one] => one.changed().await,
+        several => select_all(several.iter().map(|part| Box::pin(part.changed()))).await.0,
+    }
+}
+
 /// The replies to an [`Operation::WatchPrefix`](crate::Operation::WatchPrefix).
 ///
 /// `position` returns the LSN up to which `log` has every record, or `None` while its shards are at different
@@ -106,32 +128,24 @@ pub fn stream_changes(
     position: impl Fn() -> Option<Lsn> + Send + 'static,
     account: &Account,
 ) -> BoxStream<'static, Reply> {
-    if log.prefix_watches() + prefix.parts().len() > WATCHES_MAX {
-        let refused = Error::Overloaded(format!("this node already serves {WATCHES_MAX} prefix watches"));
-        return stream::iter([refused.into()]).boxed();
-    }
-    let subscribe = |part: &String| {
-        let mut charge = account.charge();
-        log.watch_prefix_within(part, move |bytes| {
-            charge.set(bytes.min(charge.bytes()));
-            charge.raise_to(bytes).is_ok()
-        })
+    let changes = match subscribe(&log, &prefix, account) {
+        Ok(changes) => changes,
+        Err(error) => return stream::iter([error.into()]).boxed(),
     };
-    let changes = prefix.parts().iter().map(subscribe).collect();
-    let feed =
-        Feed { changes, log, account: account.clone(), prefix, with_meta, listing: Some(String::new()) };
-    stream::unfold(Some((feed, position)), |state| async move {
-        let (mut feed, position) = state?;
-        if feed.listing.is_none() {
-            feed.changed().await;
+    let states =
+        States { changes, log, account: account.clone(), prefix, with_meta, listing: Some(String::new()) };
+    stream::unfold(Some((states, position)), |state| async move {
+        let (mut states, position) = state?;
+        if states.listing.is_none() {
+            changed(&states.changes).await;
         }
-        let (account, log) = (feed.account.clone(), feed.log.clone());
+        let (account, log) = (states.account.clone(), states.log.clone());
         log.ready().await;
-        let waiting = if feed.listing.is_some() { LISTED_MAX } else { feed.waiting() };
+        let waiting = if states.listing.is_some() { LISTED_MAX } else { states.waiting() };
         let step = move |limit| {
-            let loads = feed.log.loads();
-            match position().map(|position| feed.next(position, limit)) {
-                Some(reply) if feed.log.loads() == loads => (reply, Some((feed, position))),
+            let loads = states.log.loads();
+            match position().map(|position| states.next(position, limit)) {
+                Some(reply) if states.log.loads() == loads => (reply, Some((states, position))),
                 _ => (loading(Lsn::ZERO).into(), None),
             }
         };

@@ -105,6 +105,7 @@ pub(crate) fn busy_log(log: Option<&Arc<ShardLog>>, operation: &Operation) -> Op
         // A watch waits in its stream.
         Operation::Watch { .. }
         | Operation::WatchPrefix { .. }
+        | Operation::Feed { .. }
         | Operation::Status
         | Operation::Command(_) => false,
     };

@@ -95,6 +95,9 @@ fn not_writable(rw: &str) -> String {
 const SHARD_DELETED: &str = "the shard was deleted";
 const MEMORY_QUOTA: &str = "the memory quota is exhausted";
 const UPGRADE_NEEDED: &str = "this write needs log format 2";
+const FEED_UPGRADE_NEEDED: &str = "the feed needs log format 3";
+const HISTORY_UNREADABLE: &str = "it cannot read its history";
+const HISTORY_LOST: &str = "the position is not in this cluster's history";
 
 impl Error {
     /// The [`Error::InvalidArgument`] for a write to, or a watch of, a shard that was deleted with this head.
@@ -125,9 +128,37 @@ impl Error {
         Error::InvalidArgument(format!("{UPGRADE_NEEDED}: {detail}"))
     }
 
-    /// Whether this is an [`Error::upgrade_needed`].
+    /// The [`Error::InvalidArgument`] for a feed of a log that keeps no commit order.
+    pub fn feed_upgrade_needed() -> Error {
+        Error::InvalidArgument(format!("{FEED_UPGRADE_NEEDED}; run `headwater upgrade-format`"))
+    }
+
+    /// The [`Error::InvalidArgument`] for a feed that starts after changes that the log does not have.
+    pub fn history_lost(why: impl Display) -> Error {
+        Error::InvalidArgument(format!(
+            "{HISTORY_LOST}: {why}. Discard the feed's results and start from the beginning"
+        ))
+    }
+
+    /// Whether this is an [`Error::history_lost`].
+    pub fn is_history_lost(&self) -> bool {
+        matches!(self, Error::InvalidArgument(text) if text.starts_with(HISTORY_LOST))
+    }
+
+    /// Whether this is an [`Error::upgrade_needed`] or an [`Error::feed_upgrade_needed`].
     pub fn is_upgrade_needed(&self) -> bool {
-        matches!(self, Error::InvalidArgument(text) if text.starts_with(UPGRADE_NEEDED))
+        let Error::InvalidArgument(text) = self else { return false };
+        text.starts_with(UPGRADE_NEEDED) || text.starts_with(FEED_UPGRADE_NEEDED)
+    }
+
+    /// The [`Error::ReplicaBehind`] of a node that cannot read a history file. Clients then try another node.
+    pub fn history_unreadable(applied: Lsn, why: impl Display) -> Error {
+        Error::ReplicaBehind { applied, why: format!("{HISTORY_UNREADABLE}: {why}") }
+    }
+
+    /// Whether this is an [`Error::history_unreadable`].
+    pub fn is_history_unreadable(&self) -> bool {
+        matches!(self, Error::ReplicaBehind { why, .. } if why.starts_with(HISTORY_UNREADABLE))
     }
 
     /// Whether the operation may have happened.

@@ -19,6 +19,7 @@ mod consistency;
 mod commit_mode;
 mod wire;
 pub mod commit;
+pub mod feed;
 pub mod request;
 pub mod response;
 pub mod v2;

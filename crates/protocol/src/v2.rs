@@ -1,7 +1,7 @@
 //! Version 2 of the client protocol: every message of version 1, and the messages for atomic commits,
 //! multi-shard reads and prefix watches. Send the latter only on a connection that negotiated version 2.
 //!
-//! Version 3 adds only [`Request::WithMeta`] and [`Response::WithMeta`].
+//! Version 3 adds [`Request::WithMeta`], [`Request::Feed`] and their responses.
 
 mod meta;
 mod request;
@@ -12,5 +12,5 @@ pub use response::Response;
 
 /// The protocol version that has these messages.
 pub const VERSION: u16 = 2;
-/// The protocol version that has entry metadata.
+/// The protocol version that has entry metadata and the feed.
 pub const META_VERSION: u16 = 3;

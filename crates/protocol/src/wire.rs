@@ -133,6 +133,14 @@ impl Fields {
         Ok(name)
     }
 
+    /// Reads a counted list without trusting the count before the bytes have arrived.
+    pub(crate) fn list<T>(
+        &mut self,
+        item: fn(&mut Fields) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
+        (0..self.u32()?).map(|_| item(self)).collect()
+    }
+
     pub(crate) fn end(self) -> Result<(), Malformed> {
         match self.0.len() {
             0 => Ok(()),

@@ -31,6 +31,12 @@ impl Cold {
         Cold { seqnos: seqno..seqno, data_bytes: 0, is_exact: true, last_lsn: lsn, marks: vec![(seqno, lsn)] }
     }
 
+    /// One entry with an LSN in `lsns`. It serves only to find that entry.
+    pub(crate) fn of_one(seqno: u64, lsns: RangeInclusive<Lsn>) -> Cold {
+        let marks = Vec::from_iter(seqno.checked_sub(1).map(|before| (before, *lsns.start())));
+        Cold { seqnos: seqno..seqno + 1, data_bytes: 0, is_exact: false, last_lsn: *lsns.end(), marks }
+    }
+
     /// The entries' seqnos.
     #[inline]
     pub fn seqnos(&self) -> Range<u64> {

@@ -6,7 +6,7 @@
 //!
 //! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
 //!   replaces it with a [`Tombstone`].
-//! - From log format 3 on, each new entry keeps the LSN and time of its record.
+//! - From log format 3 on, each new entry keeps the LSN and time of its record, and each shard its latest [`Removal`].
 //! - A log with a [`ColdStore`] can evict a shard's oldest entries. Heads and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
@@ -23,6 +23,7 @@ mod step;
 mod cold;
 mod store;
 mod shard;
+mod removal;
 mod map;
 mod names;
 mod memory;
@@ -31,6 +32,7 @@ mod prefix_watch;
 mod log;
 mod query;
 pub mod copy;
+pub mod feed;
 
 pub use change::Change;
 pub use cold::Cold;
@@ -40,6 +42,7 @@ pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
 pub use query::{Query, Scope};
+pub use removal::Removal;
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
 pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief};

@@ -4,6 +4,7 @@ mod evict;
 mod pin;
 mod prefetch;
 mod record;
+mod removals;
 mod snapshot;
 
 use std::collections::VecDeque;
@@ -68,7 +69,7 @@ pub struct ShardLog {
     entries: AtomicU64,
     data_bytes: AtomicU64,
     metas: AtomicU64,
-    /// The memory of the shards without their entries, and of the tombstones.
+    /// The memory of the shards without their entries, and of the tombstones and removals.
     names_memory: AtomicU64,
     watches: Arc<Watches>,
     pins: Pins,
@@ -358,7 +359,7 @@ impl ShardLog {
     fn apply_change(&self, change: Change, lsn: Lsn, meta: PackedMeta) -> Result<Applied, Violation> {
         match change {
             Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn, meta),
-            Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn),
+            Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn, meta),
         }
     }
 
@@ -427,17 +428,25 @@ impl ShardLog {
         }
     }
 
-    fn truncate(&self, name: ShardName, cut: Seqno, lsn: Lsn) -> Result<Applied, Violation> {
+    fn truncate(
+        &self,
+        name: ShardName,
+        cut: Seqno,
+        lsn: Lsn,
+        meta: PackedMeta,
+    ) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
         let Some(shard) = map.get_mut(hash, name.as_str()) else {
             return Err(Violation::NeverWritten { shard: name });
         };
         self.pins.save(&name, 1, || (Some(shard), None));
+        let removal = removals::plan(shard, cut.get(), false, meta);
         let (removed, count) = match self.cut(shard, cut, lsn) {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
+        self.set_removal(&mut map, hash, &name, removal);
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));
@@ -471,12 +480,17 @@ impl ShardLog {
     /// Like [`ShardLog::visit`], with the whole shard.
     pub fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name);
+        self.readable_map(hash).get(hash, name).map(read)
+    }
+
+    #[inline(always)]
+    fn readable_map(&self, hash: u64) -> RwLockReadGuard<'_, Map> {
         let mut map = self.map(hash).read();
         if map.is_fenced(hash) {
             drop(map);
             map = self.map_after_commit(hash);
         }
-        map.get(hash, name).map(read)
+        map
     }
 
     /// Waits for the commit that is being applied. It holds `names`.

@@ -2,7 +2,7 @@ use hashbrown::HashTable;
 use headwater_protocol::ShardName;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::shard::Shard;
+use crate::{Removal, Shard};
 
 /// Shards by name.
 ///
@@ -15,6 +15,8 @@ pub(crate) struct Map {
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
     fenced: Box<[u64]>,
+    /// Apart from the shards, because a removal outlasts its shard, and no hot read needs it.
+    removals: HashTable<Box<(ShardName, Removal)>>,
 }
 
 impl Map {
@@ -69,6 +71,28 @@ impl Map {
             places.shrink_to(shards.capacity(), |place| hash_of(shards[*place as usize].0.as_str()));
         }
         Some(shard)
+    }
+
+    pub(crate) fn removal(&self, hash: u64, name: &str) -> Option<Removal> {
+        self.removals.find(hash, |slot| slot.0.as_str() == name).map(|slot| slot.1)
+    }
+
+    /// Stores a removal unless that is outdated, and returns whether it is the shard's first.
+    #[inline]
+    pub(crate) fn set_removal(&mut self, hash: u64, name: &ShardName, removal: Removal) -> bool {
+        let Some(slot) = self.removals.find_mut(hash, |slot| slot.0 == *name) else {
+            // The name's allocation is shared with the shard, or with the tombstone.
+            let name = self.place(hash, name.as_str()).map_or(name, |place| &self.shards[place].0).clone();
+            self.removals.insert_unique(hash, Box::new((name, removal)), |slot| hash_of(slot.0.as_str()));
+            return true;
+        };
+        if removal.supersedes(&slot.1) {
+            slot.1 = removal;
+            if removal.is_delete {
+                slot.0 = name.clone();
+            }
+        }
+        false
     }
 
     pub(crate) fn iter(&self) -> std::slice::Iter<'_, (ShardName, Shard)> {

@@ -14,6 +14,8 @@ const META_BYTES: u64 = 24;
 const SHARD_BYTES: u64 = 320;
 /// An index entry, and the name's allocation.
 const TOMBSTONE_BYTES: u64 = 112;
+/// A shard's latest removal, and its slot in a table that has just grown. A resident entry frees at least as much.
+pub(crate) const REMOVAL_BYTES: u64 = 104;
 
 /// The memory of `entries` entries with `data_bytes` of data in total.
 #[inline]

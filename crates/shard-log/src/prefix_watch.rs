@@ -109,6 +109,11 @@ impl PrefixWatch {
         Some(names)
     }
 
+    /// Forgets the changes so far.
+    pub(crate) fn clear(&self) {
+        self.group.backlog.lock().clear(self.id);
+    }
+
     /// Returns once a change is waiting. Cancel-safe.
     pub async fn changed(&self) {
         loop {

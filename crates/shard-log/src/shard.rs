@@ -251,6 +251,11 @@ impl Shard {
         self.older.ends().unwrap_or((&self.newest, &self.newest))
     }
 
+    #[inline]
+    pub(crate) fn head(&self) -> Seqno {
+        self.head
+    }
+
     pub(crate) fn head_data(&self) -> &Bytes {
         &self.newest
     }

@@ -5,10 +5,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_protocol::{Entry, PackedMeta, ShardName};
+use headwater_protocol::{Entry, Lsn, PackedMeta, ShardName};
 use tokio::sync::oneshot;
 
-use crate::Cold;
+use crate::feed::Window;
+use crate::{Cold, ShardLog};
 
 /// A read of evicted entries. It is planned under the shard's lock, and executed without it (H4).
 #[derive(Clone, Debug)]
@@ -89,6 +90,16 @@ pub trait ColdStore: Any + Send + Sync {
 
     /// Reads on another thread. Dropping the receiver cancels a read that has not started.
     fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries>;
+
+    /// Adds the live entries of `log` under `prefixes` to `window`, and ends that where it stopped reading. None of them is
+    /// below the LSN `first`. It reads on the calling thread.
+    fn collect(
+        &self,
+        log: &ShardLog,
+        prefixes: &[String],
+        first: Lsn,
+        window: &mut Window<'_>,
+    ) -> io::Result<()>;
 
     /// Reports the log's memory usage after changes. It does not block.
     fn observe(&self, used: u64);

@@ -47,6 +47,8 @@ const TRAILER_BYTES: usize = TRAILER_WORDS * WORD_BYTES;
 
 /// Bytes of a run before its name.
 pub(super) const RUN_HEADER_BYTES: usize = 32;
+/// In place of a shard's first run header, it announces the previous shard's latest removal.
+pub(super) const REMOVAL_HEADER: [u8; RUN_HEADER_BYTES] = [0; RUN_HEADER_BYTES];
 /// Entries of a run.
 pub(super) const RUN_ENTRIES_MAX: u32 = 16_384;
 

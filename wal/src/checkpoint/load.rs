@@ -6,10 +6,10 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName, formats};
-use headwater_shard_log::{Cold, ColdRead, ColdStore, ShardLog, entries_memory, metas_memory};
+use headwater_shard_log::{Cold, ColdRead, ColdStore, Removal, ShardLog, entries_memory, metas_memory};
 
 use super::blocks::Blocks;
-use super::layout::{Opened, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed, word};
+use super::layout::{Opened, REMOVAL_HEADER, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, flawed, word};
 use super::{About, Info};
 use crate::bounded::Budget;
 use crate::error::{CheckpointFlaw, FileError, OpenError};
@@ -60,8 +60,17 @@ fn install_all(
     if let Some(since) = opened.format.meta_since {
         log.record(since, None).start_meta();
     }
+    let mut previous = None;
     while !blocks.at_end() {
-        let mut shard = Shard::read(&mut blocks, opened, budget, log.memory_bytes())?;
+        let mut shard = match Item::read(&mut blocks, opened, budget, log.memory_bytes())? {
+            Item::Shard(shard) => shard,
+            Item::Removal(removal) => {
+                let name = previous.take().ok_or_else(|| blocks.malformed("a removal has no shard"))?;
+                log.install_removal(&name, removal);
+                continue;
+            }
+        };
+        previous = Some(shard.name.clone());
         if shard.entries.is_empty() {
             log.install_tombstone(shard.name, shard.lo, shard.lsn);
             continue;
@@ -105,7 +114,9 @@ pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
     let opened = Opened::open(path)?;
     let (mut blocks, mut memory) = (Blocks::new(&opened), 0u64);
     while opened.layers_end.is_some() && !blocks.at_end() {
-        if let Some(cold) = Shard::read(&mut blocks, &opened, &Budget::unlimited(), 0)?.cold {
+        if let Item::Shard(Shard { cold: Some(cold), .. }) =
+            Item::read(&mut blocks, &opened, &Budget::unlimited(), 0)?
+        {
             // A checkpoint can claim any size, so these are capped far above any memory.
             let entries = (cold.seqnos().end - cold.seqnos().start).min(1 << 48);
             memory = memory.saturating_add(
@@ -114,6 +125,30 @@ pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
         }
     }
     Ok(memory)
+}
+
+enum Item {
+    Shard(Shard),
+    /// That of the previous shard.
+    Removal(Removal),
+}
+
+impl Item {
+    fn read(
+        blocks: &mut Blocks<'_>,
+        opened: &Opened,
+        budget: &Budget<'_>,
+        used: u64,
+    ) -> Result<Item, OpenError> {
+        budget.check(used, &opened.info.path)?;
+        let header = Shard::read_header(blocks)?;
+        let Some(since) = opened.format.meta_since.filter(|_| header.encode() == REMOVAL_HEADER) else {
+            return Shard::read(header, blocks, opened, budget, used).map(Item::Shard);
+        };
+        let removal = Removal::from_bytes(blocks.take(Removal::BYTES)?)
+            .filter(|removal| since < removal.meta.lsn() && removal.meta.lsn() <= opened.info.whole);
+        removal.map(Item::Removal).ok_or_else(|| blocks.malformed("invalid removal"))
+    }
 }
 
 /// A shard as it is in the file. Without entries it is a tombstone, and `lo` is its head.
@@ -131,13 +166,12 @@ struct Shard {
 
 impl Shard {
     fn read(
+        header: RunHeader,
         blocks: &mut Blocks<'_>,
         opened: &Opened,
         budget: &Budget<'_>,
         used: u64,
     ) -> Result<Shard, OpenError> {
-        budget.check(used, &opened.info.path)?;
-        let header = Shard::read_header(blocks)?;
         let name = ShardName::from_bytes(blocks.take(usize::from(header.name_bytes))?);
         let name = name.map_err(|_| blocks.malformed("invalid shard name"))?;
         let head = Seqno::new(header.head).map_err(|_| blocks.malformed("invalid shard head"))?;

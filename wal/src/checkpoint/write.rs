@@ -13,8 +13,8 @@ use headwater_shard_log::{Bounds, Cold, Shard, ShardLog, Tombstone};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::layout::{
-    BLOCK_BYTES, CHECKSUM_BYTES, RUN_ENTRIES_MAX, RunHeader, encode_head, encode_trailer, file_bytes,
-    file_name,
+    BLOCK_BYTES, CHECKSUM_BYTES, REMOVAL_HEADER, RUN_ENTRIES_MAX, RunHeader, encode_head, encode_trailer,
+    file_bytes, file_name,
 };
 use super::{About, Info};
 use crate::durable::{flush_all, flush_data};
@@ -178,6 +178,7 @@ impl Shards<'_> {
                 }
                 self.blocks.check()?;
                 self.write(name)?;
+                self.write_removal(name)?;
             }
             if !more {
                 return Ok(());
@@ -261,6 +262,14 @@ impl Shards<'_> {
         self.entries += entries;
         self.data_bytes += data_bytes;
         Ok(())
+    }
+
+    /// Read after the shard, so that it covers the entries that were left out of it (O3).
+    fn write_removal(&mut self, name: &ShardName) -> Result<(), Halt> {
+        let Some(removal) = self.log.removal(name.as_str()) else { return Ok(()) };
+        self.newest = self.newest.max(removal.meta.lsn());
+        self.blocks.put(&REMOVAL_HEADER)?;
+        self.blocks.put(&removal.to_bytes())
     }
 
     /// A tombstone is a run without entries. It does not count as a shard.

@@ -1,4 +1,4 @@
-//! Frees the disk space of removed entries, corrects the sizes of truncated shards, and verifies layers.
+//! Frees the disk space of removed entries, corrects the sizes and removals of truncated shards, and verifies layers.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::ShardName;
-use headwater_shard_log::{Cold, ShardLog};
+use headwater_shard_log::{Cold, Removal, ShardLog};
 
 use super::maintenance::TICK;
 use super::policy::{self, Usage};
@@ -36,10 +36,15 @@ struct Recount {
 }
 
 /// The seqno below which a shard's entries are removed. An unknown shard has lost none: the state may be behind a layer.
-fn lowest(log: &ShardLog, shard: &[u8]) -> u64 {
+///
+/// The removal is returned if it still needs the metadata of its last entry.
+pub(super) fn lowest(log: &ShardLog, shard: &[u8]) -> (u64, Option<Removal>) {
     let shard = str::from_utf8(shard).unwrap_or_default();
-    let lowest = log.bounds(shard).map(|bounds| bounds.lo.get());
-    lowest.or_else(|| Some(log.tombstone(shard)?.head.get() + 1)).unwrap_or(0)
+    let (lowest, removal) =
+        log.read_with_removal(shard, |shard, removal| (shard.map(|shard| shard.bounds().lo.get()), removal));
+    let lowest = lowest.or(removal.map(|removal| removal.last.get() + 1));
+    let lowest = lowest.or_else(|| Some(log.tombstone(shard)?.head.get() + 1)).unwrap_or(0);
+    (lowest, removal.filter(|removal| !removal.is_exact))
 }
 
 impl Worker {
@@ -85,7 +90,11 @@ impl Worker {
             let sources =
                 layers.iter().zip(usages).filter(|(_, usage)| usage.live > 0).map(|(layer, _)| layer.clone());
             let range = layers[0].name.from..layers[layers.len() - 1].name.to;
-            let lowest = |shard: &[u8]| self.check_stop().map(|()| lowest(&self.log, shard));
+            let lowest = |shard: &[u8]| {
+                // O3: after a truncate since the survey, the next survey needs its last entry.
+                let (lowest, inexact) = lowest(&self.log, shard);
+                self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
+            };
             self.store.merge(range, &Vec::from_iter(sources), lowest)?.publish(self.durable_horizon()?)?;
         }
         Ok((groups.len(), took))
@@ -128,11 +137,18 @@ impl Worker {
     fn survey_layer(&self, layer: &Layer, recounts: &mut BTreeMap<ShardName, Recount>) -> io::Result<Usage> {
         let (mut cursor, mut usage) = (layer.open()?, Usage::default());
         while cursor.advance()? {
+            let (lowest, inexact) = lowest(&self.log, &cursor.run().shard);
+            if let Some(removal) = inexact.filter(|removal| cursor.run().seqnos.contains(&removal.last.get()))
+                && let Ok(name) = ShardName::from_bytes(&cursor.run().shard)
+                && let Some((_, entry)) =
+                    cursor.entries()?.iter().find(|(entry, _)| entry.seqno == removal.last)
+            {
+                self.log.correct_removal(&name, removal, *entry);
+            }
             let run = cursor.run();
             let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
             let count = seqnos.end - seqnos.start;
-            let (bytes, live) =
-                (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest(&self.log, &run.shard)));
+            let (bytes, live) = (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest));
             usage = Usage { total: usage.total + bytes, live: usage.live + bytes * live.min(count) / count };
             let Some(recount) = recounts.get_mut(str::from_utf8(&run.shard).unwrap_or_default()) else {
                 continue;

@@ -18,7 +18,7 @@ use rustix::fs::{Advice, fadvise};
 use super::{Layer, LayerStore};
 
 /// A larger run is one entry that has its row group to itself.
-const LARGE_BYTES: u64 = 64 << 10;
+pub(super) const LARGE_BYTES: u64 = 64 << 10;
 /// A read that has an entry ends after opening this many layers, so that other reads get their turn.
 const OPENED_MAX: u32 = 64;
 /// The runs whose row groups the disk reads at the same time. Each can keep a file open.

@@ -48,6 +48,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
         Operation::WatchPrefix { prefix, .. } => {
             return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? });
         }
+        Operation::Feed { .. } => return Err(crate::service::unsupported()),
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
     }))

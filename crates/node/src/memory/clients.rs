@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::Memory;
+use crate::feed::Pool;
 use ledger::{CONNECTION_BYTES, Ledger, Use};
 
 /// After this much is released at once, the allocator may hold memory that is worth returning.
@@ -164,6 +165,11 @@ impl Account {
     /// Lets one of the connection's requests at a time read evicted entries. Reads from memory do not wait for it (H4).
     pub(crate) async fn cold_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.0.cold_turn.lock().await
+    }
+
+    /// What the node's feeds share.
+    pub(crate) fn feeds(&self) -> &Arc<Pool> {
+        &self.0.memory.0.feeds
     }
 
     /// A charge of zero bytes.

@@ -37,16 +37,19 @@ pub(crate) async fn read_cold(
     };
     let (shard, first) =
         (read.shard, if read.is_descending { read.seqnos.end - 1 } else { read.seqnos.start });
-    let why = match result {
+    let error = match result {
         Ok(entries) if !entries.is_empty() => return Ok(entries),
         // H3: a layer can be ahead of a state that has not reached its consistency point.
-        Ok(_) => "it has not yet applied the removal of these entries".into(),
-        Err(error) => format!("it cannot read its history: {error}"),
+        Ok(_) => Error::ReplicaBehind {
+            applied,
+            why: "it has not yet applied the removal of these entries".into(),
+        },
+        Err(error) => Error::history_unreadable(applied, error),
     };
     log.ready_for(Some(&shard)).await;
     if log.bounds(shard.as_str()).is_none_or(|now| now.lo.get() > first) {
         return Ok(Vec::new());
     }
     // Clients then try another node.
-    Err(Error::ReplicaBehind { applied, why })
+    Err(error)
 }

@@ -32,8 +32,8 @@ impl Hello {
     }
 }
 
-/// Identifies the log that a layer's LSNs refer to.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// Identifies the log that the LSNs of a layer or a feed refer to.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Lineage {
     /// The cluster id.
@@ -46,6 +46,13 @@ impl Lineage {
     /// The log of that cluster with these epochs.
     pub fn new(cluster_id: Uuid, history: History) -> Lineage {
         Lineage { cluster_id, history }
+    }
+
+    /// Makes it the log of that cluster with these epochs. It copies them only if the newest has changed.
+    pub fn update(&mut self, cluster_id: Uuid, history: &History) {
+        if (self.cluster_id, self.history.current()) != (cluster_id, history.current()) {
+            *self = Lineage::new(cluster_id, history.clone());
+        }
     }
 
     /// Whether the two logs are the same up to `horizon`, so that a layer of one is valid for the other (H3).

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::response::{Response, WITH_META, list};
+use super::response::{Response, WITH_META};
 use crate::frame::{Envelope, put_frame_start};
 use crate::response::{self as v1, count};
 use crate::wire::Fields;
@@ -48,7 +48,7 @@ impl Envelope for MetaEnvelope<'_> {
 }
 
 pub(super) fn decode(mut f: Fields) -> Result<Response, Malformed> {
-    let (metas, kind) = (list(&mut f, Fields::meta)?, f.u8()?);
+    let (metas, kind) = (f.list(Fields::meta)?, f.u8()?);
     // Checked first, so that a frame cannot exhaust the stack.
     if kind == WITH_META {
         return Err(Malformed::Unknown { what: "nested response", code: kind.into() });

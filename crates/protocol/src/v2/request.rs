@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::commit::{Commit, Condition, Operation};
+use crate::feed::{FeedStart, codec as feed};
 use crate::frame::put_frame_start;
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
@@ -81,6 +82,16 @@ pub enum Request {
     /// [`Response::WithMeta`](super::Response::WithMeta). A node refuses any other. It needs
     /// [version 3](super::META_VERSION). Wrapping it again does not change its encoding.
     WithMeta(Box<Request>),
+    /// The changes under a prefix in commit order, as a stream of [`Response::Feed`](super::Response::Feed). It needs
+    /// [version 3](super::META_VERSION), and ends like a version 1 watch.
+    Feed {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Where it starts.
+        start: Box<FeedStart>,
+        /// How current the node must be at the start.
+        consistency: Consistency,
+    },
 }
 
 const COMMIT: u8 = 11;
@@ -88,6 +99,7 @@ const HEADS: u8 = 12;
 const TAIL: u8 = 13;
 const LIST: u8 = 14;
 const WATCH_PREFIX: u8 = 15;
+const FEED: u8 = 16;
 
 impl From<v1::Request> for Request {
     fn from(request: v1::Request) -> Request {
@@ -101,14 +113,14 @@ impl RequestFrame {
         RequestFrame { id, deadline_ms, request }
     }
 
-    /// Whether frames of this kind are new in version 2.
+    /// Whether frames of this kind are newer than version 1.
     pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=WATCH_PREFIX)
+        matches!(kind, COMMIT..=FEED)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
     pub const fn plain_kind(kind: u8) -> u8 {
-        if matches!(kind ^ WITH_META, 1..=WATCH_PREFIX) { kind ^ WITH_META } else { kind }
+        if matches!(kind ^ WITH_META, 1..=FEED) { kind ^ WITH_META } else { kind }
     }
 
     /// Appends the frame to `out`. The caller must have checked the request's limits.
@@ -155,6 +167,12 @@ impl RequestFrame {
                 put_text(out, &after);
                 out.put_u32_le(limit);
                 out.put_u8(with_deleted.into());
+            }
+            Request::Feed { prefix, start, consistency } => {
+                begin(out, FEED);
+                put_consistency(out, consistency);
+                put_text(out, &prefix);
+                feed::put_start(out, &start);
             }
             Request::WatchPrefix { prefix } => {
                 begin(out, WATCH_PREFIX);
@@ -204,6 +222,11 @@ impl RequestFrame {
                 let (prefix, after) = (f.text()?, f.text()?);
                 Request::List { prefix, after, limit: f.u32()?, with_deleted: f.flag()?, consistency }
             }
+            FEED => Request::Feed {
+                consistency: consistency(&mut f)?,
+                prefix: f.text()?,
+                start: feed::start(&mut f)?.into(),
+            },
             _ => Request::WatchPrefix { prefix: f.text()? },
         };
         f.end()?;

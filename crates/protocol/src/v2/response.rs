@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes};
 
 use super::meta::{self, MetaEnvelope};
 use crate::commit::{Effect, Outcome};
+use crate::feed::{FeedBatch, FeedGap, codec as feed};
 use crate::frame::{Envelope, Outgoing};
 use crate::response::{self as v1, REFLECTS_BYTES, Reflects, count, put_data, put_reflects, reflects};
 use crate::wire::{Fields, put_name, put_optional_seqno};
@@ -45,6 +46,13 @@ pub enum Response {
     /// A plain response, and the metadata of each of its entries, or of each shard's head. Only a
     /// [`Request::WithMeta`](super::Request::WithMeta) gets it, and only if some entry has metadata.
     WithMeta(Box<Response>, Vec<PackedMeta>),
+    /// The next part of a feed.
+    Feed {
+        /// Entries that this and later batches lack. The batch's positions accept that loss.
+        gap: Option<FeedGap>,
+        /// The changes.
+        batch: Box<FeedBatch>,
+    },
 }
 
 const COMMITTED: u8 = 139;
@@ -53,6 +61,7 @@ const HEADS: u8 = 141;
 const LIST: u8 = 142;
 const CHANGED: u8 = 143;
 pub(super) const WITH_META: u8 = 144;
+const FEED: u8 = 145;
 
 // The states of an encoded shard.
 const UNWRITTEN: u8 = 0;
@@ -93,6 +102,9 @@ impl Response {
         match self {
             Response::V1(response) => response.encode_in(envelope, out),
             Response::WithMeta(response, _) => response.encode_in(envelope, out),
+            Response::Feed { gap, batch } => {
+                feed::put_batch(out, gap.as_ref(), batch, |out, bytes| out.frame(FEED, envelope, bytes));
+            }
             Response::Commit(Outcome::Committed { lsn, effects }) => {
                 out.frame(COMMITTED, envelope, 8 + 4 + 9 * effects.len());
                 let buffer = out.buffer();
@@ -138,14 +150,12 @@ impl Response {
 
     /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
     pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
-        if !matches!(kind, COMMITTED..=WITH_META) {
+        if !matches!(kind, COMMITTED..=FEED) {
             return v1::Response::decode(kind, body).map(Response::V1);
         }
         let mut f = Fields(body);
         let response = match kind {
-            COMMITTED => {
-                Response::Commit(Outcome::Committed { lsn: f.lsn()?, effects: list(&mut f, effect)? })
-            }
+            COMMITTED => Response::Commit(Outcome::Committed { lsn: f.lsn()?, effects: f.list(effect)? }),
             CONFLICT => Response::Commit(Outcome::Conflict {
                 condition: f.u32()?,
                 head: f.optional_seqno()?,
@@ -153,25 +163,21 @@ impl Response {
                 lsn: f.lsn()?,
             }),
             WITH_META => return meta::decode(f),
-            HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: list(&mut f, shard)? },
+            FEED => Response::Feed {
+                gap: f.flag()?.then(|| feed::gap(&mut f)).transpose()?,
+                batch: feed::batch(&mut f)?.into(),
+            },
+            HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: f.list(shard)? },
             LIST => Response::List {
                 reflects: reflects(&mut f)?,
                 more: f.flag()?,
-                shards: list(&mut f, written_shard)?,
+                shards: f.list(written_shard)?,
             },
-            _ => Response::Changed { lsn: f.lsn()?, more: f.flag()?, shards: list(&mut f, written_shard)? },
+            _ => Response::Changed { lsn: f.lsn()?, more: f.flag()?, shards: f.list(written_shard)? },
         };
         f.end()?;
         Ok(response)
     }
-}
-
-/// Reads a counted list without trusting the count before the bytes have arrived.
-pub(super) fn list<T>(
-    f: &mut Fields,
-    item: fn(&mut Fields) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
-    (0..f.u32()?).map(|_| item(f)).collect()
 }
 
 fn effect(f: &mut Fields) -> Result<Effect, Malformed> {

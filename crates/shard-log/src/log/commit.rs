@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
-use super::{RecordApplier, ShardLog, free};
+use super::{RecordApplier, ShardLog, free, removals};
 use crate::map::{Map, hash_of};
 use crate::memory::{shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -152,15 +152,18 @@ impl ShardLog {
             (_, Some(shard)) => {
                 let head = shard.bounds().head;
                 let misfit = || Violation::PastHead { shard: name.clone(), cut: last, head };
-                return match last.next() {
+                let removal = removals::plan(shard, last.get() + 1, kind == StepKind::Delete, meta);
+                let removed = match last.next() {
                     _ if kind == StepKind::Delete && last == head => {
-                        Ok(Some(self.delete(&name, Tombstone { head, lsn }, hash, map, names)))
+                        self.delete(&name, Tombstone { head, lsn }, hash, map, names)
                     }
                     Some(cut) if kind == StepKind::Truncate => {
-                        Ok(Some(self.cut(shard, cut, lsn).map_err(|_| misfit())?.0))
+                        self.cut(shard, cut, lsn).map_err(|_| misfit())?.0
                     }
-                    _ => Err(misfit()),
+                    _ => return Err(misfit()),
                 };
+                self.set_removal(map, hash, &name, removal);
+                return Ok(Some(removed));
             }
         }
         Ok(None)

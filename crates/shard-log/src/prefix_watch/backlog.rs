@@ -104,6 +104,11 @@ impl Backlog {
         cursor.map(|_| names)
     }
 
+    pub(super) fn clear(&mut self, id: u64) {
+        self.set_cursor(id, Some(self.next));
+        self.restore_invariants();
+    }
+
     fn set_cursor(&mut self, id: u64, cursor: Option<u64>) {
         let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut subscriber.cursor, cursor) {

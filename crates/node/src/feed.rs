@@ -1,0 +1,200 @@
+//! Streams a feed: checks its start, reads windows, and cuts them into batches.
+
+mod pool;
+mod start;
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use headwater_protocol::feed::{Cursor, FeedChange, FeedStart};
+use headwater_protocol::replication::layers::Lineage;
+use headwater_protocol::{Consistency, Error, Lsn};
+use headwater_shard_log::ShardLog;
+use headwater_shard_log::feed::{Effort, Reader, Sorted, change_memory};
+
+use crate::memory::{Account, BufferCharge};
+use crate::prefix_watch::{changed, subscribe};
+use crate::read::loading;
+use crate::{Handled, Origin, Prefix, Reply, pace};
+pub(crate) use pool::Pool;
+use pool::Share;
+
+/// The memory of the changes in one batch, or in a window that the session thread reads, unless one commit has more.
+const BATCH_BYTES_MAX: u64 = 256 << 10;
+/// The memory of a window. The largest holds a layer of 1 KiB entries.
+const WINDOW_BYTES_MIN: u64 = 4 << 20;
+const WINDOW_BYTES_MAX: u64 = 96 << 20;
+/// A window from memory visits all shards, so it grows with their number.
+const WINDOW_BYTES_PER_SHARD: u64 = 1 << 10;
+
+/// What a feed needs of a role.
+pub trait FeedSource: Send + Sync + 'static {
+    /// Serves a [barrier](crate::Lookup::Barrier) for all shards.
+    fn barrier(self: &Arc<Self>, consistency: Consistency, origin: Origin<'_>) -> Handled;
+
+    /// The LSN up to which the state has every record, or `None` while its shards are at different LSNs.
+    fn position(&self) -> Option<Lsn>;
+
+    /// Updates `lineage`, so that it covers all that the state has applied.
+    fn update(&self, lineage: &mut Lineage);
+}
+
+/// A role's state, for as long as it stays consistent.
+struct View<S> {
+    source: Arc<S>,
+    log: Arc<ShardLog>,
+    loads: u64,
+    lineage: Lineage,
+}
+
+impl<S: FeedSource> View<S> {
+    /// Returns the role's position. Call it after a read: it fails if that may have seen part of a checkpoint (R7).
+    fn verify(&mut self) -> Result<Lsn, Error> {
+        let position = self.source.position().filter(|_| self.log.loads() == self.loads);
+        self.source.update(&mut self.lineage);
+        position.ok_or_else(|| loading(Lsn::ZERO))
+    }
+
+    /// The cursor for `start`, and the LSN at which its feed has caught up.
+    async fn locate(
+        &mut self,
+        start: &FeedStart,
+        consistency: Consistency,
+        origin: Origin<'_>,
+    ) -> Result<(Cursor, Lsn), Error> {
+        if let Reply::Error(error) = self.source.barrier(consistency, origin).reply().await {
+            return Err(error);
+        }
+        self.log.ready().await;
+        self.loads = self.log.loads();
+        let applied = self.verify()?;
+        let ordered = self.log.features().meta_since.zip(self.log.feed_end());
+        self.verify()?;
+        let (first, end) = ordered.ok_or_else(Error::feed_upgrade_needed)?;
+        Ok((start::locate(start, &self.lineage, first..=end, applied.max(end))?, end))
+    }
+}
+
+/// A window's unsent changes, and what they are charged to.
+struct Unsent {
+    sorted: Sorted,
+    _charge: BufferCharge,
+    _share: Option<Share>,
+}
+
+struct Feed<S> {
+    view: View<S>,
+    account: Account,
+    reader: Reader,
+    unsent: Option<Unsent>,
+    /// The feed has caught up once it has passed this LSN.
+    goal: Lsn,
+}
+
+impl<S: FeedSource> Feed<S> {
+    async fn next(mut self) -> Result<Option<(Reply, Self)>, Error> {
+        loop {
+            pace().await;
+            if let Some(reply) = self.next_batch() {
+                return Ok(Some((reply, self)));
+            }
+            if let Some(watches) = self.reader.idle_watches() {
+                changed(watches).await;
+                pace().await;
+            }
+            self.view.log.ready().await;
+            (self.reader, self.unsent) =
+                read(self.reader, &self.view.log, &self.account).await.map_err(|error| {
+                    let applied = self.view.source.position().unwrap_or_default();
+                    error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
+                })?;
+            self.view.verify()?;
+        }
+    }
+
+    fn next_batch(&mut self) -> Option<Reply> {
+        let (sorted, lineage) = (&mut self.unsent.as_mut()?.sorted, &self.view.lineage);
+        let count = batch_len(sorted.changes.make_contiguous(), lineage, batch_bytes(&self.account));
+        let (changes, gap) = (Vec::from_iter(sorted.changes.drain(..count)), sorted.gap.take());
+        let end = match changes.last().filter(|_| !sorted.changes.is_empty()) {
+            Some(last) => Cursor::after_change(last, sorted.end.accepted),
+            None => self.unsent.take()?.sorted.end.clone(),
+        };
+        let caught_up = end.lsn >= self.goal;
+        Some(Reply::Feed { gap, batch: end.batch(changes, lineage, caught_up).into() })
+    }
+}
+
+/// When memory is short, the batches get smaller.
+fn batch_bytes(account: &Account) -> u64 {
+    (account.room() / 8).clamp(1, BATCH_BYTES_MAX)
+}
+
+/// The number of changes in the next batch: whole commits (O1) of one epoch, and at least one commit.
+fn batch_len(changes: &[FeedChange], lineage: &Lineage, memory_max: u64) -> usize {
+    let next_epoch =
+        changes.first().and_then(|first| lineage.history.0.iter().find(|epoch| epoch.start >= first.lsn()));
+    let (mut count, mut memory) = (0, 0);
+    for commit in changes.chunk_by(FeedChange::shares_commit) {
+        memory += commit.iter().map(change_memory).sum::<u64>();
+        if count > 0 && (memory > memory_max || next_epoch.is_some_and(|epoch| commit[0].lsn() > epoch.start))
+        {
+            break;
+        }
+        count += commit.len();
+    }
+    count
+}
+
+/// Reads a window: a short one on the session thread, and any other on its own (O4).
+async fn read(mut reader: Reader, log: &ShardLog, account: &Account) -> io::Result<(Reader, Option<Unsent>)> {
+    let (effort, mut charge) = (reader.effort(), account.charge());
+    let read = move |memory_max, share, progress: &dyn Fn() -> io::Result<()>| {
+        let mut meter = |bytes| progress().and_then(|()| charge.raise_to(bytes).map_err(io::Error::other));
+        let Some(sorted) = reader.read(effort, memory_max, &mut meter)? else { return Ok((reader, None)) };
+        meter(sorted.memory)?;
+        charge.set(sorted.memory);
+        Ok((reader, Some(Unsent { sorted, _charge: charge, _share: share })))
+    };
+    let wanted = match effort {
+        Effort::Short => return read(batch_bytes(account), None, &|| Ok(())),
+        Effort::Long => {
+            (log.shard_count() * WINDOW_BYTES_PER_SHARD).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
+        }
+        _ => WINDOW_BYTES_MAX,
+    };
+    let (pool, account) = (account.feeds().clone(), account.clone());
+    let read = pool.run(effort == Effort::Disk, move |progress| {
+        let share = account.feeds().share(wanted, account.room());
+        read(share.bytes(), Some(share), progress)
+    });
+    Box::pin(read).await
+}
+
+/// The replies to an [`Operation::Feed`](crate::Operation::Feed).
+pub fn stream_feed(
+    source: Arc<impl FeedSource>,
+    log: Arc<ShardLog>,
+    prefix: Prefix,
+    start: FeedStart,
+    consistency: Consistency,
+    Origin { arrival, deadline, account, .. }: Origin<'_>,
+) -> BoxStream<'static, Reply> {
+    let account = account.clone();
+    let open = async move {
+        let origin = Origin::new(arrival, deadline, &account);
+        let mut view = View { source, log: log.clone(), loads: 0, lineage: Lineage::default() };
+        let (cursor, goal) = match view.locate(&start, consistency, origin).await {
+            // O2: this node may lag, or hold an abandoned history. Only a strong read speaks for the cluster.
+            Err(Error::InvalidArgument(_)) if consistency != Consistency::Strong => {
+                view.locate(&start, Consistency::Strong, origin).await?
+            }
+            located => located?,
+        };
+        let watches = subscribe(&log, &prefix, &account)?;
+        let reader = Reader::new(log, prefix.parts().to_vec(), watches, cursor);
+        Ok::<_, Error>(stream::try_unfold(Feed { view, account, reader, unsent: None, goal }, Feed::next))
+    };
+    stream::once(Box::pin(open)).try_flatten().map(|reply| reply.unwrap_or_else(Reply::Error)).boxed()
+}

@@ -1,0 +1,108 @@
+//! Bounds the threads and the memory with which a node's feeds catch up (O4).
+
+use std::io::{self, ErrorKind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+const THREADS_PER_QUEUE: usize = 2;
+const STACK_BYTES: usize = 512 << 10;
+/// How long a read may make no progress. It moves a feed away from a disk that hangs.
+const STALL_MAX: Duration = Duration::from_secs(30);
+/// What a window gets even if others have the feeds' half of the memory, as long as much more is free.
+const SHARE_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Default)]
+pub(crate) struct Pool {
+    /// For memory and for the disk, so that a slow disk delays only the feeds that need it.
+    queues: [Arc<Queue>; 2],
+    /// The number of shares, and their total.
+    shares: Mutex<(u64, u64)>,
+}
+
+/// Each feed has one read at a time, and the feeds are bounded.
+struct Queue {
+    threads: Arc<Semaphore>,
+    progress: AtomicU64,
+}
+
+impl Default for Queue {
+    fn default() -> Queue {
+        Queue { threads: Arc::new(Semaphore::new(THREADS_PER_QUEUE)), progress: AtomicU64::new(0) }
+    }
+}
+
+/// The memory that one window may fill.
+pub(super) struct Share {
+    pool: Arc<Pool>,
+    bytes: u64,
+}
+
+impl Share {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let (count, total) = &mut *self.pool.shares.lock();
+        (*count, *total) = (*count - 1, *total - self.bytes);
+    }
+}
+
+impl Pool {
+    /// Slow consumers keep their windows for long, so these divide only half of the memory that clients have free.
+    pub(super) fn share(self: &Arc<Self>, wanted: u64, room: u64) -> Share {
+        let (count, total) = &mut *self.shares.lock();
+        let half = room.midpoint(*total);
+        let fair = (half / (*count + 1)).min(half.saturating_sub(*total));
+        let bytes = fair.max(SHARE_BYTES_MIN.min(room / 64)).clamp(1, wanted);
+        (*count, *total) = (*count + 1, *total + bytes);
+        Share { pool: self.clone(), bytes }
+    }
+
+    /// Runs `work` on its own thread. The function that it receives reports progress, and fails once this is dropped.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        needs_disk: bool,
+        work: impl FnOnce(&dyn Fn() -> io::Result<()>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (queue, mut task) = (self.queues[usize::from(needs_disk)].clone(), JoinSet::new());
+        // A task, because a session does not poll its streams while its client does not read.
+        task.spawn(async move {
+            let permit = unless_stalled(&queue.progress, queue.threads.clone().acquire_owned()).await?;
+            let ((sender, receiver), progress) = (oneshot::channel(), Arc::new(AtomicU64::new(0)));
+            let observed = progress.clone();
+            thread::Builder::new().name("feed".into()).stack_size(STACK_BYTES).spawn(move || {
+                let result = work(&|| {
+                    progress.fetch_add(1, Relaxed);
+                    queue.progress.fetch_add(1, Relaxed);
+                    if sender.is_closed() { Err(io::Error::other("the feed has ended")) } else { Ok(()) }
+                });
+                drop((sender.send(result), permit));
+            })?;
+            unless_stalled(&observed, receiver).await?.map_err(io::Error::other)?
+        });
+        task.join_next().await.expect("a task was spawned")?
+    }
+}
+
+async fn unless_stalled<T>(progress: &AtomicU64, future: impl Future<Output = T>) -> io::Result<T> {
+    let mut future = pin!(future);
+    loop {
+        let before = progress.load(Relaxed);
+        match timeout(STALL_MAX, &mut future).await {
+            Ok(output) => return Ok(output),
+            Err(_) if progress.load(Relaxed) == before => return Err(ErrorKind::TimedOut.into()),
+            Err(_) => {}
+        }
+    }
+}

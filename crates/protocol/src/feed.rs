@@ -1,0 +1,139 @@
+//! The feed: the changes under a prefix, in commit order. `docs/feed.md` has its O rules.
+
+pub(crate) mod codec;
+mod position;
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::text::Name;
+use crate::{EntryMeta, Lsn, Seqno, ShardName};
+pub use codec::SHARED_BYTES_MIN;
+use position::LogId;
+pub use position::{Cursor, FeedPosition, InvalidPosition};
+
+/// Where a feed starts.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum FeedStart {
+    /// With the oldest entries that the log still has. Earlier removals are no gap.
+    #[default]
+    Beginning,
+    /// With the next change.
+    Now,
+    /// After a position from a feed of the same prefix.
+    After(FeedPosition),
+    /// After the LSN of a write, a read or a snapshot. Unlike a position, it does not identify its cluster.
+    AfterLsn(Lsn),
+    /// With the first change at or after this time, in Unix milliseconds.
+    Since(u64),
+}
+
+/// What a [`FeedChange`] did.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ChangeKind {
+    /// It added the entry `seqno`.
+    Append = 1,
+    /// It removed the entries up to and including `seqno`.
+    Truncate = 2,
+    /// It deleted the shard, whose head was `seqno`.
+    Delete = 3,
+}
+
+/// One change to one shard.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FeedChange {
+    /// What it did.
+    pub kind: ChangeKind,
+    /// The shard.
+    pub shard: ShardName,
+    /// The added entry, or the last removed one.
+    pub seqno: Seqno,
+    /// The added entry's data; empty for a removal.
+    pub data: Bytes,
+    /// Its LSN and commit time; none for an entry from before log format 3.
+    pub meta: Option<EntryMeta>,
+}
+
+impl FeedChange {
+    /// A change with these fields.
+    pub fn new(
+        kind: ChangeKind,
+        shard: ShardName,
+        seqno: Seqno,
+        data: Bytes,
+        meta: Option<EntryMeta>,
+    ) -> FeedChange {
+        FeedChange { kind, shard, seqno, data, meta }
+    }
+
+    /// Its LSN, or 0 if it has none.
+    #[inline]
+    pub fn lsn(&self) -> Lsn {
+        self.meta.map_or(Lsn::ZERO, |meta| meta.lsn)
+    }
+
+    /// Whether both belong to one atomic commit. That is unknown, and false, for entries without an LSN.
+    #[inline]
+    pub fn shares_commit(&self, other: &FeedChange) -> bool {
+        self.meta.is_some() && self.lsn() == other.lsn()
+    }
+}
+
+/// Entries after a feed's position that were truncated or deleted before it reached them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct FeedGap {
+    /// The first 100 affected shards by name, each with its last removed seqno.
+    pub shards: Vec<(ShardName, Seqno)>,
+    /// The number of affected shards.
+    pub shard_count: u64,
+    /// False if the node could not tell for any of them whether the entries preceded the position.
+    pub is_certain: bool,
+}
+
+impl fmt::Display for FeedGap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.is_certain { "were" } else { "may have been" };
+        write!(f, "entries {verb} truncated or deleted before the feed reached them")?;
+        if let Some((shard, last)) = self.shards.first() {
+            write!(f, ": up to seqno {last} of shard {}", Name(shard.as_str()))?;
+        }
+        if self.shard_count > 1 {
+            write!(f, " ({} shards in all)", self.shard_count)?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for FeedGap {}
+
+/// Whole commits, in order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FeedBatch {
+    /// The changes. There may be none.
+    pub changes: Vec<FeedChange>,
+    /// The position after this batch.
+    pub position: FeedPosition,
+    /// Whether the feed has now passed every change that preceded its start.
+    pub caught_up: bool,
+    /// What the positions of all changes share.
+    log: LogId,
+    accepted: Lsn,
+}
+
+impl FeedBatch {
+    /// The changes of each commit.
+    pub fn commits(&self) -> impl Iterator<Item = &[FeedChange]> {
+        self.changes.chunk_by(FeedChange::shares_commit)
+    }
+
+    /// The position after one of this batch's changes. A feed that starts there delivers the rest of its commit.
+    pub fn position_after(&self, change: &FeedChange) -> FeedPosition {
+        FeedPosition::new(self.log, Cursor::after_change(change, self.accepted))
+    }
+}

@@ -1,0 +1,219 @@
+//! A place in the feed, and the log to which it belongs (O2).
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::{Buf, BufMut};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{FeedBatch, FeedChange};
+use crate::replication::layers::Lineage;
+use crate::{EntryMeta, Error, Lsn, Seqno, ShardName};
+
+// The flags of a position's optional fields.
+const ACCEPTED: u8 = 1;
+const SINCE: u8 = 2;
+const UNORDERED: u8 = 4;
+
+/// What a feed has passed.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Cursor {
+    /// The LSN of the last change; 0 among the entries without one.
+    pub lsn: Lsn,
+    /// That change's step, or `u16::MAX` for all.
+    pub step: u16,
+    /// While `lsn` is 0: the last entry.
+    pub unordered: Option<(ShardName, Seqno)>,
+    /// Removals up to this LSN are no gap: they preceded the feed, or were reported.
+    pub accepted: Lsn,
+    /// Unless 0, the feed has yet to find its first change at or after this time.
+    pub since_ms: u64,
+}
+
+impl Cursor {
+    /// The cursor after all changes up to `lsn`.
+    pub fn after_lsn(lsn: Lsn) -> Cursor {
+        Cursor { lsn, step: u16::MAX, ..Cursor::default() }
+    }
+
+    /// The cursor after `change`.
+    pub fn after_change(change: &FeedChange, accepted: Lsn) -> Cursor {
+        let unordered = change.meta.is_none().then(|| (change.shard.clone(), change.seqno));
+        Cursor {
+            lsn: change.lsn(),
+            step: change.meta.map_or(0, |meta| meta.step),
+            unordered,
+            accepted,
+            since_ms: 0,
+        }
+    }
+
+    /// Whether a change at `lsn` may be still to come.
+    #[inline]
+    pub fn precedes_lsn(&self, lsn: Lsn) -> bool {
+        (self.lsn, self.step) < (lsn, u16::MAX)
+    }
+
+    /// Whether this change is still to come.
+    #[inline]
+    pub fn precedes(&self, meta: EntryMeta) -> bool {
+        (self.lsn, self.step) < (meta.lsn, meta.step) && meta.time_ms >= self.since_ms
+    }
+
+    /// The lowest seqno that is still to come among a shard's entries without an LSN.
+    pub fn first_unordered(&self, shard: &ShardName) -> Option<u64> {
+        match &self.unordered {
+            Some((last, seqno)) if last >= shard => (last == shard).then(|| seqno.get() + 1),
+            _ => (self.lsn == Lsn::ZERO).then_some(0),
+        }
+    }
+
+    /// The latest LSN on which it depends.
+    fn anchor(&self) -> Lsn {
+        self.lsn.max(self.accepted)
+    }
+
+    /// The cursor of `position`, if that is in `log`, which ends at `end`.
+    pub fn of(position: &FeedPosition, log: &Lineage, end: Lsn) -> Result<Cursor, Error> {
+        let lsn = position.cursor.anchor();
+        let own = LogId::at(log, lsn);
+        if own.cluster != position.log.cluster {
+            Err(Error::history_lost("it belongs to another cluster, or precedes a restore"))
+        } else if own != position.log || !log.history.has(lsn) || lsn > end {
+            Err(Error::history_lost(format_args!("LSN {lsn} was lost in a failover or rollback")))
+        } else {
+            Ok(position.cursor.clone())
+        }
+    }
+
+    /// The batch that ends here. Its changes must be of one epoch of `log`.
+    pub fn batch(mut self, changes: Vec<FeedChange>, log: &Lineage, caught_up: bool) -> FeedBatch {
+        // A history file can end between two epochs.
+        if let Some(next) = log.history.0.iter().find(|epoch| epoch.start >= self.lsn) {
+            self.lsn = self.lsn.min(next.previous_end);
+        }
+        let first = changes.first().map_or(Lsn::ZERO, FeedChange::lsn);
+        FeedBatch {
+            changes,
+            caught_up,
+            log: LogId::at(log, first.max(self.accepted)),
+            accepted: self.accepted,
+            position: FeedPosition::new(LogId::at(log, self.anchor()), self),
+        }
+    }
+}
+
+/// Hashes of a cluster id and of one epoch's start. The latter includes the checksum of all earlier log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct LogId {
+    pub(super) cluster: u32,
+    pub(super) epoch: u32,
+}
+
+impl LogId {
+    fn at(log: &Lineage, lsn: Lsn) -> LogId {
+        let epoch = log.history.0.iter().rfind(|epoch| epoch.start < lsn).map_or(0, |epoch| {
+            let words = [epoch.epoch.get(), epoch.start.get(), epoch.previous_chain].map(u64::to_le_bytes);
+            xxh3_64_with_seed(words.as_flattened(), xxh3_64(epoch.node.as_bytes()))
+        });
+        LogId { cluster: xxh3_64(log.cluster_id.as_bytes()) as u32, epoch: epoch as u32 }
+    }
+}
+
+/// A place in a feed, valid on every node of its cluster. Store it as text, with `to_string` and `parse`, or with Serde.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FeedPosition {
+    log: LogId,
+    cursor: Cursor,
+}
+
+/// Text that is not a [`FeedPosition`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("invalid feed position: expected the complete `position` of an earlier feed")]
+#[non_exhaustive]
+pub struct InvalidPosition;
+
+impl FeedPosition {
+    pub(super) fn new(log: LogId, mut cursor: Cursor) -> FeedPosition {
+        // A removal that the feed has passed cannot be a gap.
+        if !cursor.precedes_lsn(cursor.accepted) {
+            cursor.accepted = Lsn::ZERO;
+        }
+        FeedPosition { log, cursor }
+    }
+
+    /// The LSN that the feed had reached; 0 among the entries from before log format 3.
+    pub fn lsn(&self) -> Lsn {
+        self.cursor.lsn
+    }
+
+    /// Consumers store this encoding, so it must stay readable. `docs/formats.md` describes it.
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let Cursor { lsn, step, unordered, accepted, since_ms } = &self.cursor;
+        let (mut out, mut flags) = (Vec::with_capacity(48), 0);
+        out.put_u64(lsn.get());
+        out.put_u16(*step);
+        out.put_u32(self.log.cluster);
+        out.put_u32(self.log.epoch);
+        for (flag, number) in [(ACCEPTED, accepted.get()), (SINCE, *since_ms)] {
+            if number > 0 {
+                flags |= flag;
+                out.put_u64(number);
+            }
+        }
+        if let Some((shard, seqno)) = unordered {
+            flags |= UNORDERED;
+            out.put_u64(seqno.get());
+            out.put_slice(shard.as_str().as_bytes());
+        }
+        out.push(flags);
+        out.put_uint(xxh3_64(&out), 3);
+        out
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<FeedPosition> {
+        let (mut rest, &[flags, ..]) = bytes.split_last_chunk::<4>()?;
+        let (lsn, step) = (Lsn::new(rest.try_get_u64().ok()?), rest.try_get_u16().ok()?);
+        let log = LogId { cluster: rest.try_get_u32().ok()?, epoch: rest.try_get_u32().ok()? };
+        let mut optional = |flag| if flags & flag == 0 { Some(0) } else { rest.try_get_u64().ok() };
+        let (accepted, since_ms, seqno) =
+            (Lsn::new(optional(ACCEPTED)?), optional(SINCE)?, optional(UNORDERED)?);
+        let unordered = ShardName::from_bytes(rest).ok().zip(Seqno::new(seqno).ok());
+        let is_valid = if lsn == Lsn::ZERO { step == 0 && since_ms == 0 } else { unordered.is_none() };
+        let position = FeedPosition::new(log, Cursor { lsn, step, unordered, accepted, since_ms });
+        // This also verifies the flags and the checksum.
+        (is_valid && position.to_bytes() == bytes).then_some(position)
+    }
+}
+
+impl fmt::Display for FeedPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let digits = self.to_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        f.pad(&String::from_iter(digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))))
+    }
+}
+
+impl FromStr for FeedPosition {
+    type Err = InvalidPosition;
+
+    fn from_str(text: &str) -> Result<FeedPosition, InvalidPosition> {
+        let digit = |digit: Option<&u8>| char::from(*digit?).to_digit(16);
+        let byte = |pair: &[u8]| Some((digit(pair.first())? << 4 | digit(pair.get(1))?) as u8);
+        let bytes: Option<Vec<u8>> = text.trim().as_bytes().chunks(2).map(byte).collect();
+        bytes.as_deref().and_then(FeedPosition::from_bytes).ok_or(InvalidPosition)
+    }
+}
+
+impl Serialize for FeedPosition {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for FeedPosition {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<FeedPosition, D::Error> {
+        String::deserialize(input)?.parse().map_err(de::Error::custom)
+    }
+}

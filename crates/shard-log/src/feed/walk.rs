@@ -1,0 +1,276 @@
+//! Visits shards in name order for one window: takes their entries and removals, and finds the gaps.
+
+use std::io;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_protocol::feed::{ChangeKind, Cursor, FeedChange, FeedGap};
+use headwater_protocol::{Lsn, Seqno, ShardName};
+
+use super::{Sorted, Window};
+use crate::{ColdEntries, ColdRead, ColdStore, LargeEntry, Removal, Shard, ShardLog};
+
+/// The names or entries that are read under one lock.
+const SLICE: u32 = 256;
+/// The evicted entries without an LSN that are read at a time.
+const COLD_SLICE_BYTES: u64 = 512 << 10;
+/// The shards that a gap names.
+const GAP_SHARDS_MAX: usize = 100;
+
+pub(super) struct Walk<'a, 'm> {
+    log: &'a ShardLog,
+    /// `None` if it must not wait for the disk.
+    store: Option<&'a Arc<dyn ColdStore>>,
+    /// False if the window's entries came from layers.
+    takes_entries: bool,
+    /// The log had every change up to here before the window began.
+    end: Lsn,
+    window: Window<'m>,
+    slice: Vec<FeedChange>,
+    gap: Option<FeedGap>,
+    accepted: Lsn,
+    /// The shards that have changed after `end`.
+    newer: Vec<ShardName>,
+    /// No entry that is still to come has a lower LSN.
+    first_lsn: Lsn,
+    /// The highest LSN of an evicted entry that is still to come.
+    last_cold: Option<Lsn>,
+    /// The window lacks something that is on disk.
+    is_incomplete: bool,
+}
+
+/// Where a shard's next entries are.
+enum Rest {
+    None,
+    Resident(u64),
+    /// Entries without an LSN.
+    Evicted(ColdRead),
+}
+
+impl<'a, 'm> Walk<'a, 'm> {
+    pub(super) fn new(
+        log: &'a ShardLog,
+        store: Option<&'a Arc<dyn ColdStore>>,
+        takes_entries: bool,
+        end: Lsn,
+        window: Window<'m>,
+    ) -> Self {
+        let (accepted, first_lsn) = (window.after().accepted, end);
+        let (slice, gap, newer, last_cold, is_incomplete) = Default::default();
+        Walk {
+            log,
+            store,
+            takes_entries,
+            end,
+            window,
+            slice,
+            gap,
+            accepted,
+            newer,
+            first_lsn,
+            last_cold,
+            is_incomplete,
+        }
+    }
+
+    pub(super) fn visit_prefix(&mut self, prefix: &str) -> io::Result<()> {
+        let mut after: Option<ShardName> = None;
+        loop {
+            let (mut names, more) = self.log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE);
+            names.iter().try_for_each(|name| self.visit(name))?;
+            if !more {
+                return Ok(());
+            }
+            self.window.reserve(0)?;
+            after = names.pop();
+        }
+    }
+
+    pub(super) fn visit(&mut self, name: &ShardName) -> io::Result<()> {
+        let (log, mut from) = (self.log, 0);
+        // O3: the removal is read with or after the last entries, so it covers every one that was missing.
+        let (lsn, removal) = loop {
+            let (rest, lsn, removal) = log.read_with_removal(name.as_str(), |shard, removal| {
+                let rest = shard.map_or(Rest::None, |shard| self.take_slice(name, shard, from));
+                (rest, shard.map(|shard| shard.bounds().lsn), removal)
+            });
+            self.push_slice()?;
+            from = match rest {
+                Rest::None => break (lsn, removal),
+                Rest::Resident(next) => next,
+                Rest::Evicted(read) => self.take_unordered(read)?,
+            };
+        };
+        if lsn.or(removal.map(|removal| removal.meta.lsn())) > Some(self.end) {
+            self.newer.push(name.clone());
+        }
+        let Some(removal) = removal else { return Ok(()) };
+        if !self.is_unordered() && self.window.after().precedes_lsn(removal.meta.lsn()) {
+            let kind = if removal.is_delete { ChangeKind::Delete } else { ChangeKind::Truncate };
+            self.window.push(FeedChange::new(
+                kind,
+                name.clone(),
+                removal.last,
+                Bytes::new(),
+                removal.meta.get(),
+            ));
+        }
+        self.check_gap(name, removal)
+    }
+
+    /// Bounds on the LSNs of the entries that must come from layers.
+    pub(super) fn cold_lsns(&self) -> Option<RangeInclusive<Lsn>> {
+        self.last_cold.map(|last| self.first_lsn..=last)
+    }
+
+    /// The changes, and the shards that have changed after the end. `None` if the read needs the disk.
+    pub(super) fn finish(self) -> Option<(Sorted, Vec<ShardName>)> {
+        let meta_since = self.log.features().meta_since.filter(|_| !self.is_incomplete)?;
+        // O2: the entries without an LSN are those before the format record, so their positions depend on it.
+        let mut sorted = self.window.finish(meta_since, self.accepted.max(meta_since));
+        sorted.gap = self.gap;
+        Some((sorted, self.newer))
+    }
+
+    fn is_unordered(&self) -> bool {
+        self.window.after().lsn == Lsn::ZERO
+    }
+
+    /// Runs under the shard's lock.
+    fn take_slice(&mut self, name: &ShardName, shard: &Shard, from: u64) -> Rest {
+        let after = self.window.after();
+        if !after.precedes_lsn(shard.bounds().lsn) {
+            return Rest::None;
+        }
+        let cold = shard.cold().filter(|cold| after.precedes_lsn(cold.last_lsn()));
+        let first_resident = || shard.meta(shard.first_resident()).lsn();
+        let first_lsn = cold.map_or_else(first_resident, |cold| *cold.lsn_of(cold.seqnos().start).start());
+        self.first_lsn = self.first_lsn.min(first_lsn);
+        self.last_cold = self.last_cold.max(cold.map(|cold| cold.last_lsn()));
+        self.is_incomplete |= self.takes_entries && !self.is_unordered() && cold.is_some();
+        if self.is_incomplete || !self.takes_entries {
+            return Rest::None;
+        }
+        if !self.is_unordered() {
+            let lsns =
+                Lsn::new(after.lsn.get() - u64::from(after.precedes_lsn(after.lsn)))..self.window.end();
+            return self.take_resident(name, shard, from, &lsns);
+        }
+        let Some(first) = after.first_unordered(name).filter(|_| self.window.room() > 0) else {
+            return Rest::None;
+        };
+        let from = from.max(first).max(shard.bounds().lo.get());
+        match cold.filter(|cold| from < cold.seqnos().end && *cold.lsn_of(from).start() == Lsn::ZERO) {
+            Some(cold) => Rest::Evicted(ColdRead::new(
+                name,
+                cold,
+                from..u64::MAX,
+                false,
+                self.window.room().min(COLD_SLICE_BYTES),
+            )),
+            None => self.take_resident(name, shard, from, &(Lsn::ZERO..Lsn::ZERO)),
+        }
+    }
+
+    fn take_resident(&mut self, name: &ShardName, shard: &Shard, from: u64, lsns: &Range<Lsn>) -> Rest {
+        let mut seqnos = shard.resident_in(lsns);
+        seqnos.start = seqnos.start.max(from);
+        let Ok(first) = Seqno::new(seqnos.start) else { return Rest::None };
+        for (seqno, data) in
+            seqnos.by_ref().take(SLICE as usize).flat_map(Seqno::new).zip(shard.entries_from(first))
+        {
+            let meta = shard.meta(seqno).get();
+            if meta.is_none_or(|meta| self.window.wants(meta)) {
+                self.slice.push(FeedChange::new(ChangeKind::Append, name.clone(), seqno, data.clone(), meta));
+            }
+        }
+        if seqnos.is_empty() { Rest::None } else { Rest::Resident(seqnos.start) }
+    }
+
+    /// Takes evicted entries without an LSN, and returns the seqno at which to continue.
+    fn take_unordered(&mut self, read: ColdRead) -> io::Result<u64> {
+        let (name, mut next) = (read.shard.clone(), read.seqnos.start);
+        let entries = self.read_cold(read)?;
+        let is_removed = || self.log.bounds(name.as_str()).is_none_or(|now| now.lo.get() > next);
+        if entries.is_empty() && !self.is_incomplete && !is_removed() {
+            return Err(io::Error::other("its history files are ahead of its state"));
+        }
+        for (entry, meta) in entries {
+            if !meta.is_none() {
+                return Ok(u64::MAX);
+            }
+            next = entry.seqno.get() + 1;
+            self.slice.push(FeedChange::new(ChangeKind::Append, name.clone(), entry.seqno, entry.data, None));
+        }
+        Ok(next)
+    }
+
+    fn push_slice(&mut self) -> io::Result<()> {
+        if self.slice.is_empty() {
+            return Ok(());
+        }
+        for change in self.slice.drain(..) {
+            if change.meta.is_some() || self.window.room() > 0 {
+                self.window.push(change);
+            }
+        }
+        self.window.reserve(0)
+    }
+
+    /// Without a store, it returns nothing and marks the window as incomplete.
+    fn read_cold(&mut self, mut read: ColdRead) -> ColdEntries {
+        self.is_incomplete |= self.store.is_none();
+        let Some(store) = self.store else { return Ok(Vec::new()) };
+        read.entry_bytes_max = 0;
+        loop {
+            self.window.reserve(read.memory_max + read.entry_bytes_max)?;
+            let result = store.read(&read);
+            match result.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<LargeEntry>()) {
+                Some(entry) => read.entry_bytes_max = entry.bytes,
+                None => return result,
+            }
+        }
+    }
+
+    fn check_gap(&mut self, name: &ShardName, mut removal: Removal) -> io::Result<()> {
+        let lsn = removal.meta.lsn();
+        if !may_be_gap(self.window.after(), name, &removal) {
+            return Ok(());
+        }
+        let precedes_feed = *self.window.after() == Cursor::default() && lsn <= self.end;
+        if !precedes_feed {
+            let mut is_certain = removal.is_exact || removal.follows(self.window.after());
+            if !is_certain && self.log.store().is_some() {
+                if let Some((_, entry)) = self.read_cold(removal.lookup(name))?.pop() {
+                    self.log.correct_removal(name, removal, entry);
+                    removal = removal.corrected(entry);
+                } else if let Some(now) = self.log.removal(name.as_str()).filter(|now| *now != removal) {
+                    // Compaction drops the entry only after the removal is corrected or superseded.
+                    return self.check_gap(name, now);
+                }
+                is_certain = removal.is_exact;
+            }
+            if !may_be_gap(self.window.after(), name, &removal) {
+                return Ok(());
+            }
+            let gap = self.gap.get_or_insert_default();
+            gap.shards.extend((gap.shards.len() < GAP_SHARDS_MAX).then(|| (name.clone(), removal.last)));
+            (gap.shard_count, gap.is_certain) = (gap.shard_count + 1, gap.is_certain || is_certain);
+        }
+        // The walk may have missed other removals after the end, so none of those is accepted yet.
+        if lsn <= self.end {
+            self.accepted = self.accepted.max(lsn);
+        }
+        Ok(())
+    }
+}
+
+/// Whether `removal` is new to a feed at `cursor`, and may have taken an entry that was still to come.
+fn may_be_gap(cursor: &Cursor, shard: &ShardName, removal: &Removal) -> bool {
+    let is_to_come = match removal.entry.get() {
+        Some(entry) => cursor.precedes(entry),
+        None => cursor.first_unordered(shard).is_some_and(|first| first <= removal.last.get()),
+    };
+    is_to_come && removal.meta.lsn() > cursor.accepted
+}

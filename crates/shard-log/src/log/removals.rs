@@ -1,0 +1,53 @@
+//! Keeps each shard's latest removal. It changes under the same lock as the shard's bounds (O3).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use headwater_protocol::{PackedMeta, Seqno, ShardName};
+
+use super::ShardLog;
+use crate::map::{Map, hash_of};
+use crate::memory::REMOVAL_BYTES;
+use crate::{Removal, Shard};
+
+/// The removal of the entries of `shard` below `end`, if the change has metadata and fits.
+#[inline]
+pub(super) fn plan(shard: &Shard, end: u64, is_delete: bool, meta: PackedMeta) -> Option<Removal> {
+    let (meta, last) = (meta.get()?, Seqno::new(end.checked_sub(1)?).ok()?);
+    (last <= shard.head()).then(|| Removal::of(shard, last, is_delete, meta))
+}
+
+impl ShardLog {
+    /// A shard's latest truncate or deletion in log format 3.
+    pub fn removal(&self, name: &str) -> Option<Removal> {
+        self.read_with_removal(name, |_, removal| removal)
+    }
+
+    /// Installs a checkpoint's removal, unless the shard has a later one.
+    pub fn install_removal(&self, name: &ShardName, removal: Removal) {
+        let hash = hash_of(name.as_str());
+        self.set_removal(&mut self.map(hash).write(), hash, name, Some(removal));
+    }
+
+    /// Sets the metadata of the last entry of `removal`, unless the shard has had a later one.
+    pub fn correct_removal(&self, name: &ShardName, removal: Removal, entry: PackedMeta) {
+        self.install_removal(name, removal.corrected(entry));
+    }
+
+    /// Like [`ShardLog::read`], also for a deleted shard.
+    pub fn read_with_removal<R>(
+        &self,
+        name: &str,
+        read: impl FnOnce(Option<&Shard>, Option<Removal>) -> R,
+    ) -> R {
+        let hash = hash_of(name);
+        let map = self.readable_map(hash);
+        read(map.get(hash, name), map.removal(hash, name))
+    }
+
+    #[inline]
+    pub(super) fn set_removal(&self, map: &mut Map, hash: u64, name: &ShardName, removal: Option<Removal>) {
+        if removal.is_some_and(|removal| map.set_removal(hash, name, removal)) {
+            self.names_memory.fetch_add(REMOVAL_BYTES, Relaxed);
+        }
+    }
+}

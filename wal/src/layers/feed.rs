@@ -1,0 +1,126 @@
+//! Fills a feed's window from layers. A prefix is one range of rows in each.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use headwater_layer::Cursor;
+use headwater_protocol::feed::{ChangeKind, FeedChange};
+use headwater_protocol::{Entry, EntryMeta, Lsn, ShardName};
+use headwater_shard_log::ShardLog;
+use headwater_shard_log::feed::Window;
+
+use super::compact::lowest;
+use super::read::LARGE_BYTES;
+use super::{Layer, LayerStore};
+
+/// A window ends after this many layers, so that other feeds get their turn.
+const LAYERS_MAX: usize = 64;
+
+pub(super) fn collect(
+    store: &LayerStore,
+    log: &ShardLog,
+    prefixes: &[String],
+    first: Lsn,
+    window: &mut Window<'_>,
+) -> io::Result<()> {
+    let after = window.after();
+    let next = first.max(after.lsn.advance((!after.precedes_lsn(after.lsn)).into()));
+    // Invariant: the window has been given the live entries up to `done`, and no others.
+    let mut done = Lsn::new(next.get() - 1);
+    if after.since_ms > 0 {
+        done = search(store, done, window)?;
+    }
+    let (room, mut count) = (window.room(), 0);
+    while count < LAYERS_MAX {
+        // A layer that fits only in part would be read again for the next window.
+        let Some(layer) =
+            store.layer_after(done).filter(|_| done < window.end() && window.room() >= room / 4 * 3)
+        else {
+            break;
+        };
+        let read = match layer.open() {
+            // Compaction has replaced it. Once it is open, it stays readable.
+            Err(_) if !store.has(&layer) => continue,
+            opened => opened.and_then(|mut cursor| {
+                prefixes
+                    .iter()
+                    .try_for_each(|prefix| read_prefix(store, log, &mut cursor, prefix, done, window))
+            }),
+        };
+        read.map_err(|error| failed(store, &layer, error))?;
+        (done, count) = (layer.name.to, count + 1);
+    }
+    window.end_at(done);
+    Ok(())
+}
+
+/// Names the file, unless the error is the window's.
+fn failed(store: &LayerStore, layer: &Arc<Layer>, error: io::Error) -> io::Error {
+    if error.kind() == ErrorKind::Other {
+        error
+    } else {
+        io::Error::new(error.kind(), store.failed(layer, error))
+    }
+}
+
+/// Adds the entries after `done`. Neighbouring layers can overlap.
+fn read_prefix(
+    store: &LayerStore,
+    log: &ShardLog,
+    cursor: &mut Cursor<Arc<File>>,
+    prefix: &str,
+    done: Lsn,
+    window: &mut Window<'_>,
+) -> io::Result<()> {
+    let mut has_run = cursor.seek_prefix(prefix.as_bytes())?;
+    while has_run && cursor.run().shard.starts_with(prefix.as_bytes()) {
+        let run = cursor.run();
+        let (lowest, is_large) = (lowest(log, &run.shard).0, run.data_bytes > LARGE_BYTES);
+        let is_live = run.seqnos.end > lowest;
+        window.reserve(if is_live { run.data_bytes } else { 0 })?;
+        if is_live {
+            let shard = ShardName::from_bytes(&run.shard)
+                .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+            store.read_bytes.fetch_add(run.data_bytes, Relaxed);
+            let _turn = is_large.then(|| store.readers.large.lock());
+            for (Entry { seqno, data }, meta) in cursor.entries()? {
+                if seqno.get() >= lowest
+                    && meta.get().is_some_and(|meta| meta.lsn > done && window.wants(meta))
+                {
+                    let data = if is_large { data } else { Bytes::copy_from_slice(&data) };
+                    window.push(FeedChange::new(ChangeKind::Append, shard.clone(), seqno, data, meta.get()));
+                }
+            }
+        }
+        has_run = cursor.advance()?;
+    }
+    Ok(())
+}
+
+/// Bisects the layers after `done` for a late LSN that precedes the window's time.
+fn search(store: &LayerStore, mut done: Lsn, window: &mut Window<'_>) -> io::Result<Lsn> {
+    let layers = store.layers();
+    let mut candidates = &layers[layers.partition_point(|layer| layer.name.to <= done)..];
+    while !candidates.is_empty() {
+        let (earlier, later) = candidates.split_at(candidates.len() / 2);
+        window.reserve(0)?;
+        match later.iter().enumerate().find_map(|(index, layer)| Some((index, sample(store, layer)?))) {
+            Some((index, meta)) if meta.time_ms < window.after().since_ms => {
+                (done, candidates) = (done.max(meta.lsn), &later[index + 1..]);
+            }
+            _ => candidates = earlier,
+        }
+    }
+    Ok(done)
+}
+
+/// The metadata of one entry. An unreadable layer has none, and fails the feed only if that needs it.
+fn sample(store: &LayerStore, layer: &Layer) -> Option<EntryMeta> {
+    let mut cursor = layer.open().ok()?;
+    cursor.advance().ok()?.then_some(())?;
+    let _turn = (cursor.run().data_bytes > LARGE_BYTES).then(|| store.readers.large.lock());
+    cursor.entries().ok()?.pop()?.1.get()
+}
