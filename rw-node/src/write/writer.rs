@@ -180,8 +180,6 @@ struct State {
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
     added: quota::Added,
-    /// The shard log's memory, as the current write found it in [`State::must_defer`].
-    stored: u64,
     /// The LSN of the format record, committed or not.
     meta_since: Option<Lsn>,
     /// The node stands down.
@@ -201,7 +199,6 @@ impl Writer {
             tentative: HashMap::new(),
             in_flight: VecDeque::new(),
             added: Default::default(),
-            stored: 0,
             meta_since: log.features().meta_since,
             refuses: false,
         };
@@ -290,7 +287,8 @@ impl Writer {
         if state.refuses {
             return Decided::not_writable();
         }
-        if state.must_defer(added, self) {
+        let stored = self.log.memory_bytes();
+        if state.must_defer(stored, added, self) {
             let Change::Append { data, .. } = change else { unreachable!("it is an append") };
             return Decided::deferred(added, move |writer, condition| {
                 writer.append(shard, seqno, data, condition, check)
@@ -304,7 +302,7 @@ impl Writer {
             return Decided::observed(reply, interval.map_or(Lsn::ZERO, |interval| interval.lsn));
         }
         let lo = interval.map_or(seqno, |interval| interval.lo);
-        match state.append(Write::One(change, lo), &record, condition, self) {
+        match state.append(Write::One(change, lo), &record, condition, stored, self) {
             Ok(lsn) => {
                 debug_assert!(interval.is_none_or(|before| before.head.next() == Some(seqno)));
                 state.tentative.insert(shard, Tentative { lo, head: seqno, lsn, deleted: false });
@@ -333,7 +331,7 @@ impl Writer {
         if cut <= lo {
             return Decided::observed(Reply::Truncated { removed: 0, lsn: after }, after);
         }
-        match state.append(Write::One(change, lo), &record, condition, self) {
+        match state.append(Write::One(change, lo), &record, condition, self.log.memory_bytes(), self) {
             Ok(lsn) => {
                 state.tentative.insert(shard, Tentative { lo: cut, head, lsn, deleted: false });
                 Decided::written(Reply::Truncated { removed: cut.get() - lo.get(), lsn }, lsn)
@@ -403,17 +401,20 @@ impl State {
     }
 
     /// Appends the record of `write`. Every write goes through here.
+    ///
+    /// `stored` is the shard log's memory, read under this lock.
     fn append(
         &mut self,
         write: Write,
         record: &Prepared,
         condition: CommitCondition,
+        stored: u64,
         writer: &Writer,
     ) -> Result<Lsn, Error> {
         if self.in_flight.len() >= writer.in_flight_max {
             return Err(Error::Overloaded(format!("{} writes are in flight", writer.in_flight_max)));
         }
-        let added = self.added.appended + self.admit(&write, writer)?;
+        let added = self.added.appended + self.admit(&write, stored, writer)?;
         let wal = self.appender.wal();
         let end = wal.appended().advance(record.log_bytes());
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {

@@ -39,7 +39,8 @@ impl Writer {
         if state.refuses {
             return Err(Error::NotWritable { rw: String::new() });
         }
-        if state.must_defer(added, self) {
+        let stored = self.log.memory_bytes();
+        if state.must_defer(stored, added, self) {
             return Ok(Decided::deferred(added, |writer, condition| {
                 writer.commit(commit, prefixes, condition)
             }));
@@ -96,7 +97,7 @@ impl Writer {
             }
             None => (Prepared::commit(&steps), Write::Commit(steps)),
         };
-        let lsn = state.append(write, &record, condition, self)?;
+        let lsn = state.append(write, &record, condition, stored, self)?;
         state.tentative.extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));
         drop(state);
         self.memory.allocated(record.log_bytes() as usize);

@@ -18,7 +18,7 @@ impl Writer {
         if let Some(lsn) = state.meta_since {
             return Decided::observed(committed(lsn), lsn);
         }
-        match state.append(Write::Format, &Prepared::format(), condition, self) {
+        match state.append(Write::Format, &Prepared::format(), condition, self.log.memory_bytes(), self) {
             Ok(lsn) => {
                 state.meta_since = Some(lsn);
                 Decided::written(committed(lsn), lsn)

@@ -96,17 +96,18 @@ impl Writer {
 }
 
 impl State {
-    /// Whether a write that adds up to `added` bytes has to wait for an eviction (H6). Call it before [`State::admit`], under
-    /// the same lock: no other write can then take the room that this one has found.
+    /// Whether a write that adds up to `added` bytes has to wait for an eviction (H6).
+    ///
+    /// Pass the same `stored` to [`State::admit`], under the same lock. No other write can then take the room, and
+    /// records that are applied in between do not count twice.
     #[inline]
-    pub(super) fn must_defer(&mut self, added: u64, writer: &Writer) -> bool {
-        self.stored = writer.log.memory_bytes();
-        writer.needs_eviction(self.stored, self.added.uncommitted(), added)
+    pub(super) fn must_defer(&self, stored: u64, added: u64, writer: &Writer) -> bool {
+        writer.needs_eviction(stored, self.added.uncommitted(), added)
     }
 
     /// Returns an upper bound on the memory that `write` adds, if it is admitted.
     #[inline]
-    pub(super) fn admit(&self, write: &Write, writer: &Writer) -> Result<u64, Error> {
+    pub(super) fn admit(&self, write: &Write, stored: u64, writer: &Writer) -> Result<u64, Error> {
         let added = match write {
             Write::One(Change::Truncate { .. }, _) | Write::Format => return Ok(0),
             Write::One(Change::Append { shard, seqno, data }, lo) => {
@@ -119,10 +120,10 @@ impl State {
                     + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
             }
         };
-        if writer.memory.has_room(self.stored, self.added.uncommitted(), added) {
+        if writer.memory.has_room(stored, self.added.uncommitted(), added) {
             return Ok(added);
         }
-        self.admit_near_quota(write, added, writer)
+        self.admit_near_quota(write, stored, added, writer)
     }
 
     /// The memory of a new entry without its data.
@@ -132,7 +133,13 @@ impl State {
     }
 
     #[cold]
-    fn admit_near_quota(&self, write: &Write, added: u64, writer: &Writer) -> Result<u64, Error> {
+    fn admit_near_quota(
+        &self,
+        write: &Write,
+        stored: u64,
+        added: u64,
+        writer: &Writer,
+    ) -> Result<u64, Error> {
         let log = &writer.log;
         let demand = match write {
             Write::One(..) | Write::Format => Demand::new(added, 0),
@@ -147,7 +154,7 @@ impl State {
         };
         let uncommitted = self.added.uncommitted();
         // Under the lock, the shard log grows only by records that `uncommitted` still counts.
-        let stored = || self.stored.min(log.memory_bytes());
+        let stored = || stored.min(log.memory_bytes());
         let is_short = demand.frees == Frees::Nothing
             && !writer.memory.is_within_quota(stored() + uncommitted + demand.added);
         let relief = if is_short { log.relieve(uncommitted) } else { Relief::None };
