@@ -47,11 +47,16 @@ pub(super) fn append_memory(shard: &ShardName, data: &[u8]) -> u64 {
 
 /// An upper bound on the memory that a commit adds.
 pub(super) fn commit_memory(commit: &Commit) -> u64 {
-    let memory = |operation: &Operation| match operation {
-        Operation::Truncate { .. } | Operation::Delete { .. } => 0,
-        _ => append_memory(operation.shard(), operation.data()),
-    };
-    commit.operations.iter().map(memory).sum()
+    let (mut memory, mut previous) = (0, None);
+    for operation in &commit.operations {
+        if !matches!(operation, Operation::Truncate { .. } | Operation::Delete { .. }) {
+            let shard = operation.shard();
+            // Consecutive appends create their shard at most once.
+            let counted = if previous.replace(shard) == Some(shard) { shard_memory(shard) } else { 0 };
+            memory += append_memory(shard, operation.data()) - counted;
+        }
+    }
+    memory
 }
 
 /// Running totals of the memory that this epoch's records add.
