@@ -10,7 +10,9 @@
 #include <stdatomic.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
@@ -22,12 +24,19 @@ static struct {
     _Atomic int64_t seconds;        // that the time of day is off by
     _Atomic int64_t disk_hangs;     // 0: it does not
     _Atomic int64_t flushes_to_fail;
+    _Atomic int64_t history_hangs;
 } *faults;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int failed = syscall(SYS_clock_gettime, clock, time);
     if (!failed && clock == CLOCK_REALTIME && faults) time->tv_sec += faults->seconds;
     return failed;
+}
+
+// A rename into `history/` completes each history file.
+int rename(const char *from, const char *to) {
+    while (faults->history_hangs && strstr(to, "/history/")) nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
+    return renameat(AT_FDCWD, from, AT_FDCWD, to);
 }
 
 // An argument that neither call has: by it our own are known.

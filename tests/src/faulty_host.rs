@@ -21,7 +21,7 @@ impl FaultyHost {
         let mut compiler = Command::new("cc");
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
-        fs::write(&words, [0; 24]).expect("a file can be written");
+        fs::write(&words, [0; 32]).expect("a file can be written");
         node.set_variable("LD_PRELOAD", library).set_variable("FAULTS", &words);
         FaultyHost(File::options().write(true).open(words).expect("it was just made"))
     }
@@ -39,6 +39,11 @@ impl FaultyHost {
     /// Makes the disk hang, or lets the blocked calls proceed.
     pub fn set_disk_hangs(&self, hangs: bool) {
         self.set(1, hangs.into());
+    }
+
+    /// Makes the writing of history files hang, or lets it proceed. The WAL is unaffected.
+    pub fn set_history_hangs(&self, hangs: bool) {
+        self.set(3, hangs.into());
     }
 
     /// Makes the next `fdatasync` fail. Later ones succeed.

@@ -2,6 +2,7 @@
 
 mod limits;
 mod archive;
+mod deferred;
 mod export;
 mod monitoring;
 mod reads;
