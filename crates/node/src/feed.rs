@@ -88,6 +88,8 @@ struct Feed<S> {
     account: Account,
     reader: Reader,
     unsent: Option<Unsent>,
+    /// What the client has been sent.
+    delivered: Cursor,
     /// The feed has caught up once it has passed this LSN.
     goal: Lsn,
 }
@@ -117,12 +119,12 @@ impl<S: FeedSource> Feed<S> {
         let (sorted, lineage) = (&mut self.unsent.as_mut()?.sorted, &self.view.lineage);
         let count = batch_len(sorted.changes.make_contiguous(), lineage, batch_bytes(&self.account));
         let (changes, gap) = (Vec::from_iter(sorted.changes.drain(..count)), sorted.gap.take());
-        let end = match changes.last().filter(|_| !sorted.changes.is_empty()) {
-            Some(last) => Cursor::after_change(last, sorted.end.accepted),
-            None => self.unsent.take()?.sorted.end.clone(),
+        (self.delivered.accepted, self.delivered.seen) = (sorted.end.accepted, sorted.end.seen);
+        let passed = match changes.last().filter(|_| !sorted.changes.is_empty()) {
+            Some(last) => last.lsn(),
+            None => self.unsent.take()?.sorted.end.lsn,
         };
-        let caught_up = end.lsn >= self.goal;
-        Some(Reply::Feed { gap, batch: end.batch(changes, lineage, caught_up).into() })
+        Some(Reply::Feed { gap, batch: self.delivered.deliver(changes, lineage, passed >= self.goal).into() })
     }
 }
 
@@ -150,11 +152,12 @@ fn batch_len(changes: &[FeedChange], lineage: &Lineage, memory_max: u64) -> usiz
 /// Reads a window: a short one on the session thread, and any other on its own (O4).
 async fn read(mut reader: Reader, log: &ShardLog, account: &Account) -> io::Result<(Reader, Option<Unsent>)> {
     let (effort, mut charge) = (reader.effort(), account.charge());
-    let read = move |memory_max, share, progress: &dyn Fn() -> io::Result<()>| {
+    let read = move |memory_max, mut share: Option<Share>, progress: &dyn Fn() -> io::Result<()>| {
         let mut meter = |bytes| progress().and_then(|()| charge.raise_to(bytes).map_err(io::Error::other));
         let Some(sorted) = reader.read(effort, memory_max, &mut meter)? else { return Ok((reader, None)) };
         meter(sorted.memory)?;
         charge.set(sorted.memory);
+        share.iter_mut().for_each(|share| share.shrink_to(sorted.memory));
         Ok((reader, Some(Unsent { sorted, _charge: charge, _share: share })))
     };
     let wanted = match effort {
@@ -185,7 +188,7 @@ pub fn stream_feed(
     let open = async move {
         let origin = Origin::new(arrival, deadline, &account);
         let mut view = View { source, log: log.clone(), loads: 0, lineage: Lineage::default() };
-        let (cursor, goal) = match view.locate(&start, consistency, origin).await {
+        let (mut delivered, goal) = match view.locate(&start, consistency, origin).await {
             // O2: this node may lag, or hold an abandoned history. Only a strong read speaks for the cluster.
             Err(Error::InvalidArgument(_)) if consistency != Consistency::Strong => {
                 view.locate(&start, Consistency::Strong, origin).await?
@@ -193,8 +196,12 @@ pub fn stream_feed(
             located => located?,
         };
         let watches = subscribe(&log, &prefix, &account)?;
-        let reader = Reader::new(log, prefix.parts().to_vec(), watches, cursor);
-        Ok::<_, Error>(stream::try_unfold(Feed { view, account, reader, unsent: None, goal }, Feed::next))
+        let reader = Reader::new(log, prefix.parts().to_vec(), watches, delivered.clone());
+        // At once, so that a client that loses this node resumes here instead of later.
+        let mark = (start == FeedStart::Now).then(|| delivered.deliver(Vec::new(), &view.lineage, true));
+        let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
+        let feed = Feed { view, account, reader, unsent: None, delivered, goal };
+        Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))
     };
     stream::once(Box::pin(open)).try_flatten().map(|reply| reply.unwrap_or_else(Reply::Error)).boxed()
 }

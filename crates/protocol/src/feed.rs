@@ -10,7 +10,6 @@ use bytes::Bytes;
 use crate::text::Name;
 use crate::{EntryMeta, Lsn, Seqno, ShardName};
 pub use codec::SHARED_BYTES_MIN;
-use position::LogId;
 pub use position::{Cursor, FeedPosition, InvalidPosition};
 
 /// Where a feed starts.
@@ -20,7 +19,8 @@ pub enum FeedStart {
     /// With the oldest entries that the log still has. Earlier removals are no gap.
     #[default]
     Beginning,
-    /// With the next change.
+    /// At the end of the log when a node receives the request. The first batch is empty and marks that point, so wait for it
+    /// before a write that the feed must have.
     Now,
     /// After a position from a feed of the same prefix.
     After(FeedPosition),
@@ -119,11 +119,11 @@ pub struct FeedBatch {
     pub changes: Vec<FeedChange>,
     /// The position after this batch.
     pub position: FeedPosition,
-    /// Whether the feed has now passed every change that preceded its start.
+    /// Whether the feed has now passed every change that preceded its start. A later removal can stand for an earlier one.
     pub caught_up: bool,
     /// What the positions of all changes share.
-    log: LogId,
     accepted: Lsn,
+    seen: Lsn,
 }
 
 impl FeedBatch {
@@ -134,6 +134,9 @@ impl FeedBatch {
 
     /// The position after one of this batch's changes. A feed that starts there delivers the rest of its commit.
     pub fn position_after(&self, change: &FeedChange) -> FeedPosition {
-        FeedPosition::new(self.log, Cursor::after_change(change, self.accepted))
+        FeedPosition::new(
+            self.position.log,
+            Cursor { seen: self.seen, ..Cursor::after_change(change, self.accepted) },
+        )
     }
 }

@@ -19,8 +19,9 @@ use crate::{PrefixWatch, ShardLog};
 use walk::Walk;
 pub use window::{Meter, Window, change_memory};
 
-/// A read of more shards is [long](Effort::Long).
+/// A read of more shards or entries is [long](Effort::Long).
 const SHORT_SHARDS: u64 = 256;
+const SHORT_ENTRIES: u64 = 1024;
 /// The most shards that a reader remembers to visit again.
 const BEHIND_MAX: usize = 100_000;
 
@@ -116,10 +117,14 @@ impl Reader {
         let store = self.log.store().filter(|_| effort == Effort::Disk);
         let layers = store.zip(self.cold.as_ref()).filter(|_| self.cursor.lsn > Lsn::ZERO);
         if let Some((store, cold)) = layers {
+            window.end_at(*cold.end());
             store.collect(&self.log, &self.prefixes, *cold.start(), &mut window)?;
         }
         // O3: the walk comes last, so it finds the removal of every entry that the layers did not provide.
         let mut walk = Walk::new(&self.log, store, layers.is_none(), end, window);
+        if effort == Effort::Short {
+            walk.entries_left = SHORT_ENTRIES;
+        }
         match &self.behind {
             Some(names) => names.iter().try_for_each(|name| walk.visit(name))?,
             None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix))?,
@@ -137,6 +142,7 @@ impl Reader {
         self.effort = match &sorted {
             Some(_) if self.cursor.lsn >= end && self.cold.is_none() => Effort::Short,
             Some(_) if self.cold.is_none() => Effort::Long,
+            None if self.cold.is_none() && effort == Effort::Short => Effort::Long,
             _ => Effort::Disk,
         };
         if let Some(sorted) = &mut sorted {

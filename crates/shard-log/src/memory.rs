@@ -14,8 +14,11 @@ const META_BYTES: u64 = 24;
 const SHARD_BYTES: u64 = 320;
 /// An index entry, and the name's allocation.
 const TOMBSTONE_BYTES: u64 = 112;
-/// A shard's latest removal, and its slot in a table that has just grown. A resident entry frees at least as much.
-pub(crate) const REMOVAL_BYTES: u64 = 104;
+/// The removal of a deletion, and its slot in a table that has just grown.
+///
+/// A truncate must never raise the usage, so its removal counts as part of the shard. That is the one exception to the
+/// upper bounds: it fits only because a shard's slots and allocations are rarely all at their worst.
+pub(crate) const DELETION_BYTES: u64 = 104;
 
 /// The memory of `entries` entries with `data_bytes` of data in total.
 #[inline]
@@ -54,6 +57,26 @@ mod tests {
 
     use super::*;
     use crate::{ShardLog, Step, StepKind};
+
+    #[test]
+    fn only_a_deletion_is_charged_for_its_removal() {
+        let (log, name, seqno) =
+            (ShardLog::new(), ShardName::new("name").unwrap(), |n| Seqno::new(n).unwrap());
+        let adding = |kind, n| Step::adding(kind, name.clone(), seqno(n), Bytes::new());
+        let removing = |kind, n| Step::removing(kind, name.clone(), seqno(n), seqno(n));
+        let replace =
+            |kind, n| vec![adding(kind, n), adding(StepKind::Append, n + 1), removing(StepKind::Truncate, n)];
+        let one_entry = SHARD_BYTES + 4 + ENTRY_BYTES + META_BYTES;
+        log.record(Lsn::ZERO, None).start_meta();
+        for (lsn, (steps, expected)) in (1..).zip([
+            (replace(StepKind::Append, 0), one_entry),
+            (vec![removing(StepKind::Delete, 1)], TOMBSTONE_BYTES + 4 + DELETION_BYTES),
+            (replace(StepKind::Recreate, 2), one_entry),
+        ]) {
+            log.record(Lsn::new(lsn), Some(0)).commit(steps).unwrap();
+            assert_eq!(log.memory_bytes(), expected, "{lsn}");
+        }
+    }
 
     #[test]
     fn usage_follows_the_contents_however_they_came_about() {

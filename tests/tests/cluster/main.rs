@@ -36,6 +36,7 @@ mod check_rdma;
 mod checkpoints;
 mod cli;
 mod cold;
+mod feed;
 mod commit_losses;
 mod commit_modes;
 mod commits;

@@ -28,7 +28,7 @@ pub(super) fn collect(
 ) -> io::Result<()> {
     let after = window.after();
     let next = first.max(after.lsn.advance((!after.precedes_lsn(after.lsn)).into()));
-    // Invariant: the window has been given the live entries up to `done`, and no others.
+    // Invariant: the window has been given the live entries up to `done`.
     let mut done = Lsn::new(next.get() - 1);
     if after.since_ms > 0 {
         done = search(store, done, window)?;
@@ -50,8 +50,12 @@ pub(super) fn collect(
                     .try_for_each(|prefix| read_prefix(store, log, &mut cursor, prefix, done, window))
             }),
         };
-        read.map_err(|error| failed(store, &layer, error))?;
-        (done, count) = (layer.name.to, count + 1);
+        match read.map_err(|error| failed(store, &layer, error)) {
+            Ok(()) => (done, count) = (layer.name.to, count + 1),
+            Err(error) if count == 0 => return Err(error),
+            // H7: the earlier entries are delivered first.
+            Err(_) => break,
+        }
     }
     window.end_at(done);
     Ok(())

@@ -49,6 +49,12 @@ impl Share {
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    pub(super) fn shrink_to(&mut self, bytes: u64) {
+        let unused = self.bytes.saturating_sub(bytes);
+        self.pool.shares.lock().1 -= unused;
+        self.bytes -= unused;
+    }
 }
 
 impl Drop for Share {
@@ -78,7 +84,8 @@ impl Pool {
         let (queue, mut task) = (self.queues[usize::from(needs_disk)].clone(), JoinSet::new());
         // A task, because a session does not poll its streams while its client does not read.
         task.spawn(async move {
-            let permit = unless_stalled(&queue.progress, queue.threads.clone().acquire_owned()).await?;
+            let permit =
+                unless_stalled(&queue.progress, STALL_MAX, queue.threads.clone().acquire_owned()).await?;
             let ((sender, receiver), progress) = (oneshot::channel(), Arc::new(AtomicU64::new(0)));
             let observed = progress.clone();
             thread::Builder::new().name("feed".into()).stack_size(STACK_BYTES).spawn(move || {
@@ -89,20 +96,62 @@ impl Pool {
                 });
                 drop((sender.send(result), permit));
             })?;
-            unless_stalled(&observed, receiver).await?.map_err(io::Error::other)?
+            unless_stalled(&observed, STALL_MAX, receiver).await?.map_err(io::Error::other)?
         });
         task.join_next().await.expect("a task was spawned")?
     }
 }
 
-async fn unless_stalled<T>(progress: &AtomicU64, future: impl Future<Output = T>) -> io::Result<T> {
+async fn unless_stalled<T>(
+    progress: &AtomicU64,
+    limit: Duration,
+    future: impl Future<Output = T>,
+) -> io::Result<T> {
     let mut future = pin!(future);
     loop {
         let before = progress.load(Relaxed);
-        match timeout(STALL_MAX, &mut future).await {
+        match timeout(limit, &mut future).await {
             Ok(output) => return Ok(output),
             Err(_) if progress.load(Relaxed) == before => return Err(ErrorKind::TimedOut.into()),
             Err(_) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use super::*;
+
+    #[test]
+    fn o4_stalled_feeds_leave_memory_to_other_clients() {
+        let (pool, mut room, mut shares) = (Arc::new(Pool::default()), 128 << 20, Vec::new());
+        for _ in 0..32 {
+            shares.push(pool.share(96 << 20, room));
+            room -= shares.last().unwrap().bytes();
+        }
+        assert!(room > 32 << 20 && shares[31].bytes() > 512 << 10, "{room}");
+        shares.truncate(1);
+        shares[0].shrink_to(0);
+        assert_eq!(pool.share(96 << 20, 128 << 20).bytes(), 32 << 20);
+        shares.clear();
+        assert_eq!(pool.share(96 << 20, 128 << 20).bytes(), 64 << 20);
+    }
+
+    #[tokio::test]
+    async fn only_a_read_without_progress_times_out() {
+        let progress = AtomicU64::new(0);
+        // Only the timeouts poll it.
+        let read = |step| {
+            let (progress, mut polls) = (&progress, 0..20);
+            poll_fn(move |_| {
+                progress.fetch_add(step, Relaxed);
+                polls.next().map_or(Poll::Ready(()), |_| Poll::Pending)
+            })
+        };
+        assert!(unless_stalled(&progress, Duration::from_millis(1), read(1)).await.is_ok());
+        assert!(unless_stalled(&progress, Duration::from_millis(1), read(0)).await.is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{ChangeKind, FeedBatch, FeedChange, FeedGap, FeedPosition, FeedStart, LogId};
+use super::{ChangeKind, FeedBatch, FeedChange, FeedGap, FeedPosition, FeedStart};
 use crate::frame::Outgoing;
 use crate::request::put_data;
 use crate::response::count;
@@ -68,8 +68,7 @@ pub(crate) fn put_batch(
     }
     put_data(&mut head, &Bytes::from(batch.position.to_bytes()));
     head.put_u8(batch.caught_up.into());
-    head.put_u32_le(batch.log.cluster);
-    head.put_u32_le(batch.log.epoch);
+    head.put_u64_le(batch.seen.get());
     head.put_u64_le(batch.accepted.get());
     head.put_u32_le(count(batch.changes.len()));
     let size = |change: &FeedChange| 15 + PackedMeta::BYTES + change.shard.as_str().len() + change.data.len();
@@ -106,7 +105,7 @@ pub(crate) fn batch(f: &mut Fields) -> Result<FeedBatch, Malformed> {
     Ok(FeedBatch {
         position: position(f)?,
         caught_up: f.flag()?,
-        log: LogId { cluster: f.u32()?, epoch: f.u32()? },
+        seen: f.lsn()?,
         accepted: f.lsn()?,
         changes: f.list(change)?,
     })

@@ -15,6 +15,7 @@ use crate::{EntryMeta, Error, Lsn, Seqno, ShardName};
 const ACCEPTED: u8 = 1;
 const SINCE: u8 = 2;
 const UNORDERED: u8 = 4;
+const SEEN: u8 = 8;
 
 /// What a feed has passed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -28,6 +29,8 @@ pub struct Cursor {
     pub unordered: Option<(ShardName, Seqno)>,
     /// Removals up to this LSN are no gap: they preceded the feed, or were reported.
     pub accepted: Lsn,
+    /// The latest removal that was ahead of the feed. It may hide an earlier one, so the log must keep it.
+    pub seen: Lsn,
     /// Unless 0, the feed has yet to find its first change at or after this time.
     pub since_ms: u64,
 }
@@ -46,7 +49,7 @@ impl Cursor {
             step: change.meta.map_or(0, |meta| meta.step),
             unordered,
             accepted,
-            since_ms: 0,
+            ..Cursor::default()
         }
     }
 
@@ -72,7 +75,7 @@ impl Cursor {
 
     /// The latest LSN on which it depends.
     fn anchor(&self) -> Lsn {
-        self.lsn.max(self.accepted)
+        self.lsn.max(self.accepted).max(self.seen)
     }
 
     /// The cursor of `position`, if that is in `log`, which ends at `end`.
@@ -88,28 +91,23 @@ impl Cursor {
         }
     }
 
-    /// The batch that ends here. Its changes must be of one epoch of `log`.
-    pub fn batch(mut self, changes: Vec<FeedChange>, log: &Lineage, caught_up: bool) -> FeedBatch {
-        // A history file can end between two epochs.
-        if let Some(next) = log.history.0.iter().find(|epoch| epoch.start >= self.lsn) {
-            self.lsn = self.lsn.min(next.previous_end);
+    /// Moves past `changes`, which are of one epoch of `log`, and returns their batch.
+    ///
+    /// It does not move further, so that the loss of a later write under another prefix does not invalidate it.
+    pub fn deliver(&mut self, changes: Vec<FeedChange>, log: &Lineage, caught_up: bool) -> FeedBatch {
+        if let Some(last) = changes.last() {
+            *self = Cursor { seen: self.seen, ..Cursor::after_change(last, self.accepted) };
         }
-        let first = changes.first().map_or(Lsn::ZERO, FeedChange::lsn);
-        FeedBatch {
-            changes,
-            caught_up,
-            log: LogId::at(log, first.max(self.accepted)),
-            accepted: self.accepted,
-            position: FeedPosition::new(LogId::at(log, self.anchor()), self),
-        }
+        let position = FeedPosition::new(LogId::at(log, self.anchor()), self.clone());
+        FeedBatch { changes, position, caught_up, accepted: self.accepted, seen: self.seen }
     }
 }
 
 /// Hashes of a cluster id and of one epoch's start. The latter includes the checksum of all earlier log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LogId {
-    pub(super) cluster: u32,
-    pub(super) epoch: u32,
+    cluster: u32,
+    epoch: u32,
 }
 
 impl LogId {
@@ -125,7 +123,7 @@ impl LogId {
 /// A place in a feed, valid on every node of its cluster. Store it as text, with `to_string` and `parse`, or with Serde.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FeedPosition {
-    log: LogId,
+    pub(super) log: LogId,
     cursor: Cursor,
 }
 
@@ -141,23 +139,26 @@ impl FeedPosition {
         if !cursor.precedes_lsn(cursor.accepted) {
             cursor.accepted = Lsn::ZERO;
         }
+        if !cursor.precedes_lsn(cursor.seen) || cursor.seen <= cursor.accepted {
+            cursor.seen = Lsn::ZERO;
+        }
         FeedPosition { log, cursor }
     }
 
-    /// The LSN that the feed had reached; 0 among the entries from before log format 3.
+    /// The LSN of the last delivered change, or else of the start; 0 among the entries from before log format 3.
     pub fn lsn(&self) -> Lsn {
         self.cursor.lsn
     }
 
     /// Consumers store this encoding, so it must stay readable. `docs/formats.md` describes it.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let Cursor { lsn, step, unordered, accepted, since_ms } = &self.cursor;
+        let Cursor { lsn, step, unordered, accepted, seen, since_ms } = &self.cursor;
         let (mut out, mut flags) = (Vec::with_capacity(48), 0);
         out.put_u64(lsn.get());
         out.put_u16(*step);
         out.put_u32(self.log.cluster);
         out.put_u32(self.log.epoch);
-        for (flag, number) in [(ACCEPTED, accepted.get()), (SINCE, *since_ms)] {
+        for (flag, number) in [(ACCEPTED, accepted.get()), (SINCE, *since_ms), (SEEN, seen.get())] {
             if number > 0 {
                 flags |= flag;
                 out.put_u64(number);
@@ -178,11 +179,11 @@ impl FeedPosition {
         let (lsn, step) = (Lsn::new(rest.try_get_u64().ok()?), rest.try_get_u16().ok()?);
         let log = LogId { cluster: rest.try_get_u32().ok()?, epoch: rest.try_get_u32().ok()? };
         let mut optional = |flag| if flags & flag == 0 { Some(0) } else { rest.try_get_u64().ok() };
-        let (accepted, since_ms, seqno) =
-            (Lsn::new(optional(ACCEPTED)?), optional(SINCE)?, optional(UNORDERED)?);
+        let (accepted, since_ms) = (Lsn::new(optional(ACCEPTED)?), optional(SINCE)?);
+        let (seen, seqno) = (Lsn::new(optional(SEEN)?), optional(UNORDERED)?);
         let unordered = ShardName::from_bytes(rest).ok().zip(Seqno::new(seqno).ok());
         let is_valid = if lsn == Lsn::ZERO { step == 0 && since_ms == 0 } else { unordered.is_none() };
-        let position = FeedPosition::new(log, Cursor { lsn, step, unordered, accepted, since_ms });
+        let position = FeedPosition::new(log, Cursor { lsn, step, unordered, accepted, seen, since_ms });
         // This also verifies the flags and the checksum.
         (is_valid && position.to_bytes() == bytes).then_some(position)
     }

@@ -30,13 +30,16 @@ pub(super) struct Walk<'a, 'm> {
     slice: Vec<FeedChange>,
     gap: Option<FeedGap>,
     accepted: Lsn,
+    seen: Lsn,
+    /// The resident entries that it may still visit.
+    pub(super) entries_left: u64,
     /// The shards that have changed after `end`.
     newer: Vec<ShardName>,
     /// No entry that is still to come has a lower LSN.
     first_lsn: Lsn,
     /// The highest LSN of an evicted entry that is still to come.
     last_cold: Option<Lsn>,
-    /// The window lacks something that is on disk.
+    /// The window lacks something that takes more effort.
     is_incomplete: bool,
 }
 
@@ -56,7 +59,7 @@ impl<'a, 'm> Walk<'a, 'm> {
         end: Lsn,
         window: Window<'m>,
     ) -> Self {
-        let (accepted, first_lsn) = (window.after().accepted, end);
+        let (accepted, seen, first_lsn) = (window.after().accepted, window.after().seen, end);
         let (slice, gap, newer, last_cold, is_incomplete) = Default::default();
         Walk {
             log,
@@ -67,6 +70,8 @@ impl<'a, 'm> Walk<'a, 'm> {
             slice,
             gap,
             accepted,
+            seen,
+            entries_left: u64::MAX,
             newer,
             first_lsn,
             last_cold,
@@ -106,6 +111,7 @@ impl<'a, 'm> Walk<'a, 'm> {
             self.newer.push(name.clone());
         }
         let Some(removal) = removal else { return Ok(()) };
+        self.seen = self.seen.max(removal.meta.lsn());
         if !self.is_unordered() && self.window.after().precedes_lsn(removal.meta.lsn()) {
             let kind = if removal.is_delete { ChangeKind::Delete } else { ChangeKind::Truncate };
             self.window.push(FeedChange::new(
@@ -124,12 +130,12 @@ impl<'a, 'm> Walk<'a, 'm> {
         self.last_cold.map(|last| self.first_lsn..=last)
     }
 
-    /// The changes, and the shards that have changed after the end. `None` if the read needs the disk.
+    /// The changes, and the shards that have changed after the end. `None` if the read takes more effort.
     pub(super) fn finish(self) -> Option<(Sorted, Vec<ShardName>)> {
         let meta_since = self.log.features().meta_since.filter(|_| !self.is_incomplete)?;
         // O2: the entries without an LSN are those before the format record, so their positions depend on it.
         let mut sorted = self.window.finish(meta_since, self.accepted.max(meta_since));
-        sorted.gap = self.gap;
+        (sorted.gap, sorted.end.seen) = (self.gap, self.seen);
         Some((sorted, self.newer))
     }
 
@@ -176,9 +182,12 @@ impl<'a, 'm> Walk<'a, 'm> {
     fn take_resident(&mut self, name: &ShardName, shard: &Shard, from: u64, lsns: &Range<Lsn>) -> Rest {
         let mut seqnos = shard.resident_in(lsns);
         seqnos.start = seqnos.start.max(from);
+        let count = seqnos.end.saturating_sub(seqnos.start).min(SLICE.into());
+        self.is_incomplete |= count > self.entries_left;
+        self.entries_left = self.entries_left.saturating_sub(count);
         let Ok(first) = Seqno::new(seqnos.start) else { return Rest::None };
         for (seqno, data) in
-            seqnos.by_ref().take(SLICE as usize).flat_map(Seqno::new).zip(shard.entries_from(first))
+            seqnos.by_ref().take(count as usize).flat_map(Seqno::new).zip(shard.entries_from(first))
         {
             let meta = shard.meta(seqno).get();
             if meta.is_none_or(|meta| self.window.wants(meta)) {

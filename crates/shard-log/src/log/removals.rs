@@ -6,7 +6,7 @@ use headwater_protocol::{PackedMeta, Seqno, ShardName};
 
 use super::ShardLog;
 use crate::map::{Map, hash_of};
-use crate::memory::REMOVAL_BYTES;
+use crate::memory::DELETION_BYTES;
 use crate::{Removal, Shard};
 
 /// The removal of the entries of `shard` below `end`, if the change has metadata and fits.
@@ -46,8 +46,10 @@ impl ShardLog {
 
     #[inline]
     pub(super) fn set_removal(&self, map: &mut Map, hash: u64, name: &ShardName, removal: Option<Removal>) {
-        if removal.is_some_and(|removal| map.set_removal(hash, name, removal)) {
-            self.names_memory.fetch_add(REMOVAL_BYTES, Relaxed);
+        match removal.map(|removal| map.set_removal(hash, name, removal)) {
+            Some((false, true)) => _ = self.names_memory.fetch_add(DELETION_BYTES, Relaxed),
+            Some((true, false)) => _ = self.names_memory.fetch_sub(DELETION_BYTES, Relaxed),
+            _ => {}
         }
     }
 }

@@ -100,7 +100,7 @@ const TARGETS: &[Target] = &[
     ),
     at_most(1.2, "restart / a tenth").on("restart", FULL, Ratio("/restart_s", TENTH)),
     at_most(1.2, "checkpoint / a tenth").on("storage", FULL, Ratio("/checkpoint_bytes", TENTH)),
-    at_least(0.5, "decoding / sequential read").on("files", "decode", Ratio("/bytes_per_s", "read")),
+    at_least(0.5, "feed / sequential read").on("files", "feed", Ratio("/bytes_per_s", "read")),
     at_most(1.0, "cold scan p50 / PostgreSQL").on("cold scans", "Headwater", Ratio(READ_P50, "PostgreSQL")),
     at_most(2.3, "written / log bytes").on("storage", FULL, Per("/written_bytes", "/log_bytes")),
     at_most(2.2, "disk / live bytes").on("storage", FULL, Per("/disk_bytes", "/live_bytes")),
@@ -136,7 +136,7 @@ async fn measure(run: &mut Run, args: &Args) -> Result {
     reads::heads(run, &full, &in_memory, 5 * rounds).await?;
     drop(in_memory);
 
-    files::measure(run, &full.cluster.rw().data_dir(), 5 * rounds).await?;
+    files::measure(run, &full, 2 * rounds).await?;
     run.rounds(&[FULL, TENTH].map(|name| case("restart", name, rounds, name)), async |&name, _| {
         let store = if name == FULL { &mut full } else { &mut tenth };
         store.settle().await?;

@@ -1,0 +1,173 @@
+//! The feed, rules O1 to O4 of `docs/feed.md`.
+
+mod faults;
+
+use headwater_client::Consistency::{Eventual, Strong};
+use headwater_client::FeedStart::{After, AfterLsn, Beginning, Now};
+use headwater_client::{
+    ChangeKind, Client, ClientError, Commit, Feed, FeedBatch, FeedChange, FeedError, FeedPosition, FeedStart,
+    Options, ReadFrom,
+};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
+use tokio::time::timeout;
+
+use crate::cold::{SHARDS, TINY, data, fill, history};
+use crate::commits::support::{client, committed, name, options, seqno};
+
+/// A client that reads only from this node.
+async fn on(node: &Node) -> Client {
+    connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(node.address()) }).await
+}
+
+async fn next(feed: &mut Feed) -> Result<FeedBatch, FeedError> {
+    timeout(PATIENCE, feed.next()).await.expect("the feed is silent")
+}
+
+/// The changes and their positions, until the feed has caught up and delivered at least `count`.
+async fn take(feed: &mut Feed, count: usize) -> Vec<(FeedChange, FeedPosition)> {
+    let mut all: Vec<(FeedChange, _)> = Vec::new();
+    loop {
+        let batch = next(feed).await.unwrap();
+        let is_split =
+            all.last().zip(batch.changes.first()).is_some_and(|((last, _), first)| last.shares_commit(first));
+        assert!(!is_split, "a commit is split");
+        let stored = |change| batch.position_after(change).to_string().parse().unwrap();
+        all.extend(batch.changes.iter().map(|change| (change.clone(), stored(change))));
+        if batch.caught_up && all.len() >= count {
+            return all;
+        }
+    }
+}
+
+async fn read(client: &Client, prefix: &str, start: FeedStart) -> Vec<(FeedChange, FeedPosition)> {
+    take(&mut client.feed(prefix, start, Strong), 0).await
+}
+
+/// The error that ends a feed without another change.
+async fn failure(feed: &mut Feed) -> ClientError {
+    loop {
+        match next(feed).await {
+            Ok(batch) => assert_eq!(batch.changes, []),
+            Err(FeedError::Client(error)) => return error,
+            Err(gap) => panic!("{gap}"),
+        }
+    }
+}
+
+/// Checks that the changes are those of a [`fill`].
+#[track_caller]
+fn assert_filled(changes: &[(FeedChange, FeedPosition)], seqnos: std::ops::Range<u64>) {
+    let keys = Vec::from_iter(changes.iter().map(|(change, _)| (change.shard.as_str(), change.seqno.get())));
+    assert_eq!(keys, Vec::from_iter(seqnos.flat_map(|seqno| SHARDS.map(|shard| (shard, seqno)))));
+    assert!(changes.iter().all(|(change, _)| change.data == data(change.shard.as_str(), change.seqno.get())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o2_every_node_has_the_same_feed_and_accepts_its_positions_across_epochs() {
+    let mut cluster = Cluster::start(&TINY, &[]).await;
+    fill(&cluster, 0..200).await;
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    fill(&cluster, 200..400).await;
+    let mut resident = cluster.ro("resident", cluster.rw.address(), "tcp");
+    resident.set("memory-quota", "off").start().await;
+    let all = read(&on(&cluster.rw).await, "", Beginning).await;
+    assert_filled(&all, 0..400);
+    assert!(history(&cluster.rw).await.read_bytes > 1 << 20);
+    for client in [on(&cluster.rw).await, on(&resident).await] {
+        // Within a commit, at its end, and on both sides of the restart.
+        for index in [2, 7, 799, 800, 1598, 1599] {
+            assert!(read(&client, "", After(all[index].1.clone())).await == all[index + 1..], "{index}");
+        }
+        let meta = all[800].0.meta.unwrap();
+        assert!(read(&client, "", FeedStart::Since(meta.time_ms)).await == all[800..]);
+        assert!(read(&client, "", AfterLsn(meta.lsn)).await == all[808..]);
+        assert!(read(&client, "c", Beginning).await.iter().eq(all.iter().skip(2).step_by(4)));
+        assert!(read(&client, "", Now).await.is_empty() && read(&client, "x", Beginning).await.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o3_a_consumer_may_truncate_what_it_has_processed_and_any_more_is_a_gap() {
+    let mut cluster = Cluster::start(&TINY, &[]).await;
+    fill(&cluster, 0..300).await;
+    let (client, shard) = (client(&cluster).await, name("b"));
+    let position = After(read(&client, "b", Beginning).await.remove(50).1);
+    client.truncate(&shard, seqno(51)).await.unwrap();
+    let rest = read(&client, "b", position.clone()).await;
+    assert_eq!((rest.len(), rest[249].0.kind, rest[249].0.seqno), (250, ChangeKind::Truncate, seqno(50)));
+
+    client.truncate(&shard, seqno(52)).await.unwrap();
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    let mut feed = client.feed("b", position, Strong);
+    for _ in 0..2 {
+        let Err(FeedError::Gap(gap)) = next(&mut feed).await else { panic!("the gap is not reported") };
+        assert_eq!(gap.shards, [(shard.clone(), seqno(51))]);
+    }
+    feed.skip_gap();
+    assert_eq!(take(&mut feed, 0).await[0].0.seqno, seqno(52));
+    // This position precedes the removed entries, but its feed started without them.
+    let all = read(&client, "", Beginning).await;
+    assert!(read(&client, "", After(all[0].1.clone())).await == all[1..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_counted() {
+    let flags = [
+        ("entry-bytes-max", "4MiB"),
+        ("ring-bytes", "32MiB"),
+        ("segment-bytes", "8MiB"),
+        ("evict-above", "1MiB"),
+    ];
+    let cluster = Cluster::start(&flags, &[]).await;
+    let (client, shards) =
+        (client(&cluster).await, Vec::from_iter((0..10_000).rev().map(|n| name(&format!("p/{n}")))));
+    let mut follower = client.feed("p/", Now, Strong);
+    let start = After(next(&mut follower).await.unwrap().position);
+    for (count, bytes) in [(10_000, 1), (3, 1 << 20), (10_000, 2)] {
+        let commit =
+            shards[..count].iter().fold(Commit::new(), |commit, shard| commit.append(shard, vec![1; bytes]));
+        committed(&client, commit).await;
+    }
+    let all = take(&mut follower, 20_003).await;
+    assert!(all.iter().map(|(change, _)| &change.shard).eq(shards.iter().chain(&shards[..3]).chain(&shards)));
+    cluster
+        .rw
+        .until_report("it evicts", |report| report.history.as_ref().unwrap().data_bytes > 3 << 20)
+        .await;
+    assert!(read(&client, "p/", Beginning).await == all);
+
+    committed(&client, shards.iter().fold(Commit::new(), Commit::delete)).await;
+    assert!(take(&mut follower, 10_000).await.iter().all(|(change, _)| change.kind == ChangeKind::Delete));
+    let Err(FeedError::Gap(gap)) = next(&mut client.feed("p/", start, Strong)).await else {
+        panic!("no gap")
+    };
+    assert_eq!((gap.shard_count, gap.shards.len()), (10_000, 100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_from_before_the_upgrade_come_first_by_name() {
+    let mut cluster = Cluster::start(&[("log-format-max", "2"), ("evict-above", "64KiB")], &["tcp"]).await;
+    fill(&cluster, 0..100).await;
+    let client = on(&cluster.ros[0]).await;
+    assert!(failure(&mut client.feed("", Beginning, Eventual)).await.is_upgrade_needed());
+    cluster.rw.unset("log-format-max");
+    cluster.crash_rw().await;
+    client.upgrade_format().await.unwrap();
+    let old = read(&client, "", Beginning).await;
+    let keys = old.iter().map(|(change, _)| (change.shard.as_str(), change.seqno.get(), change.meta));
+    assert!(keys.eq(SHARDS.into_iter().flat_map(|shard| (0..100).map(move |seqno| (shard, seqno, None)))));
+
+    fill(&cluster, 100..110).await;
+    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 300).await;
+    client.truncate(&name("b"), seqno(51)).await.unwrap();
+    let rw = on(&cluster.rw).await;
+    let rest = read(&rw, "", After(old[150].1.clone())).await;
+    assert!(rest.iter().zip(&old[151..]).all(|(now, before)| now.0 == before.0));
+    assert_filled(&rest[249..289], 100..110);
+    assert!(matches!(
+        next(&mut rw.feed("", After(old[149].1.clone()), Strong)).await,
+        Err(FeedError::Gap(_))
+    ));
+}
