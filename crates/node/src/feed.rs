@@ -6,6 +6,7 @@ mod start;
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, FutureExt, ready};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use headwater_protocol::feed::{Cursor, FeedChange, FeedStart};
 use headwater_protocol::replication::layers::Lineage;
@@ -86,7 +87,7 @@ struct Unsent {
 struct Feed<S> {
     view: View<S>,
     account: Account,
-    reader: Reader,
+    next_window: BoxFuture<'static, io::Result<(Reader, Option<Unsent>)>>,
     unsent: Option<Unsent>,
     /// What the client has been sent.
     delivered: Cursor,
@@ -101,17 +102,19 @@ impl<S: FeedSource> Feed<S> {
             if let Some(reply) = self.next_batch() {
                 return Ok(Some((reply, self)));
             }
-            if let Some(watches) = self.reader.idle_watches() {
-                changed(watches).await;
-                pace().await;
-            }
-            self.view.log.ready().await;
-            (self.reader, self.unsent) =
-                read(self.reader, &self.view.log, &self.account).await.map_err(|error| {
-                    let applied = self.view.source.position().unwrap_or_default();
-                    error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
-                })?;
+            let reader;
+            (reader, self.unsent) = self.next_window.await.map_err(|error| {
+                let applied = self.view.source.position().unwrap_or_default();
+                error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
+            })?;
             self.view.verify()?;
+            let reads_ahead = reader.effort() == Effort::Disk
+                && self.account.feeds().offer(self.account.room()) >= WINDOW_BYTES_MAX;
+            self.next_window = read(reader, self.view.log.clone(), self.account.clone()).boxed();
+            // The first poll starts its thread, which then works while this window is sent.
+            if reads_ahead && let Some(window) = (&mut self.next_window).now_or_never() {
+                self.next_window = ready(window).boxed();
+            }
         }
     }
 
@@ -149,8 +152,17 @@ fn batch_len(changes: &[FeedChange], lineage: &Lineage, memory_max: u64) -> usiz
     count
 }
 
-/// Reads a window: a short one on the session thread, and any other on its own (O4).
-async fn read(mut reader: Reader, log: &ShardLog, account: &Account) -> io::Result<(Reader, Option<Unsent>)> {
+/// Waits for a change, and reads a window: a short one on the session thread, and any other on its own (O4).
+async fn read(
+    mut reader: Reader,
+    log: Arc<ShardLog>,
+    account: Account,
+) -> io::Result<(Reader, Option<Unsent>)> {
+    if let Some(watches) = reader.idle_watches() {
+        changed(watches).await;
+        pace().await;
+    }
+    log.ready().await;
     let (effort, mut charge) = (reader.effort(), account.charge());
     let read = move |memory_max, mut share: Option<Share>, progress: &dyn Fn() -> io::Result<()>| {
         let mut meter = |bytes| progress().and_then(|()| charge.raise_to(bytes).map_err(io::Error::other));
@@ -161,13 +173,13 @@ async fn read(mut reader: Reader, log: &ShardLog, account: &Account) -> io::Resu
         Ok((reader, Some(Unsent { sorted, _charge: charge, _share: share })))
     };
     let wanted = match effort {
-        Effort::Short => return read(batch_bytes(account), None, &|| Ok(())),
+        Effort::Short => return read(batch_bytes(&account), None, &|| Ok(())),
         Effort::Long => {
             (log.shard_count() * WINDOW_BYTES_PER_SHARD).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
         }
         _ => WINDOW_BYTES_MAX,
     };
-    let (pool, account) = (account.feeds().clone(), account.clone());
+    let pool = account.feeds().clone();
     let read = pool.run(effort == Effort::Disk, move |progress| {
         let share = account.feeds().share(wanted, account.room());
         read(share.bytes(), Some(share), progress)
@@ -196,11 +208,12 @@ pub fn stream_feed(
             located => located?,
         };
         let watches = subscribe(&log, &prefix, &account)?;
-        let reader = Reader::new(log, prefix.parts().to_vec(), watches, delivered.clone());
+        let reader = Reader::new(log.clone(), prefix.parts().to_vec(), watches, delivered.clone());
         // At once, so that a client that loses this node resumes here instead of later.
         let mark = (start == FeedStart::Now).then(|| delivered.deliver(Vec::new(), &view.lineage, true));
         let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
-        let feed = Feed { view, account, reader, unsent: None, delivered, goal };
+        let next_window = read(reader, log, account.clone()).boxed();
+        let feed = Feed { view, account, next_window, unsent: None, delivered, goal };
         Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))
     };
     stream::once(Box::pin(open)).try_flatten().map(|reply| reply.unwrap_or_else(Reply::Error)).boxed()

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use headwater_layer::Cursor;
 use headwater_protocol::feed::{ChangeKind, FeedChange};
 use headwater_protocol::{Entry, EntryMeta, Lsn, ShardName};
@@ -94,7 +93,7 @@ fn read_prefix(
                 if seqno.get() >= lowest
                     && meta.get().is_some_and(|meta| meta.lsn > done && window.wants(meta))
                 {
-                    let data = if is_large { data } else { Bytes::copy_from_slice(&data) };
+                    let data = if is_large { data } else { window.copy(&data) };
                     window.push(FeedChange::new(ChangeKind::Append, shard.clone(), seqno, data, meta.get()));
                 }
             }

@@ -65,13 +65,15 @@ impl Drop for Share {
 }
 
 impl Pool {
-    /// Slow consumers keep their windows for long, so these divide only half of the memory that clients have free.
+    /// The largest share that a window would now get, if clients have `room` free.
+    pub(super) fn offer(&self, room: u64) -> u64 {
+        offer(*self.shares.lock(), room)
+    }
+
     pub(super) fn share(self: &Arc<Self>, wanted: u64, room: u64) -> Share {
-        let (count, total) = &mut *self.shares.lock();
-        let half = room.midpoint(*total);
-        let fair = (half / (*count + 1)).min(half.saturating_sub(*total));
-        let bytes = fair.max(SHARE_BYTES_MIN.min(room / 64)).clamp(1, wanted);
-        (*count, *total) = (*count + 1, *total + bytes);
+        let mut shares = self.shares.lock();
+        let bytes = offer(*shares, room).clamp(1, wanted);
+        *shares = (shares.0 + 1, shares.1 + bytes);
         Share { pool: self.clone(), bytes }
     }
 
@@ -100,6 +102,12 @@ impl Pool {
         });
         task.join_next().await.expect("a task was spawned")?
     }
+}
+
+/// Slow consumers keep their windows for long, so these divide only half of the memory that clients have free.
+fn offer((count, total): (u64, u64), room: u64) -> u64 {
+    let half = room.midpoint(total);
+    (half / (count + 1)).min(half.saturating_sub(total)).max(SHARE_BYTES_MIN.min(room / 64))
 }
 
 async fn unless_stalled<T>(

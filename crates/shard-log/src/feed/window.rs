@@ -2,7 +2,8 @@
 
 use std::io;
 
-use headwater_protocol::feed::{Cursor, FeedChange};
+use bytes::{Bytes, BytesMut};
+use headwater_protocol::feed::{Cursor, FeedChange, SHARED_BYTES_MIN};
 use headwater_protocol::{EntryMeta, Lsn};
 
 use super::Sorted;
@@ -14,6 +15,8 @@ pub type Meter<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 const CHANGE_BYTES: usize = 2 * size_of::<FeedChange>() + 64;
 /// A window that searches for a time keeps only one commit, so it needs little memory.
 const SEARCH_BYTES: u64 = 16 << 10;
+/// The largest allocation that the copies of small entries share.
+const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
 /// The memory of a change in a window. Its data counts even if it is shared, because the log may drop it.
 #[inline]
@@ -31,12 +34,14 @@ pub struct Window<'a> {
     memory: u64,
     memory_max: u64,
     meter: Meter<'a>,
+    /// The free part of the last chunk, once an entry was copied.
+    chunk: Option<BytesMut>,
 }
 
 impl<'a> Window<'a> {
     pub(super) fn new(after: Cursor, end: Lsn, memory_max: u64, meter: Meter<'a>) -> Window<'a> {
         let memory_max = if after.since_ms > 0 { memory_max.min(SEARCH_BYTES) } else { memory_max };
-        Window { after, end, changes: Vec::new(), memory: 0, memory_max, meter }
+        Window { after, end, changes: Vec::new(), memory: 0, memory_max, meter, chunk: None }
     }
 
     /// Where it starts.
@@ -70,6 +75,22 @@ impl<'a> Window<'a> {
         (self.meter)(self.memory + more)
     }
 
+    /// Copies the data for a change. Small entries share chunks, because another thread frees them in another order.
+    #[inline]
+    pub fn copy(&mut self, data: &[u8]) -> Bytes {
+        let chunk_bytes = (self.memory / 16).min(CHUNK_BYTES_MAX) as usize;
+        // Data that a session queues without a copy must not keep a chunk in memory.
+        if data.len() >= SHARED_BYTES_MIN.min(chunk_bytes / 16) {
+            return Bytes::copy_from_slice(data);
+        }
+        let chunk = self.chunk.get_or_insert_default();
+        if chunk.capacity() < data.len() {
+            *chunk = BytesMut::with_capacity(chunk_bytes);
+        }
+        chunk.extend_from_slice(data);
+        chunk.split().freeze()
+    }
+
     /// Adds a change, unless it is unwanted. Entries without an LSN must come in order, and only while there is room.
     #[inline]
     pub fn push(&mut self, change: FeedChange) {
@@ -85,23 +106,36 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Sorts the changes, and drops the commits that are past the end or exceed `memory_max`.
+    /// Lowers the end, so that only the first commit can exceed `memory_max`.
     fn shrink_to(&mut self, memory_max: u64) {
-        self.changes
-            .sort_by_cached_key(|change| change.meta.map_or((Lsn::ZERO, 0), |meta| (meta.lsn, meta.step)));
-        let (mut count, mut memory, end) = (0, 0, self.end);
-        for commit in
-            self.changes.chunk_by(FeedChange::shares_commit).take_while(|commit| commit[0].lsn() <= end)
-        {
-            let total = memory + commit.iter().map(change_memory).sum::<u64>();
-            if count > 0 && total > memory_max {
-                self.end = self.changes[count - 1].lsn();
-                break;
-            }
-            (count, memory) = (count + commit.len(), total);
+        let mut sizes =
+            Vec::from_iter(self.changes.iter().map(|change| (change.lsn(), change_memory(change))));
+        sizes.sort_unstable();
+        let mut total = 0;
+        let excess = sizes.iter().find(|(_, memory)| {
+            total += memory;
+            total > memory_max
+        });
+        if let Some((excess, _)) = excess {
+            self.end_at(sizes[sizes.partition_point(|(lsn, _)| lsn < excess).saturating_sub(1)].0);
         }
-        self.changes.truncate(count);
-        self.memory = memory;
+        self.drop_past_end();
+    }
+
+    fn drop_past_end(&mut self) {
+        let mut changes = std::mem::take(&mut self.changes);
+        let count = changes.len();
+        changes.retain(|change| change.lsn() <= self.end);
+        if changes.len() < count {
+            self.memory = changes.iter().map(change_memory).sum();
+            if self.chunk.take().is_some() {
+                // They are still in the order of their chunks, so this frees one chunk after another.
+                for change in changes.iter_mut().filter(|change| change.data.len() < SHARED_BYTES_MIN) {
+                    change.data = self.copy(&change.data);
+                }
+            }
+        }
+        self.changes = changes;
     }
 
     /// `meta_since` is the LSN of the format record, and `accepted` that of the last accepted removal.
@@ -111,9 +145,12 @@ impl<'a> Window<'a> {
             last.map_or(Cursor::after_lsn(meta_since), |last| Cursor::after_change(last, accepted))
         } else {
             // After the first commit at that time, the feed also wants those with an earlier one.
-            let is_search = self.after.since_ms > 0;
-            self.shrink_to(if is_search { 0 } else { u64::MAX });
-            Cursor::after_lsn(self.changes.first().filter(|_| is_search).map_or(self.end, FeedChange::lsn))
+            if self.after.since_ms > 0 {
+                self.shrink_to(0);
+            }
+            self.drop_past_end();
+            self.changes.sort_by_cached_key(|change| (change.lsn(), change.meta.map(|meta| meta.step)));
+            Cursor::after_lsn(self.end)
         };
         (end.accepted, end.since_ms) =
             (accepted, if self.changes.is_empty() { self.after.since_ms } else { 0 });

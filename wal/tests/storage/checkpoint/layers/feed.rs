@@ -243,6 +243,14 @@ fn o4_a_feed_that_has_caught_up_needs_no_disk_and_keeps_changes_whose_time_falls
 }
 
 #[test]
+fn o1_a_file_that_exceeds_the_window_is_read_in_parts() {
+    let (steps, node) = (workload(1, 8000, u32::MAX).0, Node::new());
+    node.apply(&steps, 0..8000);
+    node.worker.evict_to(lsn(7990)).unwrap();
+    assert!(read(&node.log, Cursor::default(), 300_000) == expected(&model(&steps)));
+}
+
+#[test]
 fn o4_a_backlog_in_one_shard_is_no_short_read() {
     let (steps, node) = (appends(3000, 1), Node::new());
     node.apply(&steps, 0..100);
