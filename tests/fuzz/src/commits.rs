@@ -55,5 +55,5 @@ pub(crate) fn run(mut input: &[u8]) {
         }
     }
     assert_eq!(applied.digest(), replayed.digest());
-    check_state(&applied);
+    check_state(&applied.into());
 }

@@ -16,19 +16,29 @@ use headwater_protocol::v2;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// Their positions have checksums, which no mutation would get right.
+const FEED_SEEDS: [&[u8]; 2] =
+    [include_bytes!("../corpus/frames/feed-requests"), include_bytes!("../corpus/frames/feed-responses")];
+
 pub(crate) fn run(input: &[u8]) {
     if let Some(opening) = input.first_chunk() {
         let (_, theirs) = read_opening(opening);
         VERSIONS.common(theirs);
     }
     oversized(input, 1 << 20);
+    let is_feed_seed = FEED_SEEDS.contains(&input);
     let mut bytes = BytesMut::from(input);
     while let Ok(Some(frame)) = split(&mut bytes, FRAME_BYTES_MAX) {
         request(&frame);
         response(&frame);
         any_request(&frame);
         any_response(&frame);
+        assert!(!is_feed_seed || is_valid(frame), "a seed does not reach the end of its decoder");
     }
+}
+
+fn is_valid(Frame { kind, id, body }: Frame) -> bool {
+    v2::RequestFrame::decode(kind, id, body.clone()).is_ok() || v2::Response::decode(kind, body).is_ok()
 }
 
 /// What is read has an encoding that says the same.
@@ -91,7 +101,7 @@ fn any_response(frame: &Frame) {
     let mut out = Outgoing::default();
     response.encode(frame.id, &mut out);
     let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
-    if matches!(response, v2::Response::WithMeta(..)) {
+    if matches!(response, v2::Response::WithMeta(..) | v2::Response::Feed { .. }) {
         assert_eq!(again, *frame, "the response has another encoding");
     }
     assert_eq!(v2::Response::decode(again.kind, again.body), Ok(response));

@@ -13,8 +13,9 @@
 //! | `commits` | commit and format records |
 //! | `recovery` | segment files |
 //! | `checkpoint` | checkpoint files |
-//! | `tombstones` | checkpoints' runs, in each format |
+//! | `tombstones` | checkpoints' runs and removals, in each format |
 //! | `layer` | history files, their names and indexes, and checkpoints' ranges of evicted entries |
+//! | `feed` | feed positions and removals, and the feeds that read them |
 //! | `config` | a configuration file and flags |
 //!
 //! A [`Target`] is a function of bytes. `scripts/fuzz` runs it under libFuzzer. `cargo test` replays
@@ -30,6 +31,7 @@ mod checkpoint;
 mod commits;
 mod config;
 mod edits;
+mod feed;
 mod frames;
 mod layer;
 mod link;
@@ -83,7 +85,7 @@ impl Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 11] = [
+pub static TARGETS: [Target; 12] = [
     Target::new("frames", frames::run, 2 << 20),
     Target::new("messages", messages::run, 1 << 20),
     Target::new("attach", attach::run, 1 << 20),
@@ -93,6 +95,7 @@ pub static TARGETS: [Target; 11] = [
     Target::new("commits", commits::run, 8 << 20),
     Target::new("tombstones", tombstones::run, 8 << 20),
     Target::new("layer", layer::run, 1 << 20),
+    Target::new("feed", feed::run, 1 << 20),
     Target::new("link", link::run, 1 << 20),
     Target::new("config", config::run, 4 << 20),
 ];

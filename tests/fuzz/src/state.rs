@@ -1,13 +1,16 @@
 //! Invariants of any state that a decoder has accepted.
 
+use std::sync::Arc;
+
 use headwater_protocol::{History, LastRecord, ShardInfo};
 use headwater_shard_log::ShardLog;
 use headwater_wal::{LogIdentity, checkpoint, turn_flushing_off};
 
+use crate::feed::check_feeds;
 use crate::written::LOG;
 
-/// The totals match the shards, no name is both live and deleted, and a checkpoint restores the same state.
-pub(crate) fn check_state(log: &ShardLog) {
+/// The totals match the shards, no name is both live and deleted, and a checkpoint restores the same state and feed.
+pub(crate) fn check_state(log: &Arc<ShardLog>) {
     let states = shards(log);
     let deleted = states.iter().filter(|shard| shard.deleted).count();
     assert_eq!((log.len(), log.tombstones()), (states.len() - deleted, deleted));
@@ -23,9 +26,10 @@ pub(crate) fn check_state(log: &ShardLog) {
     let identity = LogIdentity { history, ..LogIdentity::found("fuzz", 64 << 10) };
     let about = identity.about(LastRecord { lsn, start, chain, epoch, time_ms });
     let written = checkpoint::write_alone(dir.path(), &about, log).expect("the state can be written");
-    let loaded = ShardLog::new();
+    let loaded = Arc::new(ShardLog::new());
     checkpoint::load(&written.path, &loaded).expect("its checkpoint loads");
     assert_eq!((shards(&loaded), loaded.digest(), loaded.format()), (states, log.digest(), log.format()));
+    assert_eq!(check_feeds(&loaded), check_feeds(log));
 }
 
 fn shards(log: &ShardLog) -> Vec<ShardInfo> {

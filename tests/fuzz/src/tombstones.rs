@@ -1,4 +1,4 @@
-//! Checkpoints of each format with valid checksums and arbitrary runs.
+//! Checkpoints of each format with valid checksums and arbitrary runs and removals.
 
 use std::fs;
 
@@ -42,9 +42,11 @@ pub(crate) fn run(input: &[u8]) {
         assert_eq!(Some(first.digest()), second.as_ref().map(ShardLog::digest), "format 2 extends format 1");
     }
     assert!(second.is_some() && third.is_some() || !input.is_empty(), "the runs are not reached");
+    let has_removal = third.as_ref().is_some_and(|log| log.removal("b").is_some());
+    assert!(has_removal || input != include_bytes!("../corpus/tombstones/removals"), "no removal is reached");
     for (format, log) in [(2, second), (3, third)] {
         let Some(log) = log else { continue };
         assert_eq!(log.format(), format);
-        check_state(&log);
+        check_state(&log.into());
     }
 }

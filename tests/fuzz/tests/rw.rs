@@ -49,8 +49,10 @@ fn an_rw_outlives_whatever_it_is_told() {
 
     let kept =
         |name: &str| fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name)).unwrap();
-    let (messages, requests) =
-        (kept("messages/to-rw"), [kept("frames/requests"), kept("frames/requests-2")].concat());
+    let (messages, requests) = (
+        kept("messages/to-rw"),
+        ["frames/requests", "frames/requests-2", "frames/feed-requests"].map(kept).concat(),
+    );
     let mut attached = 0;
     for seed in 0..CONVERSATIONS {
         let mut random = Rng::with_seed(seed);

@@ -1,4 +1,4 @@
-//! Atomic commits, deletion, multi-shard reads, prefix watches and idempotent appends under faults.
+//! Atomic commits, deletion, multi-shard reads, prefix watches, feeds and idempotent appends under faults.
 //!
 //! The tests run the atomic workload and check its history. Each also waits until the workload has exercised what the
 //! test is about.
@@ -59,10 +59,12 @@ async fn finish(cluster: &Cluster, load: Load) -> Counts {
             counts.single_shard_reads,
             counts.watched_entries,
             counts.entries_with_meta,
+            counts.feed_changes,
         ];
         writes.iter().all(|count| *count >= 5)
             && reads.iter().all(|count| *count >= 50)
             && counts.watch_resumptions > 0
+            && counts.feed_resumptions > 0
     })
     .await;
     load.stop().await;

@@ -21,6 +21,8 @@ fn run_chaos(args: &[&str]) -> Value {
         "watched_entries",
         "entries_with_meta",
         "idempotent_appends",
+        "feed_changes",
+        "feed_resumptions",
     ] {
         assert!(report["atomic"][kind].as_u64() > Some(0), "{kind}: {report:#}");
     }

@@ -1,16 +1,17 @@
 //! Records and checks the calls of the [atomic workload](crate::load::atomic): commits over several shards,
-//! deletions, multi-shard reads, prefix watches and idempotent appends.
+//! deletions, multi-shard reads, prefix watches, feeds and idempotent appends.
 //!
 //! The workload settles every unknown outcome, so each commit that took effect has a known LSN. That fixes the order
 //! of all writes, and the checker needs no search. It replays the commits on a model, and compares every response
 //! with the model's state. The model shares no code with the nodes. [`Rule`] lists the requirements, and the
 //! unit tests have incorrect histories, each of which must violate exactly its rule.
 //!
-//! Not checked: commits of more than about 20 operations, the PostgreSQL endpoint, and failovers that lose
-//! `local` commits.
+//! Not checked: commits of more than about 20 operations, the PostgreSQL endpoint, feeds from a time, and failovers
+//! that lose `local` commits.
 
 mod appends;
 mod check;
+mod feeds;
 mod metas;
 mod model;
 mod record;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Effect};
+use headwater_protocol::feed::{FeedChange, FeedGap};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
 use serde::Serialize;
@@ -65,6 +67,10 @@ pub enum Rule {
     /// An entry has its commit's LSN and its own step in that commit. Every node always reports the same LSN, step
     /// and time for it. Only entries that precede all those with metadata have none (W11).
     Meta,
+    /// A feed delivers whole commits once and in order, also across resumptions (O1, O2). It omits only superseded
+    /// removals, and entries that a gap names or that were removed before it began (O3). A strong feed that has caught
+    /// up has passed all that any client had seen. No feed loses its history, because no write is lost.
+    Feed,
 }
 
 /// A violation of a rule.
@@ -119,6 +125,12 @@ pub struct Counts {
     pub watch_resumptions: u64,
     /// Acknowledged idempotent appends.
     pub idempotent_appends: u64,
+    /// Changes that feeds delivered.
+    pub feed_changes: u64,
+    /// Gaps that feeds reported.
+    pub feed_gaps: u64,
+    /// Feeds that were started from a stored position.
+    pub feed_resumptions: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -139,7 +151,9 @@ pub(crate) enum What {
     Append { data: Bytes, seqno: Seqno, was_unknown: bool },
     /// One step of the client's watch of [`MODELLED`].
     Watch(Watched),
-    /// The first time that a read or a watch reported this metadata for this entry.
+    /// One step of this client's feed of [`MODELLED`].
+    Feed(FeedStep),
+    /// The first time that a read, a watch or a feed reported this metadata for this entry.
     Meta { shard: ShardName, seqno: Seqno, meta: Option<EntryMeta> },
 }
 
@@ -201,6 +215,29 @@ pub(crate) enum Watched {
     Resumed,
     /// The steps so far are exactly the changes up to this LSN.
     Complete(Lsn),
+    Failed(String),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum FeedStep {
+    /// The client is about to start over, after an LSN or from the beginning.
+    Started {
+        after: Option<Lsn>,
+        is_strong: bool,
+    },
+    /// The client is about to continue after the last recorded batch.
+    Resumed {
+        is_strong: bool,
+    },
+    Gap(FeedGap),
+    /// A batch with the LSN of its position.
+    Batch {
+        changes: Vec<FeedChange>,
+        lsn: Lsn,
+        caught_up: bool,
+    },
+    /// The first changes of a batch. The client discarded the others.
+    Part(Vec<FeedChange>),
     Failed(String),
 }
 

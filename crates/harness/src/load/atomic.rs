@@ -1,4 +1,4 @@
-//! Clients that use atomic commits, deletion, multi-shard reads, prefix watches and idempotent appends.
+//! Clients that use atomic commits, deletion, multi-shard reads, prefix watches, feeds and idempotent appends.
 //!
 //! Two writers send commits with conditions, appends, truncates, deletions and recreations over six shards,
 //! and stale writes to deleted shards. A writer resends a commit until its outcome is definite.
@@ -8,6 +8,7 @@
 
 mod appender;
 mod ballast;
+mod consumer;
 mod plan;
 mod reader;
 mod watcher;
@@ -21,6 +22,7 @@ use headwater_client::{Client, ClientError, Options, ReadFrom};
 use headwater_protocol::ShardName;
 use tokio::sync::{RwLock, mpsc, watch};
 
+use self::consumer::Consumer;
 pub use self::reader::audit;
 use self::reader::{Reader, Reads};
 use self::watcher::Watcher;
@@ -71,8 +73,8 @@ impl Context {
 }
 
 impl Load {
-    /// Adds the atomic workload: writers, idempotent appenders, a prefix watch, and readers that alternate between
-    /// `nodes`. `seed` determines the operations that they choose.
+    /// Adds the atomic workload: writers, idempotent appenders, a prefix watch, feeds, and readers that alternate
+    /// between `nodes`. `seed` determines the operations that they choose.
     pub async fn atomic_clients(&mut self, nodes: &[&Node], seed: u64) {
         let mut rng = Rng::with_seed(seed);
         let pace = self.pace;
@@ -96,6 +98,15 @@ impl Load {
             self.clients.spawn(appender::run(context, client, number, 4 * pace));
         }
         self.atomic_readers(nodes, true, &mut rng);
+        let mut feed_clients = Vec::new();
+        for read_from in [ReadFrom::Replicas, ReadFrom::Rw] {
+            feed_clients.push(client(nodes, read_from).await);
+        }
+        for starts_over in [false, true] {
+            let consumer =
+                Consumer::new(self.context("consumer", &mut rng), feed_clients.clone(), starts_over, pace);
+            self.clients.spawn(consumer.run());
+        }
     }
 
     pub(super) fn atomic_readers(&mut self, nodes: &[&Node], with_meta: bool, rng: &mut Rng) {

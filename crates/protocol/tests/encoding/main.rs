@@ -4,6 +4,7 @@
 
 mod common;
 
+mod feed;
 mod frames;
 mod outgoing;
 mod replication;

@@ -16,6 +16,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use crate::common::{self as v1, consistency, data, lsn, name, seqno};
+use crate::feed;
 use crate::frames::{FIXED_BYTES, fit, only};
 
 const TEXT: &str = ".{0,20}";
@@ -54,6 +55,8 @@ fn request() -> impl Strategy<Value = RequestFrame> {
             }
         ),
         1 => TEXT.prop_map(|prefix| Request::WatchPrefix { prefix }),
+        2 => (TEXT, feed::start(), consistency())
+            .prop_map(|(prefix, start, consistency)| Request::Feed { prefix, start: start.into(), consistency }),
     ];
     let request = request.boxed();
     let plain = prop_oneof![request.clone(), v1::request().prop_map(|frame| frame.request.into()).boxed()];
@@ -87,6 +90,7 @@ fn response() -> impl Strategy<Value = Response> {
             let (shards, metas) = items.into_iter().unzip();
             Response::WithMeta(Box::new(Response::Heads { shards, reflects }), metas)
         }),
+        feed::response(),
         (lsn(), vec(effect, 0..5))
             .prop_map(|(lsn, effects)| Response::Commit(Outcome::Committed { lsn, effects })),
         (any::<(u32, bool)>(), option::of(seqno()), lsn()).prop_map(|((condition, deleted), head, lsn)| {

@@ -243,8 +243,13 @@ impl Cluster {
         let lived = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
+        let has_commits = load.history().atomic_counts().committed > 0;
         let history = load.stop().await;
         lived?;
+        let counts = history.atomic_counts();
+        if (is_upgraded || !self.starts_in_older_format()) && has_commits && counts.feed_changes == 0 {
+            return Err(format!("the feeds delivered nothing: {counts:?}"));
+        }
         self.heal().await?;
         self.verify(&history).await?;
         self.check_history_files().await?;

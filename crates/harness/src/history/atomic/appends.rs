@@ -33,15 +33,16 @@ pub(super) fn check(calls: &[Arc<Call>], checked: &[Arc<Call>]) -> Option<Violat
             What::Read { follows, seen: Seen::Scan { shard, from, entries: read, more }, .. }
                 if shard.as_str() == APPENDED =>
             {
-                let wrong = read.iter().find(|entry| {
-                    entries.get(&entry.seqno.get()).is_none_or(|(data, _)| **data != entry.data)
+                let wrong = (from.get()..).zip(read).find(|(next, entry)| {
+                    entry.seqno.get() != *next
+                        || entries.get(&entry.seqno.get()).is_none_or(|(data, _)| **data != entry.data)
                 });
                 let end = read.last().map_or(from.get(), |last| last.seqno.get() + 1);
                 let is_complete = follows.is_none() && !more;
                 let missing = entries
                     .range(end..)
                     .find(|(_, (_, acknowledged))| is_complete && *acknowledged < call.began);
-                let wrong = wrong.map(|entry| format!("no append accounts for {entry:?}"));
+                let wrong = wrong.map(|(next, entry)| format!("{entry:?} is not append {next}"));
                 wrong.or_else(|| {
                     missing.map(|(seqno, _)| format!("the acknowledged entry {seqno} is missing"))
                 })

@@ -8,7 +8,8 @@ use headwater_protocol::{Entry, Lsn, Seqno, Served, ShardInfo};
 
 use super::model::Model;
 use super::{
-    APPENDED, Call, Counts, End, MODELLED, Rule, Seen, Violation, Watched, What, appends, metas, watches,
+    APPENDED, Call, Counts, End, FeedStep, MODELLED, Rule, Seen, Violation, Watched, What, appends, feeds,
+    metas, watches,
 };
 
 /// `calls` are in the order of their ends. `unsettled` has the start times of the writes without an outcome.
@@ -25,6 +26,7 @@ pub(super) fn check(calls: &[Arc<Call>], unsettled: &[Duration], evicts: bool) -
     model.evicts = evicts;
     let mut violations = responses(&model, checked);
     violations.extend(watches::check(&model, checked));
+    violations.extend(feeds::check(&model, checked));
     violations.extend(metas::check(&model, checked));
     violations.extend(appends::check(calls, checked));
     (counts, violations)
@@ -67,11 +69,11 @@ fn replay(calls: &[Arc<Call>], checked: &[Arc<Call>]) -> Result<Model, Violation
 }
 
 /// The LSN that a response proves to be committed.
-fn lsn_of(call: &Call) -> Option<Lsn> {
+pub(super) fn lsn_of(call: &Call) -> Option<Lsn> {
     match &call.what {
         What::Commit { end: End::Committed { lsn, .. } | End::Conflict { lsn, .. }, .. } => Some(*lsn),
         What::Read { reflects, .. } => Some(reflects.lsn),
-        What::Watch(Watched::Complete(lsn)) => Some(*lsn),
+        What::Watch(Watched::Complete(lsn)) | What::Feed(FeedStep::Batch { lsn, .. }) => Some(*lsn),
         _ => None,
     }
 }
@@ -89,7 +91,7 @@ fn responses(model: &Model, calls: &[Arc<Call>]) -> Vec<Violation> {
             What::Read { follows, seen, reflects } => {
                 check_read(model, seen, reflects.lsn, follows.unwrap_or(floor))
             }
-            What::Append { .. } | What::Watch(_) | What::Meta { .. } => Ok(()),
+            What::Append { .. } | What::Watch(_) | What::Feed(_) | What::Meta { .. } => Ok(()),
         };
         checked.err().map(|(rule, why)| call.violates(rule, why))
     };
@@ -233,7 +235,12 @@ pub(super) fn count(calls: &[Arc<Call>]) -> Counts {
             }
             What::Watch(Watched::Entry(..)) => counts.watched_entries += 1,
             What::Watch(Watched::Resumed) => counts.watch_resumptions += 1,
-            What::Watch(_) => {}
+            What::Feed(FeedStep::Batch { changes, .. } | FeedStep::Part(changes)) => {
+                counts.feed_changes += changes.len() as u64;
+            }
+            What::Feed(FeedStep::Gap(_)) => counts.feed_gaps += 1,
+            What::Feed(FeedStep::Resumed { .. }) => counts.feed_resumptions += 1,
+            What::Watch(_) | What::Feed(_) => {}
             What::Meta { meta, .. } => counts.entries_with_meta += u64::from(meta.is_some()),
         }
     }

@@ -25,6 +25,16 @@ pub(super) struct Transition {
     pub(super) effects: Vec<Effect>,
     changed: BTreeMap<ShardName, ShardInfo>,
     added: Vec<(ShardName, Seqno, u16, Bytes)>,
+    removed: Vec<(ShardName, Removal)>,
+}
+
+/// A truncate or a deletion that removed the entries up to `last`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Removal {
+    pub(super) lsn: Lsn,
+    pub(super) step: u16,
+    pub(super) last: Seqno,
+    pub(super) is_delete: bool,
 }
 
 #[derive(Default)]
@@ -44,6 +54,7 @@ struct Shard {
     entries: BTreeMap<Seqno, Bytes>,
     /// Each of those entries' LSN and step.
     origins: BTreeMap<Seqno, (Lsn, u16)>,
+    removals: Vec<Removal>,
 }
 
 impl Model {
@@ -94,6 +105,17 @@ impl Model {
         self.shards.get(shard)?.origins.get(&seqno).copied()
     }
 
+    /// The last entry that was written before `seqno`.
+    pub(super) fn previous(&self, shard: &ShardName, seqno: Seqno) -> Option<Seqno> {
+        self.shards.get(shard)?.entries.range(..seqno).next_back().map(|(seqno, _)| *seqno)
+    }
+
+    /// Bisects a shard's removals for one that satisfies `is_early`, while its successor does not.
+    pub(super) fn removal(&self, shard: &ShardName, is_early: impl Fn(&Removal) -> bool) -> Option<Removal> {
+        let removals = &self.shards.get(shard)?.removals;
+        removals[..removals.partition_point(is_early)].last().copied()
+    }
+
     /// When the commit with this LSN was first sent.
     pub(super) fn sent(&self, lsn: Lsn) -> Duration {
         self.commits[self.commits.partition_point(|(earlier, _)| *earlier < lsn)].1
@@ -127,6 +149,9 @@ impl Model {
             let shard = self.shards.entry(name).or_default();
             shard.entries.insert(seqno, data);
             shard.origins.insert(seqno, (lsn, step));
+        }
+        for (name, removal) in transition.removed {
+            self.shards.entry(name).or_default().removals.push(Removal { lsn, ..removal });
         }
         self.commits.push((lsn, sent));
     }
@@ -185,6 +210,12 @@ impl Model {
             }
             _ => return None,
         };
+        if matches!(effect, Effect::Removed(_)) {
+            let last = if after.deleted { after.head } else { Seqno::new(after.lo.get() - 1).ok()? };
+            transition
+                .removed
+                .push((name.clone(), Removal { lsn: at, step, last, is_delete: after.deleted }));
+        }
         transition.changed.insert(name.clone(), after);
         Some(effect)
     }

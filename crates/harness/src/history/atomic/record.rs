@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_protocol::feed::ChangeKind;
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Consistency, EntryMeta, Lsn, Seqno, ShardName};
+use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardName};
 
-use super::{APPENDED, Call, Counts, MODELLED, Seen, Violation, Watched, What, check};
+use super::{APPENDED, Call, Counts, FeedStep, MODELLED, Seen, Violation, Watched, What, check};
 use crate::history::{History, Recorded, Recorder, Sees};
 
 #[derive(Default)]
@@ -127,6 +128,20 @@ impl Recorder {
             recorded.share(shard, std::slice::from_mut(entry));
         }
         self.push(&mut recorded, self.now(), What::Watch(step));
+    }
+
+    pub(crate) fn saw_feed(&self, mut step: FeedStep) {
+        if let FeedStep::Batch { changes, .. } | FeedStep::Part(changes) = &mut step {
+            for change in changes {
+                let mut entry = Entry { seqno: change.seqno, data: Bytes::copy_from_slice(&change.data) };
+                if change.kind == ChangeKind::Append {
+                    self.saw_meta(&change.shard, change.seqno, change.meta);
+                    self.history.lock().share(&change.shard, std::slice::from_mut(&mut entry));
+                }
+                change.data = entry.data;
+            }
+        }
+        self.push(&mut self.history.lock(), self.now(), What::Feed(step));
     }
 
     fn push(&self, recorded: &mut Recorded, began: Duration, what: What) {

@@ -1,5 +1,7 @@
 //! Hand-built histories: a correct one, and one violation of each kind.
 
+mod feeds;
+
 use headwater_protocol::Served;
 use headwater_protocol::commit::Condition;
 
@@ -290,6 +292,7 @@ fn an_idempotent_append_must_land_once() {
             ("one seqno for two", vec![appended("x", 0), appended("y", 0)]),
             ("an unacknowledged copy", vec![appended("x", 1)]),
             ("a later copy", vec![appended("x", 0), appends(vec![entry(0, "x"), entry(1, "x")])]),
+            ("skipped", vec![appended("x", 0), appended("y", 1), appends(vec![entry(1, "y")])]),
             ("lost", vec![appended("x", 0), appends(vec![])]),
         ],
     );

@@ -188,7 +188,7 @@ async fn list(
     ))
 }
 
-/// Records a strong listing of the atomic workload's shards on `node`. After the load has stopped, this lets the
+/// Records a strong listing and feed of the atomic workload's shards on `node`. After the load stops, this lets the
 /// checker find a lost commit or tombstone. A [`snapshot`](crate::snapshot::snapshot) does the same for the entries.
 pub async fn audit(node: &Node) -> Result<(), ClientError> {
     let (recorder, first_try) = (node.history().recorder(node.name()), Instant::now());
@@ -198,7 +198,7 @@ pub async fn audit(node: &Node) -> Result<(), ClientError> {
         match list(&connection, "", 100, true, Consistency::Strong, PATIENCE).await {
             Ok((seen, reflects)) => {
                 recorder.saw(began, Consistency::Strong, seen, reflects);
-                return Ok(());
+                return super::consumer::audit(node, &recorder).await;
             }
             Err(error) if error.is_transient() && first_try.elapsed() < PATIENCE => ask_again(&error).await,
             Err(error) => return Err(error),
