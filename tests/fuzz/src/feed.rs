@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::BufMut;
 use headwater_protocol::feed::{Cursor, FeedChange, FeedPosition};
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{History, Lsn, Seqno, ShardName};
@@ -44,10 +45,10 @@ fn seal(input: &[u8], lineage: &Lineage) -> Option<FeedPosition> {
     let own = Cursor::after_lsn(Lsn::new(8)).deliver(Vec::new(), lineage, false).position.to_string();
     let id = u64::from_str_radix(&own[2 * LOG_ID.start..2 * LOG_ID.end], 16).expect("it is hexadecimal");
     let mut bytes = input.to_vec();
-    if let Some(field) = bytes.get_mut(LOG_ID) {
-        field.copy_from_slice(&id.to_be_bytes());
+    if let Some(mut field) = bytes.get_mut(LOG_ID) {
+        field.put_u64(id);
     }
-    bytes.extend(&xxh3_64(&bytes).to_be_bytes()[5..]);
+    bytes.put_uint(xxh3_64(&bytes), 3);
     let text = Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat();
     text.parse().ok().inspect(|position: &FeedPosition| assert_eq!(position.to_string(), text))
 }
