@@ -2,7 +2,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_archive::ArchiveError;
-use headwater_client::{ClientError, Gap};
+use headwater_client::{ClientError, FeedGap, Gap};
 use headwater_harness::cluster::LaunchError;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Error, ErrorKind, Seqno, ShardName};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::exit::Exit;
+use crate::feed::gap;
 
 /// Why a command failed. Each message names the address, file or shard concerned.
 #[derive(Debug, Error)]
@@ -39,6 +40,9 @@ pub(crate) enum Failure {
     /// A prefix watch cannot deliver some entries.
     #[error("{0}; pass --skip-gaps to continue")]
     Gap(Gap),
+    /// A feed cannot deliver some entries.
+    #[error("{}. Pass --skip-gaps to continue without them, or start from the beginning", gap::message(.0))]
+    FeedGap(FeedGap),
     /// A file operation failed.
     #[error("cannot {op} {}: {source}", Name(&path.to_string_lossy()))]
     File {
@@ -109,6 +113,7 @@ impl Failure {
             json!({ "code": self.code(), "exit": self.exit() as u8, "message": self.to_string() });
         let (field, value) = match self {
             Failure::Advised { seqno: Some(seqno), .. } => ("seqno", json!(seqno)),
+            Failure::FeedGap(gap) => ("gap", gap::json(gap)),
             Failure::Client { source, .. } if source.is_shard_deleted() => ("reason", json!("shard-deleted")),
             Failure::Client { source, .. } if source.is_memory_quota() => ("reason", json!("memory-quota")),
             Failure::Client { source, .. } if source.is_upgrade_needed() => {
@@ -139,6 +144,7 @@ impl Failure {
             Failure::Interrupted => Exit::Interrupted,
             Failure::Client { .. }
             | Failure::Gap(_)
+            | Failure::FeedGap(_)
             | Failure::File { .. }
             | Failure::Wal(_)
             | Failure::Archive(_)
@@ -153,6 +159,7 @@ impl Failure {
         match self {
             Failure::Usage(_) => "usage",
             Failure::Client { source, .. } => match source {
+                _ if source.is_history_changed() => "history-changed",
                 ClientError::Refused(error) => error.code().1,
                 ClientError::Unreachable { .. } => "unreachable",
                 ClientError::ConnectionLost { .. } => "connection-lost",
@@ -160,12 +167,11 @@ impl Failure {
                 ClientError::NotHeadwater { .. } => "not-headwater",
                 ClientError::NotAdmitted { .. } => "not-admitted",
                 ClientError::NoRw { .. } => "no-rw",
-                ClientError::Malformed { .. } if source.is_history_changed() => "history-changed",
                 ClientError::Malformed { .. } => "malformed",
                 ClientError::InvalidArgument(_) => "invalid-argument",
             },
             Failure::Advised { failure, .. } => failure.code(),
-            Failure::Gap(_) => "gap",
+            Failure::Gap(_) | Failure::FeedGap(_) => "gap",
             Failure::File { .. } => "file",
             Failure::Wal(_) => "wal",
             Failure::Archive(_) => "archive",

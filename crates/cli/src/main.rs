@@ -39,6 +39,7 @@ mod commit;
 mod delete;
 mod warnings;
 mod watch;
+mod feed;
 mod logs;
 mod import;
 mod export;
@@ -58,6 +59,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use serde_json::json;
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
@@ -115,6 +117,9 @@ enum Command {
     /// Follow a shard or a prefix, and print its entries as they commit
     #[command(after_long_help = help!("watch", "entry"))]
     Watch(watch::WatchArgs),
+    /// Print the changes of many shards in commit order, and optionally follow them
+    #[command(after_long_help = help!("feed", "entry"))]
+    Feed(feed::FeedArgs),
     /// Import an export directory or Delta Lake commit logs
     #[command(after_long_help = help!("import"))]
     Import(import::ImportArgs),
@@ -180,6 +185,7 @@ fn main() -> ExitCode {
     if arguments::is_online(&matches) {
         cli.cluster.ineffective_variables().iter().for_each(|warning| out.note(warning));
     }
+    let is_feed = matches!(cli.command, Command::Feed(_));
     let ended = match tokio::runtime::Runtime::new() {
         Ok(runtime) => {
             let ended = runtime.block_on(dispatch(out, &cli.cluster, cli.command));
@@ -193,6 +199,10 @@ fn main() -> ExitCode {
         Ok(exit) => exit.into(),
         // `headwater scan … | head` is not an error.
         Err(Failure::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Done.into(),
+        Err(failure) if is_feed => {
+            out.diagnostic(&json!({ "error": failure.json() }), &failure);
+            failure.exit().into()
+        }
         Err(failure) => {
             out.failure(&failure);
             failure.exit().into()
@@ -213,6 +223,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Recreate(args) => delete::recreate(out, cluster, args).await,
         Command::Shards(args) => shards::run(out, cluster, args).await,
         Command::Watch(args) => watch::run(out, cluster, args).await,
+        Command::Feed(args) => feed::run(out, cluster, args).await,
         Command::Import(args) => import::run(out, cluster, args).await,
         Command::Export(args) => export::run(out, cluster, args).await,
         Command::Status(args) => status::run(out, cluster, args).await,

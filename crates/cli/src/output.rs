@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 pub(crate) use self::table::Table;
@@ -124,6 +124,15 @@ impl Output {
                 Failure::Launch(error) => error.to_string().lines().for_each(|line| self.note(line)),
                 _ => self.note(failure),
             }
+        }
+    }
+
+    /// Prints `value` as one line of JSON on standard error, or else `text` as a note.
+    pub(crate) fn diagnostic(self, value: &Value, text: impl Display) {
+        if self.json {
+            let _ = io::stderr().write_all(format!("{value}\n").as_bytes());
+        } else {
+            self.note(text);
         }
     }
 

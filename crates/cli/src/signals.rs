@@ -4,6 +4,7 @@ use std::{fs, io};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+pub(crate) use self::stalled_output::stdout_identity;
 use crate::failure::Failure;
 
 /// The signals that stop a command.

@@ -40,6 +40,11 @@ pub(super) fn discard_after(mut signals: Signals) -> io::Result<()> {
     thread::Builder::new().name("stalled-output".into()).spawn(run).map(drop)
 }
 
+/// A value that changes when standard output is discarded.
+pub(crate) fn stdout_identity() -> Option<impl PartialEq> {
+    rustix::fs::fstat(io::stdout()).ok().map(|stat| (stat.st_dev, stat.st_ino))
+}
+
 fn is_stalled(stream: impl AsFd) -> bool {
     poll(&mut [PollFd::new(&stream, PollFlags::OUT)], Some(&STALL_TIMEOUT)) == Ok(0)
 }

@@ -2,7 +2,6 @@
 //!
 //! The stored cursor never passes an event that was not printed.
 
-use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
 
@@ -17,7 +16,7 @@ use crate::data::{EntryJson, watch_line};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::signals::Signals;
+use crate::signals::{Signals, stdout_identity};
 
 /// Arguments of `watch --prefix`.
 #[derive(Args, Debug)]
@@ -85,10 +84,6 @@ pub(super) async fn run(out: Output, cluster: &ClusterArgs, args: PrefixArgs) ->
         file.save(watch.cursor())?;
     }
     ended
-}
-
-fn stdout_identity() -> Option<impl PartialEq> {
-    rustix::fs::fstat(io::stdout()).ok().map(|stat| (stat.st_dev, stat.st_ino))
 }
 
 fn print(out: Output, event: &PrefixEvent, meta: Option<EntryMeta>) -> Result<(), Failure> {

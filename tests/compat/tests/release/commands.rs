@@ -91,6 +91,7 @@ async fn commits_and_deletion() {
         "heads a b missing",
         "shards --deleted",
         "recreate b text",
+        "feed",
     ] {
         online(dir, rw, args);
     }

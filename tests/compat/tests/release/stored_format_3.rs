@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::stored_data::{assert_shards, file_names, node, remove_files};
 use crate::support::{cli, command, fixture, read_json, succeed};
 
-fn unpack(name: &str) -> TempDir {
+pub(crate) fn unpack(name: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     succeed(Command::new("tar").arg("-xzf").arg(fixture(name)).current_dir(&dir));
     dir

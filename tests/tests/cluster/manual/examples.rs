@@ -25,6 +25,7 @@ scenarios! {
     backup: "docs/backup.md",
     deploy: "docs/deploy.md",
     etcd: "docs/etcd.md",
+    feed: "docs/feed.md",
     postgres: "docs/postgres.md",
     read_leases: "docs/read-leases.md",
     runbooks: "docs/runbooks.md",
@@ -99,6 +100,13 @@ async fn etcd(page: &mut Page) {
         serde_json::from_str(&page.terminal.succeed("etcdctl endpoint status -w json").await).unwrap();
     assert!(status[0]["Status"]["dbSize"].as_u64().unwrap() < 500_000, "{status}");
     page.terminal.succeed(put).await;
+}
+
+async fn feed(page: &mut Page) {
+    page.terminal.start(&["rw-node --data-dir ./data"]).await;
+    page.terminal.succeed("headwater append orders/1 one").await;
+    let change: Value = serde_json::from_str(&page.terminal.succeed("headwater feed --json").await).unwrap();
+    page.replace("POSITION", change["position"].as_str().unwrap());
 }
 
 async fn postgres(page: &mut Page) {

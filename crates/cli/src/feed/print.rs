@@ -1,0 +1,76 @@
+//! Prints a feed's changes, one per line.
+
+use std::io::{self, Write};
+
+use headwater_client::{ChangeKind, Entry, FeedBatch, FeedChange, FeedPosition, ShardName};
+use headwater_protocol::text::Name;
+use serde::Serialize;
+
+use crate::data::{EntryJson, meta_cells, preview};
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::units;
+
+/// `PIPE_BUF`: a pipe takes a write of this size entirely or not at all. Writes end between commits, so even a reader
+/// that has stalled when a signal arrives gets whole commits, unless one is larger.
+const WRITE_BYTES: usize = 4096;
+
+#[derive(Serialize)]
+struct ChangeJson<'a> {
+    kind: &'static str,
+    shard: &'a ShardName,
+    #[serde(flatten)]
+    entry: EntryJson,
+    ends_commit: bool,
+    position: FeedPosition,
+}
+
+/// Prints commits until `remaining`, a number of changes, is used up. Returns the position after the printed ones.
+pub(super) fn batch(out: Output, batch: &FeedBatch, remaining: &mut u64) -> Result<FeedPosition, Failure> {
+    let (mut buffer, mut position) = (Vec::new(), batch.position.clone());
+    for commit in batch.commits() {
+        let earlier = buffer.len();
+        for (index, change) in commit.iter().enumerate() {
+            line(out, &mut buffer, batch, change, index + 1 == commit.len()).map_err(Failure::Output)?;
+        }
+        if buffer.len() > WRITE_BYTES {
+            out.raw(buffer.drain(..earlier).as_slice())?;
+        }
+        *remaining = remaining.saturating_sub(commit.len() as u64);
+        if let (0, Some(last)) = (*remaining, commit.last()) {
+            position = batch.position_after(last);
+            break;
+        }
+    }
+    out.raw(&buffer)?;
+    Ok(position)
+}
+
+fn line(
+    out: Output,
+    buffer: &mut Vec<u8>,
+    batch: &FeedBatch,
+    change: &FeedChange,
+    ends_commit: bool,
+) -> io::Result<()> {
+    let FeedChange { shard, seqno, data, meta, .. } = change;
+    let kind = match change.kind {
+        ChangeKind::Append => "append",
+        ChangeKind::Truncate => "truncate",
+        ChangeKind::Delete => "delete",
+        other => return Err(io::Error::other(format!("unknown kind of change: {other:?}"))),
+    };
+    if out.is_json() {
+        let entry = EntryJson::new(&Entry { seqno: *seqno, data: data.clone() }, *meta);
+        let position = batch.position_after(change);
+        serde_json::to_writer(&mut *buffer, &ChangeJson { kind, shard, entry, ends_commit, position })?;
+    } else {
+        // `Name` and `preview` escape their text.
+        let [lsn, time] = meta_cells(*meta);
+        write!(buffer, "{lsn:>12}  {time:>24}  {kind:<8}  {}  {seqno:>8}", Name(shard.as_str()))?;
+        if change.kind == ChangeKind::Append {
+            write!(buffer, "  {:>10}  {}", units::bytes(data.len() as u64), preview(data, 100))?;
+        }
+    }
+    writeln!(buffer)
+}
