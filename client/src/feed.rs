@@ -96,21 +96,15 @@ impl Resumable for Follower {
         let (mut subscription, role) = failover.open(address).await?;
         // A feed that only follows can resume while there is no RW.
         let consistency = if self.caught_up { Consistency::Eventual } else { self.consistency };
-        let (opened, start) = (Instant::now(), self.start.clone());
-        subscription
-            .send_feed(Request::Feed {
-                prefix: self.prefix.clone(),
-                start: start.clone().into(),
-                consistency,
-            })
-            .await?;
-        let mut is_served = false;
-        let result = self.forward(failover, address, &mut subscription, &mut is_served).await;
-        match &result {
-            _ if is_served => failover.node_lost(opened, self.start != start),
-            // No RW will make a history file readable.
-            Err(ClientError::Refused(error)) if error.is_history_unreadable() => {}
-            Err(error) if self.caught_up => failover.strong_read_failed(role, error),
+        let (opened, start) = (Instant::now(), self.start.clone().into());
+        subscription.send_feed(Request::Feed { prefix: self.prefix.clone(), start, consistency }).await?;
+        let mut changes = None;
+        let result = self.forward(failover, address, &mut subscription, &mut changes).await;
+        match (&result, changes) {
+            // Each attempt can deliver empty batches before it reaches the same file, so this extends no deadline.
+            (Err(ClientError::Refused(error)), None | Some(0)) if error.is_history_unreadable() => {}
+            (_, Some(count)) => failover.node_lost(opened, count > 0),
+            (Err(error), None) if self.caught_up => failover.strong_read_failed(role, error),
             _ => {}
         }
         result
@@ -118,20 +112,22 @@ impl Resumable for Follower {
 }
 
 impl Follower {
+    /// Counts the delivered changes in `changes`, which stays `None` until the first batch.
     async fn forward(
         &mut self,
         failover: &Failover,
         address: &str,
         subscription: &mut Subscription,
-        is_served: &mut bool,
+        changes: &mut Option<usize>,
     ) -> Result<(), ClientError> {
         loop {
             match subscription.receive().await? {
                 Received::Status(report) => failover.probed(address, &report)?,
                 Received::Response(Response::Feed { gap, mut batch }) => {
                     batch.caught_up |= self.caught_up;
-                    (self.start, self.caught_up, *is_served) =
-                        (FeedStart::After(batch.position.clone()), batch.caught_up, true);
+                    (self.start, self.caught_up) =
+                        (FeedStart::After(batch.position.clone()), batch.caught_up);
+                    *changes.get_or_insert(0) += batch.changes.len();
                     for item in gap.map(FeedError::Gap).map(Err).into_iter().chain([Ok(*batch)]) {
                         if self.out.send(item).await.is_err() {
                             return Ok(());

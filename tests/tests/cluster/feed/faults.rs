@@ -105,7 +105,21 @@ async fn o4_a_file_that_hangs_or_is_corrupt_stops_only_the_feeds_that_need_it() 
     }
 
     corrupt_first_file(&cluster.rw);
-    let error = failure(&mut client.with_deadline(Duration::from_secs(1)).feed("", Beginning, Strong)).await;
-    assert!(error.to_string().contains("checksum"), "{error}");
     assert_eq!(read(&client, "d", Beginning).await.len(), 310);
+    // A truncate changes the position in each attempt's empty batch, but that is no progress.
+    let (mut feed, mut cuts) =
+        (client.with_deadline(Duration::from_secs(4)).feed("", Beginning, Strong), 1..300);
+    let error = loop {
+        match next(&mut feed).await {
+            Ok(_) => {
+                _ = client
+                    .truncate(&name("d"), seqno(cuts.next().expect("it retries forever")))
+                    .await
+                    .unwrap()
+            }
+            Err(FeedError::Client(error)) => break error,
+            Err(_) => feed.skip_gap(),
+        }
+    };
+    assert!(error.to_string().contains("checksum"), "{error}");
 }
