@@ -99,7 +99,7 @@ async fn defer_writes(cluster: &mut Cluster) -> (FaultyHost, Vec<Pending>) {
     let appended = rw.status().await.positions.appended.unwrap();
     let waiting = start_writes(rw, PATIENCE).await;
     let mut reasons = Vec::new();
-    for write in start_writes(rw, Duration::from_millis(500)).await {
+    for write in start_writes(rw, Duration::from_secs(2)).await {
         match write.await.unwrap() {
             Err(Error::Overloaded(why)) => reasons.push(why),
             other => panic!("{other:?}"),
