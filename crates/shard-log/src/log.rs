@@ -69,7 +69,7 @@ pub struct ShardLog {
     entries: AtomicU64,
     data_bytes: AtomicU64,
     metas: AtomicU64,
-    /// The memory of the shards without their entries, and of the tombstones and removals.
+    /// The memory of the shards without their entries, and of the tombstones.
     names_memory: AtomicU64,
     watches: Arc<Watches>,
     pins: Pins,
@@ -423,8 +423,9 @@ impl ShardLog {
     }
 
     fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {
-        if names.deleted.remove(name).is_some() {
-            self.names_memory.fetch_sub(tombstone_memory(name), Ordering::Relaxed);
+        if let Some(tombstone) = names.deleted.remove(name) {
+            self.names_memory
+                .fetch_sub(tombstone_memory(name, tombstone, self.features()), Ordering::Relaxed);
         }
     }
 
@@ -446,7 +447,9 @@ impl ShardLog {
             Ok(removed) => removed,
             Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
         };
-        self.set_removal(&mut map, hash, &name, removal);
+        if let Some(removal) = removal {
+            map.set_removal(hash, &name, removal);
+        }
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));

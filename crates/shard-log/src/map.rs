@@ -77,23 +77,21 @@ impl Map {
         self.removals.find(hash, |slot| slot.0.as_str() == name).map(|slot| slot.1)
     }
 
-    /// Stores a removal unless that is outdated. Returns whether the stored one was a deletion, and whether it is now.
+    /// Stores a removal unless that is outdated.
     #[inline]
-    pub(crate) fn set_removal(&mut self, hash: u64, name: &ShardName, removal: Removal) -> (bool, bool) {
+    pub(crate) fn set_removal(&mut self, hash: u64, name: &ShardName, removal: Removal) {
         let Some(slot) = self.removals.find_mut(hash, |slot| slot.0 == *name) else {
             // The name's allocation is shared with the shard, or with the tombstone.
             let name = self.place(hash, name.as_str()).map_or(name, |place| &self.shards[place].0).clone();
             self.removals.insert_unique(hash, Box::new((name, removal)), |slot| hash_of(slot.0.as_str()));
-            return (false, removal.is_delete);
+            return;
         };
-        let was_delete = slot.1.is_delete;
         if removal.supersedes(&slot.1) {
             slot.1 = removal;
             if removal.is_delete {
                 slot.0 = name.clone();
             }
         }
-        (was_delete, slot.1.is_delete)
     }
 
     pub(crate) fn iter(&self) -> std::slice::Iter<'_, (ShardName, Shard)> {

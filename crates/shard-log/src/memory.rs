@@ -4,6 +4,8 @@
 
 use headwater_protocol::ShardName;
 
+use crate::{LogFormat, Tombstone};
+
 /// A slot in a queue that has just grown (48), the allocation's header and padding (32), and the reference count
 /// that the first read allocates (32).
 const ENTRY_BYTES: u64 = 112;
@@ -14,11 +16,11 @@ const META_BYTES: u64 = 24;
 const SHARD_BYTES: u64 = 320;
 /// An index entry, and the name's allocation.
 const TOMBSTONE_BYTES: u64 = 112;
-/// The removal of a deletion, and its slot in a table that has just grown.
+/// A tombstone's removal, and its slot in a table that has just grown.
 ///
-/// A truncate must never raise the usage, so its removal counts as part of the shard. That is the one exception to the
-/// upper bounds: it fits only because a shard's slots and allocations are rarely all at their worst.
-pub(crate) const DELETION_BYTES: u64 = 104;
+/// A truncate must never raise the usage, so a live shard's removal counts as part of it. That is the one exception to
+/// the upper bounds: it fits only because a shard's slots and allocations are rarely all at their worst.
+const DELETION_BYTES: u64 = 104;
 
 /// The memory of `entries` entries with `data_bytes` of data in total.
 #[inline]
@@ -44,8 +46,9 @@ pub const fn shards_memory(shards: u64, name_bytes: u64) -> u64 {
     shards.saturating_mul(SHARD_BYTES).saturating_add(name_bytes)
 }
 
-pub(crate) fn tombstone_memory(name: &ShardName) -> u64 {
-    TOMBSTONE_BYTES + name.as_str().len() as u64
+pub(crate) fn tombstone_memory(name: &ShardName, tombstone: Tombstone, format: LogFormat) -> u64 {
+    let has_removal = format.meta_since.is_some_and(|since| since < tombstone.lsn);
+    TOMBSTONE_BYTES + name.as_str().len() as u64 + if has_removal { DELETION_BYTES } else { 0 }
 }
 
 #[cfg(test)]

@@ -162,7 +162,9 @@ impl ShardLog {
                     }
                     _ => return Err(misfit()),
                 };
-                self.set_removal(map, hash, &name, removal);
+                if let Some(removal) = removal {
+                    map.set_removal(hash, &name, removal);
+                }
                 return Ok(Some(removed));
             }
         }
@@ -180,9 +182,9 @@ impl ShardLog {
     ) -> VecDeque<Bytes> {
         self.created.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
         self.deleted.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
-        if names.deleted.insert(name.clone(), tombstone).is_none() {
-            self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
-        }
+        let memory = |tombstone| tombstone_memory(name, tombstone, self.features());
+        let replaced = names.deleted.insert(name.clone(), tombstone).map_or(0, memory);
+        self.names_memory.fetch_add(memory(tombstone) - replaced, Ordering::Relaxed);
         let Some(mut shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
         names.live.remove(name);
         self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);

@@ -1,12 +1,9 @@
 //! Keeps each shard's latest removal. It changes under the same lock as the shard's bounds (O3).
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use headwater_protocol::{PackedMeta, Seqno, ShardName};
 
 use super::ShardLog;
-use crate::map::{Map, hash_of};
-use crate::memory::DELETION_BYTES;
+use crate::map::hash_of;
 use crate::{Removal, Shard};
 
 /// The removal of the entries of `shard` below `end`, if the change has metadata and fits.
@@ -25,7 +22,7 @@ impl ShardLog {
     /// Installs a checkpoint's removal, unless the shard has a later one.
     pub fn install_removal(&self, name: &ShardName, removal: Removal) {
         let hash = hash_of(name.as_str());
-        self.set_removal(&mut self.map(hash).write(), hash, name, Some(removal));
+        self.map(hash).write().set_removal(hash, name, removal);
     }
 
     /// Sets the metadata of the last entry of `removal`, unless the shard has had a later one.
@@ -42,14 +39,5 @@ impl ShardLog {
         let hash = hash_of(name);
         let map = self.readable_map(hash);
         read(map.get(hash, name), map.removal(hash, name))
-    }
-
-    #[inline]
-    pub(super) fn set_removal(&self, map: &mut Map, hash: u64, name: &ShardName, removal: Option<Removal>) {
-        match removal.map(|removal| map.set_removal(hash, name, removal)) {
-            Some((false, true)) => _ = self.names_memory.fetch_add(DELETION_BYTES, Relaxed),
-            Some((true, false)) => _ = self.names_memory.fetch_sub(DELETION_BYTES, Relaxed),
-            _ => {}
-        }
     }
 }
