@@ -1,4 +1,5 @@
 mod meta;
+pub(crate) mod retention;
 mod v2;
 
 use std::hash::{BuildHasher, RandomState};

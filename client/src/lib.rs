@@ -14,6 +14,7 @@
 //! | Write at most once | [`append_once`](Client::append_once) |
 //! | Write several shards atomically | [`commit`](Client::commit) |
 //! | Remove | [`truncate`](Client::truncate), [`delete`](Client::delete) |
+//! | Expire old entries | [`set_retention`](Client::set_retention), [`remove_retention`](Client::remove_retention), [`retention`](Client::retention) |
 //! | Reuse a deleted name | [`recreate`](Client::recreate) |
 //! | Read one shard | [`head`](Client::head), [`scan`](Client::scan), [`tail`](Client::tail) |
 //! | Read several shards at one LSN | [`heads`](Client::heads), [`bounds`](Client::bounds) |
@@ -62,6 +63,7 @@ mod scripted;
 mod guide {}
 
 pub use bytes::Bytes;
+pub use client::retention::Retention;
 pub use client::{Client, Options, ReadFrom};
 pub use connection::Connection;
 pub use error::ClientError;
@@ -70,6 +72,7 @@ pub use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outco
 pub use headwater_protocol::feed::{
     ChangeKind, FeedBatch, FeedChange, FeedGap, FeedPosition, FeedStart, InvalidPosition,
 };
+pub use headwater_protocol::retention::RetentionPolicy;
 pub use headwater_protocol::{
     CommitMode, Consistency, Entry, EntryMeta, ErrorKind, Lsn, Seqno, ShardInfo, ShardName,
 };

@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::{Consistency, Lsn};
 
-use crate::{Head, Heads, List, Scan, Shards, WithMeta};
+use crate::{Head, Heads, List, Retention, Scan, Shards, WithMeta};
 
 /// How far one session has seen.
 ///
@@ -62,7 +62,7 @@ macro_rules! read_results {
         }
     )*};
 }
-read_results!(Head, Heads, List, Scan, Shards);
+read_results!(Head, Heads, List, Retention, Scan, Shards);
 
 impl<T: ReadResult> ReadResult for WithMeta<T> {
     fn lsn_mut(&mut self) -> &mut Lsn {

@@ -8,12 +8,15 @@ use headwater_protocol::replication::{LEASE, RING_BYTES};
 use headwater_protocol::{CommitMode, formats};
 use headwater_settings::de;
 use headwater_timestamp::Layout;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The ring holds at least this many entries of the largest size, so that one never fills it.
-const RING_ENTRIES_MIN: u64 = 4;
+pub(crate) const RING_ENTRIES_MIN: u64 = 4;
 
 const READ_LEASE_DURATION: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(10);
+
+const RETENTION_EVERY: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60);
 
 fn default_read_lease_duration() -> Duration {
     Duration::from_millis(100)
@@ -25,6 +28,18 @@ fn default_embedded_max() -> u16 {
 
 fn default_log_format_max() -> u32 {
     formats::NEWEST
+}
+
+fn default_retention_every() -> Option<Duration> {
+    Some(Duration::from_secs(5))
+}
+
+fn duration_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
+    de::optional(input, headwater_settings::duration)
+}
+
+fn put_duration_or_off<S: Serializer>(value: &Option<Duration>, out: S) -> Result<S::Ok, S::Error> {
+    if value.is_some() { humantime_serde::serialize(value, out) } else { out.serialize_str("off") }
 }
 
 /// The settings of the RW role.
@@ -58,6 +73,9 @@ pub struct Config {
     pub(crate) embedded_read_leases: Switch,
     #[serde(default = "default_log_format_max", deserialize_with = "de::number")]
     pub(crate) log_format_max: u32,
+    #[serde(serialize_with = "put_duration_or_off", deserialize_with = "duration_or_off")]
+    #[serde(default = "default_retention_every")]
+    pub(crate) retention_every: Option<Duration>,
 }
 
 /// What to do with a write that waits for more ROs than are attached.
@@ -155,6 +173,11 @@ impl Config {
             "1|2|3",
             "Newest format to which this node raises the stored log as the RW; lower it so that older releases can join a new cluster",
         ),
+        Setting(
+            "retention_every",
+            "TIME|off",
+            "How often this node enforces the retention policies as the RW; with off, it removes nothing",
+        ),
     ];
 
     /// The segment size of a log that this node bootstraps.
@@ -222,6 +245,9 @@ impl Config {
                 self.log_format_max
             ));
         }
+        if let Some(every) = self.retention_every.filter(|every| !RETENTION_EVERY.contains(every)) {
+            return wrong(format!("retention_every: must be 10ms to 24h, or off, not {every:?}"));
+        }
         self.layout().validate().map_err(|e| ConfigError(e.to_string()))
     }
 }
@@ -243,6 +269,7 @@ impl Default for Config {
             embedded_max: default_embedded_max(),
             embedded_read_leases: Switch::Off,
             log_format_max: default_log_format_max(),
+            retention_every: default_retention_every(),
         }
     }
 }

@@ -10,6 +10,7 @@
 //! | `replication` | Attaches ROs and embedded replicas, ships the log to them and tracks their positions. |
 //! | `membership` | Maintains the member list that quorums depend on, and fences stale RWs. |
 //! | `lease` | Keeps a superseded RW from returning stale results, and grants read leases. |
+//! | `retention` | Truncates the shards that exceed their retention policies. |
 //!
 //! ```text
 //! service -> write::writer -+-> WAL flush ---------+-> write::commit -> write::response
@@ -39,7 +40,7 @@
 //!
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
-//! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits and the archiver. | Tokio |
+//! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits, retention and the archiver. | Tokio |
 //! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
 //! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
 //! | `checkpoint` | Writes checkpoints. | A timer |
@@ -59,6 +60,7 @@ mod write;
 mod replication;
 mod membership;
 mod lease;
+mod retention;
 mod service;
 mod compat;
 
@@ -159,6 +161,7 @@ pub fn run(
 ) -> Result<Ended, ReignError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (standing.dir.clone(), standing.log.clone());
+    let log_time_ms = standing.end.time_ms;
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let needs_format = initial_format::prepare(&standing, config.log_format_max).map_err(OpenError::from)?;
     let (wal, appender, log_region) = open_wal(config, standing, options)?;
@@ -225,14 +228,17 @@ pub fn run(
         stop: stop.clone(),
         fence,
         archive: archive.clone(),
+        retention: retention::progress::Progress::new(config.retention_every.is_none()),
         handover: Mutex::default(),
     });
     let read_lease_timer = host.control().spawn(commit.clone().expire_read_leases());
+    let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every, log_time_ms));
     let tasks = BackgroundTasks::spawn(host, &service, lost);
 
     host.serve(server, service, entry_bytes_max, &stop)?;
 
     // The close record must reach the disk and the ROs before the listeners close.
+    retention.abort();
     drop(checkpointer);
     tasks.abort();
     let drained = drain_and_close_wal(host, &wal, &commit);

@@ -26,6 +26,7 @@ use tokio::task::block_in_place;
 
 use crate::lease::leader::{Fence, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
+use crate::retention::progress::Progress;
 use crate::write::commit::Commit;
 use crate::write::condition::ros;
 
@@ -47,6 +48,7 @@ pub(crate) struct Rw {
     pub(crate) fence: Option<Arc<Fence>>,
     /// Puts the log into the archive, if there is one.
     pub(crate) archive: Option<Arc<Archiver>>,
+    pub(crate) retention: Progress,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
 }
@@ -238,6 +240,7 @@ impl Rw {
         report.embedded = Some(self.commit.replicas.embedded.status(self.commit.visible().get(), holders));
         report.log_format = Some(self.commit.log.format());
         report.history = LayerStore::status(&self.commit.log);
+        report.retention = Some(self.retention.status());
         report.memory = self.commit.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));
         health.quorum_lease_expired = self.commit.quorum_lease.is_expired();

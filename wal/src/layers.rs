@@ -18,6 +18,7 @@ mod merge;
 mod policy;
 mod read;
 mod readers;
+mod search;
 mod staging;
 mod transfer;
 
@@ -36,6 +37,7 @@ pub use headwater_layer::{LayerName, cover};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::HistoryStatus;
 use headwater_shard_log::feed::Window;
+use headwater_shard_log::retention::Search;
 use headwater_shard_log::{ColdEntries, ColdRead, ColdStore, Relief, ShardLog};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rustix::io::Errno;
@@ -261,6 +263,10 @@ impl ColdStore for LayerStore {
         window: &mut Window<'_>,
     ) -> io::Result<()> {
         feed::collect(self, log, prefixes, first, window)
+    }
+
+    fn search(&self, searches: &mut [Search], is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+        search::advance(self, searches, is_cancelled)
     }
 
     fn observe(&self, used: u64) {

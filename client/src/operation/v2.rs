@@ -157,6 +157,7 @@ impl Message for Request {
         match self {
             Request::V1(request) => request.is_write(),
             Request::Commit { commit, .. } => !commit.operations.is_empty(),
+            Request::SetRetention { .. } | Request::RemoveRetention { .. } => true,
             _ => false,
         }
     }
@@ -186,6 +187,12 @@ impl Message for Request {
             )),
             Request::List { prefix, after, .. } => check_range(prefix, after),
             Request::WatchPrefix { prefix } | Request::Feed { prefix, .. } => check_range(prefix, ""),
+            Request::SetRetention { policy, mode } => {
+                policy.check().map_err(ClientError::InvalidArgument).and(mode.map_or(Ok(()), check_mode))
+            }
+            Request::RemoveRetention { prefix, mode } => {
+                check_range(prefix, "").and(mode.map_or(Ok(()), check_mode))
+            }
             _ => Ok(()),
         }
     }
@@ -202,7 +209,9 @@ impl Message for Request {
         match response {
             Response::V1(response) => v1::Request::reflected(response),
             Response::Commit(outcome) => Some(outcome.lsn()),
-            Response::Heads { reflects, .. } | Response::List { reflects, .. } => Some(reflects.lsn),
+            Response::Heads { reflects, .. }
+            | Response::List { reflects, .. }
+            | Response::Retention { reflects, .. } => Some(reflects.lsn),
             _ => None,
         }
     }

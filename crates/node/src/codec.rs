@@ -5,8 +5,10 @@ use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
+use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
 
+use crate::reserved::policies::PolicyChange;
 use crate::{Operation, Read, Reply, Write};
 
 /// A client's message.
@@ -75,6 +77,17 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::Feed { prefix, start, consistency } => {
             Operation::Feed { prefix: prefix.into(), start, consistency }
         }
+        v2::Request::SetRetention { policy, mode } => Operation::Write(
+            Write::Retention(Box::new(PolicyChange { policy: *policy, is_removal: false })),
+            mode,
+        ),
+        v2::Request::RemoveRetention { prefix, mode } => {
+            let change = PolicyChange { policy: RetentionPolicy::new(prefix), is_removal: true };
+            Operation::Write(Write::Retention(Box::new(change)), mode)
+        }
+        v2::Request::Retention { consistency } => {
+            Operation::Read(Read::Retention { prefix: "".into() }, consistency)
+        }
         v2::Request::WithMeta(request) => return message_with_meta(*request),
         _ => return Message::Unsupported,
     })
@@ -128,6 +141,7 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
         Reply::Feed { gap, batch } => return v2::Response::Feed { gap, batch },
+        Reply::Retention { policies, reflects } => return v2::Response::Retention { policies, reflects },
         Reply::Commit(outcome) => return v2::Response::Commit(outcome),
         Reply::Changed { shards, more, lsn } => return v2::Response::Changed { shards, more, lsn },
     })
@@ -167,6 +181,9 @@ impl Size {
             Reply::Feed { gap, batch } => {
                 let gap = gap.iter().flat_map(|gap| &gap.shards).map(|(shard, _)| 10 + shard.as_str().len());
                 batch.changes.iter().fold(frame.with(64 + gap.sum::<usize>()), Size::with_change)
+            }
+            Reply::Retention { policies, .. } => {
+                frame.with(policies.iter().map(|policy| 29 + policy.prefix.len()).sum())
             }
             Reply::Error(_) => frame.with(192),
             _ => frame,

@@ -72,7 +72,7 @@ impl<S: FeedSource> View<S> {
         let applied = self.verify()?;
         let ordered = self.log.features().meta_since.zip(self.log.feed_end());
         self.verify()?;
-        let (first, end) = ordered.ok_or_else(Error::feed_upgrade_needed)?;
+        let (first, end) = ordered.ok_or_else(|| Error::needs_format_3("the feed"))?;
         Ok((start::locate(start, &self.lineage, first..=end, applied.max(end))?, end))
     }
 }

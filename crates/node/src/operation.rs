@@ -4,12 +4,14 @@ use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::feed::{FeedBatch, FeedGap, FeedStart};
 use headwater_protocol::response::Reflects;
+use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::text::Name;
 use headwater_protocol::{
     CommitMode, Consistency, Entry, Error, Lsn, PackedMeta, Seqno, ShardInfo, ShardName,
 };
 use headwater_security::{Principal, Role};
 
+use crate::reserved::policies::PolicyChange;
 use crate::{PlannedScan, Prefix};
 
 /// A request. The messages of [`headwater_protocol`] with the same names document the fields.
@@ -83,6 +85,10 @@ pub enum Read {
         limit: u32,
         with_deleted: bool,
     },
+    /// The retention policies that overlap a prefix.
+    Retention {
+        prefix: Prefix,
+    },
 }
 
 /// A write.
@@ -94,6 +100,7 @@ pub enum Write {
     Begin { shard: ShardName, seqno: Seqno, data: Bytes },
     Truncate { shard: ShardName, cut: Seqno },
     Commit(Commit),
+    Retention(Box<PolicyChange>),
 }
 
 /// The result of an [`Operation`]. A watch has many.
@@ -123,6 +130,10 @@ pub enum Reply {
     List {
         shards: Vec<ShardInfo>,
         more: bool,
+        reflects: Reflects,
+    },
+    Retention {
+        policies: Vec<RetentionPolicy>,
         reflects: Reflects,
     },
     /// The state has passed a [barrier](crate::Lookup::Barrier). No client receives this.
@@ -198,7 +209,10 @@ impl Operation {
             Operation::Read(Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. }, _) => {
                 shards.iter().try_for_each(|shard| user.require(Role::Reader, shard.as_str()))
             }
-            Operation::Read(Read::Names { prefix, .. } | Read::List { prefix, .. }, _)
+            Operation::Read(
+                Read::Names { prefix, .. } | Read::List { prefix, .. } | Read::Retention { prefix },
+                _,
+            )
             | Operation::WatchPrefix { prefix, .. }
             | Operation::Feed { prefix, .. } => prefix.narrow(user),
             Operation::Write(
@@ -216,6 +230,7 @@ impl Operation {
                 authorize_items(user, "condition", conditions)?;
                 authorize_items(user, "operation", operations)
             }
+            Operation::Write(Write::Retention(change), _) => user.require(Role::Admin, &change.policy.prefix),
             // A status reveals no shard's contents.
             Operation::Status => user.require_role(Role::Reader),
             Operation::Command(_) => user.require_role(Role::Admin),
@@ -262,6 +277,7 @@ impl Reply {
             | Reply::Heads { reflects, .. }
             | Reply::Names { reflects, .. }
             | Reply::List { reflects, .. }
+            | Reply::Retention { reflects, .. }
             | Reply::Passed(reflects) => Some(*reflects),
             Reply::WithMeta(reply, _) => reply.reflects(),
             _ => None,

@@ -22,6 +22,11 @@ impl Prefix {
         &self.parts
     }
 
+    /// Whether it covers some name with the prefix `other`.
+    pub(crate) fn overlaps(&self, other: &str) -> bool {
+        self.parts.iter().any(|part| part.starts_with(other) || other.starts_with(part))
+    }
+
     pub(crate) fn narrow(&mut self, user: &Principal) -> Result<(), Error> {
         self.parts = self.parts.iter().map(|part| user.narrow(part)).collect::<Result<Vec<_>, _>>()?.concat();
         Ok(())

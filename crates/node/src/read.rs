@@ -18,6 +18,7 @@ use headwater_shard_log::{Bounds, Query, Scan, Scope, Shard, ShardLog};
 
 use crate::memory::Account;
 use crate::pace::offload_detached;
+use crate::reserved::policies::Policies;
 use crate::{Handled, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
 pub use entries::PlannedScan;
@@ -221,6 +222,8 @@ impl Read {
                 log.ready().await;
                 count_roughly(log, prefix, after, limit.min(SHARDS_NAMES_MAX))
             }
+            // Decoding the most policies takes about as long.
+            Read::Retention { .. } => INLINE_SHARDS_MAX,
             Read::Head { .. } => 1,
         };
         if shards <= INLINE_SHARDS_MAX {
@@ -276,6 +279,11 @@ impl Read {
             Read::Tail { shard, limit, bytes_max, with_meta } => {
                 Range::new(shard, Start::Head, limit, bytes_max, with_meta).read_at_once(log, barrier)
             }
+            Read::Retention { prefix } => Policies::load(log).map_or_else(Reply::Error, |(policies, lsn)| {
+                let policies = policies.all().iter().filter(|policy| prefix.overlaps(&policy.prefix));
+                let reflects = Reflects { lsn: barrier.lsn.max(lsn), ..barrier };
+                Reply::Retention { policies: policies.cloned().collect(), reflects }
+            }),
             Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),
         }
     }

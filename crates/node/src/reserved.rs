@@ -1,4 +1,4 @@
-//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state.
+//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state, and the retention policies.
 //!
 //! The names are not forbidden, because `headwater import` writes them like any other, and an operator repairs
 //! a catalog by appending to it. Instead, a write must leave a state that SQL statements could have left.
@@ -7,16 +7,17 @@
 //! order, so nothing may relate the two.
 
 pub mod catalog;
+pub mod policies;
 
 use bytes::Bytes;
 use headwater_protocol::commit::Operation;
-use headwater_protocol::{Error, Seqno, ShardName};
+use headwater_protocol::{Error, Seqno, ShardName, retention};
 
 use crate::memory::Plan;
 use crate::{Write, offload};
 
-/// The prefix of all shards that only the SQL endpoint uses.
-pub const PREFIX: &str = "@pg/";
+/// The prefix of all reserved shards.
+pub const PREFIX: &str = retention::EXEMPT;
 /// The shard whose head is the catalog.
 pub const CATALOG: &str = "@pg/tables";
 /// A shard has a marker row if the shard with this prefix before its name exists.
@@ -32,8 +33,9 @@ const INLINE_BYTES_MAX: usize = 32 << 10;
 pub(crate) fn is_affected(write: &Write) -> bool {
     match write {
         Write::CompareAndSet { shard, .. } | Write::Begin { shard, .. } => is_protected(shard),
-        // It keeps the head, and SQL reads nothing else.
+        // It keeps the head, and nothing else is read.
         Write::Truncate { .. } => false,
+        Write::Retention(_) => false,
         Write::Commit(commit) => commit.operations.iter().any(|operation| is_protected(operation.shard())),
     }
 }
@@ -41,7 +43,7 @@ pub(crate) fn is_affected(write: &Write) -> bool {
 #[inline]
 fn is_protected(shard: &ShardName) -> bool {
     let name = shard.as_str();
-    name.starts_with(PREFIX) && (name == CATALOG || name.starts_with(MARKERS))
+    name.starts_with(PREFIX) && (name == CATALOG || name == retention::SHARD || name.starts_with(MARKERS))
 }
 
 /// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan can use.
@@ -57,7 +59,7 @@ fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
     let operations = match write {
         Write::CompareAndSet { shard, data, .. } => return new_entry(shard, Seqno::ZERO, data),
         Write::Begin { shard, seqno, data } => return new_entry(shard, *seqno, data),
-        Write::Truncate { .. } => return Ok(None),
+        Write::Truncate { .. } | Write::Retention(_) => return Ok(None),
         Write::Commit(commit) => &commit.operations,
     };
     let (mut head, mut is_deleted) = (None, false);
@@ -68,6 +70,7 @@ fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
                 new_entry(shard, *seqno, data)?
             }
             Operation::Delete { shard } => {
+                protect_policies(shard)?;
                 is_deleted |= shard.as_str() == CATALOG;
                 None
             }
@@ -83,6 +86,7 @@ fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
 
 /// Checks an entry of a protected shard, and returns it if it is a catalog. `first` is its seqno if it starts the shard.
 fn new_entry<'a>(shard: &ShardName, first: Seqno, data: &'a Bytes) -> Result<Option<&'a Bytes>, Error> {
+    protect_policies(shard)?;
     if first.get() > FIRST_SEQNO_MAX {
         Err(rejected(format_args!("its first seqno must not exceed {FIRST_SEQNO_MAX}")))
     } else if shard.as_str() == CATALOG {
@@ -92,6 +96,16 @@ fn new_entry<'a>(shard: &ShardName, first: Seqno, data: &'a Bytes) -> Result<Opt
     } else {
         Err(rejected(format_args!("the entries under {MARKERS} must be empty")))
     }
+}
+
+/// T1: a policy removes entries of other shards, so only [`Write::Retention`] may change one.
+fn protect_policies(shard: &ShardName) -> Result<(), Error> {
+    if shard.as_str() != retention::SHARD {
+        return Ok(());
+    }
+    Err(Error::InvalidArgument(
+        "the shard is reserved for retention policies. Nothing was written; use `headwater retention`".into(),
+    ))
 }
 
 fn rejected(why: impl std::fmt::Display) -> Error {

@@ -95,7 +95,7 @@ fn not_writable(rw: &str) -> String {
 const SHARD_DELETED: &str = "the shard was deleted";
 const MEMORY_QUOTA: &str = "the memory quota is exhausted";
 const UPGRADE_NEEDED: &str = "this write needs log format 2";
-const FEED_UPGRADE_NEEDED: &str = "the feed needs log format 3";
+const FORMAT_3_NEEDED: &str = "needs log format 3; run `headwater upgrade-format`";
 const HISTORY_UNREADABLE: &str = "it cannot read its history";
 const HISTORY_LOST: &str = "the position is not in this cluster's history";
 
@@ -128,9 +128,9 @@ impl Error {
         Error::InvalidArgument(format!("{UPGRADE_NEEDED}: {detail}"))
     }
 
-    /// The [`Error::InvalidArgument`] for a feed of a log that keeps no commit order.
-    pub fn feed_upgrade_needed() -> Error {
-        Error::InvalidArgument(format!("{FEED_UPGRADE_NEEDED}; run `headwater upgrade-format`"))
+    /// The [`Error::InvalidArgument`] for a `feature` that needs the LSNs and times of entries.
+    pub fn needs_format_3(feature: &str) -> Error {
+        Error::InvalidArgument(format!("{feature} {FORMAT_3_NEEDED}"))
     }
 
     /// The [`Error::InvalidArgument`] for a feed that starts after changes that the log does not have.
@@ -145,10 +145,10 @@ impl Error {
         matches!(self, Error::InvalidArgument(text) if text.starts_with(HISTORY_LOST))
     }
 
-    /// Whether this is an [`Error::upgrade_needed`] or an [`Error::feed_upgrade_needed`].
+    /// Whether this is an [`Error::upgrade_needed`] or an [`Error::needs_format_3`].
     pub fn is_upgrade_needed(&self) -> bool {
         let Error::InvalidArgument(text) = self else { return false };
-        text.starts_with(UPGRADE_NEEDED) || text.starts_with(FEED_UPGRADE_NEEDED)
+        text.starts_with(UPGRADE_NEEDED) || text.ends_with(FORMAT_3_NEEDED)
     }
 
     /// The [`Error::ReplicaBehind`] of a node that cannot read a history file. Clients then try another node.

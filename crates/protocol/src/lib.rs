@@ -20,6 +20,7 @@ mod commit_mode;
 mod wire;
 pub mod commit;
 pub mod feed;
+pub mod retention;
 pub mod request;
 pub mod response;
 pub mod v2;

@@ -9,6 +9,7 @@ mod history;
 mod memory;
 mod problem;
 mod report;
+mod retention;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,7 @@ pub use problem::{Problem, ProblemKind, Severity};
 pub use report::{
     LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,
 };
+pub use retention::RetentionStatus;
 
 /// A node's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

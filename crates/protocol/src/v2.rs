@@ -1,7 +1,7 @@
 //! Version 2 of the client protocol: every message of version 1, and the messages for atomic commits,
 //! multi-shard reads and prefix watches. Send the latter only on a connection that negotiated version 2.
 //!
-//! Version 3 adds [`Request::WithMeta`], [`Request::Feed`] and their responses.
+//! Version 3 adds [`Request::WithMeta`], [`Request::Feed`], the retention requests and their responses.
 
 mod meta;
 mod request;

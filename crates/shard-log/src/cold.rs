@@ -20,6 +20,8 @@ pub struct Cold {
     is_exact: bool,
     last_lsn: Lsn,
     marks: Vec<(u64, Lsn)>,
+    /// The first entry's time once retention has looked it up, or else 0. It is not stored.
+    pub(crate) first_ms: u64,
 }
 
 impl Cold {
@@ -28,13 +30,27 @@ impl Cold {
 
     /// The state before the entry `seqno` is [added](Cold::extend).
     pub(crate) fn starting_at(seqno: u64, lsn: Lsn) -> Cold {
-        Cold { seqnos: seqno..seqno, data_bytes: 0, is_exact: true, last_lsn: lsn, marks: vec![(seqno, lsn)] }
+        Cold {
+            seqnos: seqno..seqno,
+            data_bytes: 0,
+            is_exact: true,
+            last_lsn: lsn,
+            marks: vec![(seqno, lsn)],
+            first_ms: 0,
+        }
     }
 
     /// One entry with an LSN in `lsns`. It serves only to find that entry.
     pub(crate) fn of_one(seqno: u64, lsns: RangeInclusive<Lsn>) -> Cold {
         let marks = Vec::from_iter(seqno.checked_sub(1).map(|before| (before, *lsns.start())));
-        Cold { seqnos: seqno..seqno + 1, data_bytes: 0, is_exact: false, last_lsn: *lsns.end(), marks }
+        Cold {
+            seqnos: seqno..seqno + 1,
+            data_bytes: 0,
+            is_exact: false,
+            last_lsn: *lsns.end(),
+            marks,
+            first_ms: 0,
+        }
     }
 
     /// The entries' seqnos.
@@ -63,6 +79,12 @@ impl Cold {
         let before = self.marks.iter().rfind(|(marked, _)| *marked <= seqno);
         let after = self.marks.iter().find(|(marked, _)| *marked >= seqno);
         before.map_or(Lsn::ZERO, |(_, lsn)| *lsn)..=after.map_or(self.last_lsn, |(_, lsn)| *lsn)
+    }
+
+    /// A seqno below which its entries are certainly no later than `lsn`.
+    pub(crate) fn end_at(&self, lsn: Lsn) -> u64 {
+        let marked = self.marks.iter().rfind(|(_, marked)| *marked <= lsn).map_or(0, |(seqno, _)| seqno + 1);
+        if self.last_lsn <= lsn { self.seqnos.end } else { marked }
     }
 
     /// The entries below `head`, of a shard that had `lsn`, and `data_bytes` below it, when that was its head.
@@ -98,6 +120,7 @@ impl Cold {
             is_exact: is_exact == 1,
             last_lsn: Lsn::new(last_lsn),
             marks: marks.iter().map(|[seqno, lsn]| (*seqno, Lsn::new(*lsn))).collect(),
+            first_ms: 0,
         })
     }
 
@@ -128,6 +151,9 @@ impl Cold {
     /// Keeps only the entries in `kept`, which must include one. The size of the others is unknown (H1).
     pub(crate) fn narrow(&mut self, kept: Range<u64>) {
         let before = self.len();
+        if kept.start > self.seqnos.start {
+            self.first_ms = 0;
+        }
         self.seqnos = self.seqnos.start.max(kept.start)..self.seqnos.end.min(kept.end);
         self.is_exact &= self.len() == before;
         self.marks.retain(|(seqno, _)| *seqno < kept.end);

@@ -33,6 +33,7 @@ mod log;
 mod query;
 pub mod copy;
 pub mod feed;
+pub mod retention;
 
 pub use change::Change;
 pub use cold::Cold;

@@ -9,6 +9,7 @@ use headwater_protocol::{Entry, Lsn, PackedMeta, ShardName};
 use tokio::sync::oneshot;
 
 use crate::feed::Window;
+use crate::retention::Search;
 use crate::{Cold, ShardLog};
 
 /// A read of evicted entries. It is planned under the shard's lock, and executed without it (H4).
@@ -100,6 +101,10 @@ pub trait ColdStore: Any + Send + Sync {
         first: Lsn,
         window: &mut Window<'_>,
     ) -> io::Result<()>;
+
+    /// Advances searches, which are sorted by shard, on the calling thread. One stays incomplete if its next entry has been
+    /// removed or is unreadable, or once `is_cancelled`. An error holds up only those that need its file.
+    fn search(&self, searches: &mut [Search], is_cancelled: &dyn Fn() -> bool) -> io::Result<()>;
 
     /// Reports the log's memory usage after changes. It does not block.
     fn observe(&self, used: u64);

@@ -41,6 +41,9 @@ impl Rw {
             Write::Truncate { shard, cut } => self.sized(false, mode, deadline, move |writer, condition| {
                 writer.truncate(shard, cut, condition)
             }),
+            Write::Retention(change) => self.sized(true, mode, deadline, move |writer, condition| {
+                writer.change_policies(*change, condition)
+            }),
             _ => Handled::unsupported(),
         }
     }
@@ -91,8 +94,9 @@ impl Rw {
         })
     }
 
+    /// Decides a write now, unless it is large or would wait for the writer lock. The caller starts the flush.
     #[inline]
-    fn sized(
+    pub(crate) fn sized(
         self: &Arc<Self>,
         is_large: bool,
         mode: Option<CommitMode>,

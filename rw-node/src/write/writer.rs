@@ -7,6 +7,7 @@ mod format;
 mod plan;
 mod prefixes;
 mod quota;
+mod retention;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,11 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_node::Reply;
 use headwater_node::memory::Memory;
+use headwater_node::reserved::policies::Policies;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName, formats};
 use headwater_shard_log::{Change, ShardLog, Step, Violation};
 use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub(crate) use self::quota::{Deferred, EVICTION_BEHIND};
 use crate::membership::format_gate::FormatGate;
@@ -164,6 +167,8 @@ pub(crate) struct Writer {
     /// What the records in flight wait for from ROs.
     pub(crate) awaited: Arc<Awaited>,
     pub(crate) gate: Arc<FormatGate>,
+    /// The LSN of this epoch's last change to the retention policies, committed or not.
+    pub(crate) policies_changed: watch::Sender<Lsn>,
     log: Arc<ShardLog>,
     in_flight_max: usize,
     entry_bytes_max: usize,
@@ -182,6 +187,8 @@ struct State {
     added: quota::Added,
     /// The LSN of the format record, committed or not.
     meta_since: Option<Lsn>,
+    /// The newest retention policies and their LSN, committed or not.
+    policies: Option<(Bytes, Lsn)>,
     /// The node stands down.
     refuses: bool,
 }
@@ -200,11 +207,13 @@ impl Writer {
             in_flight: VecDeque::new(),
             added: Default::default(),
             meta_since: log.features().meta_since,
+            policies: Policies::stored(&log),
             refuses: false,
         };
         Writer {
             awaited: Arc::default(),
             gate,
+            policies_changed: watch::Sender::default(),
             log,
             in_flight_max,
             entry_bytes_max,

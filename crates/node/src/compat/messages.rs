@@ -20,6 +20,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Read::Names { prefix, after, limit } => {
                 Request::Shards { prefix: one(prefix)?, after, limit, consistency }
             }
+            Read::Retention { .. } => return Err(crate::service::unsupported()),
             Read::Tail { shard, limit, bytes_max, .. } => {
                 return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }
@@ -42,6 +43,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             }
             Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode },
             Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
+            Write::Retention(_) => return Err(crate::service::unsupported()),
             Write::Commit(commit) => return Ok(v2::Request::Commit { commit, mode }),
         },
         Operation::Watch { shard, from, .. } => Request::Watch { shard, from },

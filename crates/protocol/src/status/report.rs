@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus,
+    RetentionStatus,
 };
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
@@ -42,6 +43,9 @@ pub struct NodeReport {
     /// On the RW: its embedded replicas.
     #[serde(default)]
     pub embedded: Option<EmbeddedStatus>,
+    /// On the RW: its enforcement of retention policies.
+    #[serde(default)]
+    pub retention: Option<RetentionStatus>,
     /// The format of the log that it has applied.
     #[serde(default)]
     pub log_format: Option<u32>,
@@ -59,6 +63,7 @@ impl From<NodeStatus> for NodeReport {
             memory: None,
             history: None,
             embedded: None,
+            retention: None,
             log_format: None,
         }
     }

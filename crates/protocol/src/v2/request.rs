@@ -9,6 +9,7 @@ use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
 use crate::response::count;
+use crate::retention::RetentionPolicy;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{CommitMode, Consistency, Malformed, ShardName};
 
@@ -92,6 +93,27 @@ pub enum Request {
         /// How current the node must be at the start.
         consistency: Consistency,
     },
+    /// Replaces the retention policy of a prefix. The response is that of a commit, without effects if nothing changed. It
+    /// needs [version 3](super::META_VERSION).
+    SetRetention {
+        /// The policy.
+        policy: Box<RetentionPolicy>,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// Like [`Request::SetRetention`], to remove a policy.
+    RemoveRetention {
+        /// The policy's prefix.
+        prefix: String,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// The policies that concern the user's shards. The response is [`Response::Retention`](super::Response::Retention).
+    /// It needs [version 3](super::META_VERSION).
+    Retention {
+        /// The consistency level.
+        consistency: Consistency,
+    },
 }
 
 const COMMIT: u8 = 11;
@@ -100,6 +122,9 @@ const TAIL: u8 = 13;
 const LIST: u8 = 14;
 const WATCH_PREFIX: u8 = 15;
 const FEED: u8 = 16;
+const SET_RETENTION: u8 = 17;
+const REMOVE_RETENTION: u8 = 18;
+const RETENTION: u8 = 19;
 
 impl From<v1::Request> for Request {
     fn from(request: v1::Request) -> Request {
@@ -115,12 +140,12 @@ impl RequestFrame {
 
     /// Whether frames of this kind are newer than version 1.
     pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=FEED)
+        matches!(kind, COMMIT..=RETENTION)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
     pub const fn plain_kind(kind: u8) -> u8 {
-        if matches!(kind ^ WITH_META, 1..=FEED) { kind ^ WITH_META } else { kind }
+        if matches!(kind ^ WITH_META, 1..=RETENTION) { kind ^ WITH_META } else { kind }
     }
 
     /// Appends the frame to `out`. The caller must have checked the request's limits.
@@ -173,6 +198,20 @@ impl RequestFrame {
                 put_consistency(out, consistency);
                 put_text(out, &prefix);
                 feed::put_start(out, &start);
+            }
+            Request::SetRetention { policy, mode } => {
+                begin(out, SET_RETENTION);
+                put_commit_mode(out, mode);
+                policy.put(out);
+            }
+            Request::RemoveRetention { prefix, mode } => {
+                begin(out, REMOVE_RETENTION);
+                put_commit_mode(out, mode);
+                put_text(out, &prefix);
+            }
+            Request::Retention { consistency } => {
+                begin(out, RETENTION);
+                put_consistency(out, consistency);
             }
             Request::WatchPrefix { prefix } => {
                 begin(out, WATCH_PREFIX);
@@ -227,6 +266,12 @@ impl RequestFrame {
                 prefix: f.text()?,
                 start: feed::start(&mut f)?.into(),
             },
+            SET_RETENTION => Request::SetRetention {
+                mode: commit_mode(&mut f)?,
+                policy: RetentionPolicy::take(&mut f)?.into(),
+            },
+            REMOVE_RETENTION => Request::RemoveRetention { mode: commit_mode(&mut f)?, prefix: f.text()? },
+            RETENTION => Request::Retention { consistency: consistency(&mut f)? },
             _ => Request::WatchPrefix { prefix: f.text()? },
         };
         f.end()?;

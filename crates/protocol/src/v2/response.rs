@@ -1,12 +1,13 @@
 //! Responses of protocol version 2.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::meta::{self, MetaEnvelope};
 use crate::commit::{Effect, Outcome};
 use crate::feed::{FeedBatch, FeedGap, codec as feed};
 use crate::frame::{Envelope, Outgoing};
 use crate::response::{self as v1, REFLECTS_BYTES, Reflects, count, put_data, put_reflects, reflects};
+use crate::retention::RetentionPolicy;
 use crate::wire::{Fields, put_name, put_optional_seqno};
 use crate::{Error, Lsn, Malformed, PackedMeta, ShardInfo};
 
@@ -53,6 +54,13 @@ pub enum Response {
         /// The changes.
         batch: Box<FeedBatch>,
     },
+    /// Retention policies.
+    Retention {
+        /// The policies, sorted by prefix.
+        policies: Vec<RetentionPolicy>,
+        /// The state that they come from.
+        reflects: Reflects,
+    },
 }
 
 const COMMITTED: u8 = 139;
@@ -62,6 +70,7 @@ const LIST: u8 = 142;
 const CHANGED: u8 = 143;
 pub(super) const WITH_META: u8 = 144;
 const FEED: u8 = 145;
+const RETENTION: u8 = 146;
 
 // The states of an encoded shard.
 const UNWRITTEN: u8 = 0;
@@ -104,6 +113,14 @@ impl Response {
             Response::WithMeta(response, _) => response.encode_in(envelope, out),
             Response::Feed { gap, batch } => {
                 feed::put_batch(out, gap.as_ref(), batch, |out, bytes| out.frame(FEED, envelope, bytes));
+            }
+            Response::Retention { policies, reflects } => {
+                let mut list = BytesMut::new();
+                list.put_u32_le(count(policies.len()));
+                policies.iter().for_each(|policy| policy.put(&mut list));
+                out.frame(RETENTION, envelope, REFLECTS_BYTES + list.len());
+                put_reflects(out, *reflects);
+                out.buffer().put_slice(&list);
             }
             Response::Commit(Outcome::Committed { lsn, effects }) => {
                 out.frame(COMMITTED, envelope, 8 + 4 + 9 * effects.len());
@@ -150,7 +167,7 @@ impl Response {
 
     /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
     pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
-        if !matches!(kind, COMMITTED..=FEED) {
+        if !matches!(kind, COMMITTED..=RETENTION) {
             return v1::Response::decode(kind, body).map(Response::V1);
         }
         let mut f = Fields(body);
@@ -167,6 +184,9 @@ impl Response {
                 gap: f.flag()?.then(|| feed::gap(&mut f)).transpose()?,
                 batch: feed::batch(&mut f)?.into(),
             },
+            RETENTION => {
+                Response::Retention { reflects: reflects(&mut f)?, policies: f.list(RetentionPolicy::take)? }
+            }
             HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: f.list(shard)? },
             LIST => Response::List {
                 reflects: reflects(&mut f)?,

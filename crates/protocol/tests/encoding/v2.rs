@@ -5,6 +5,7 @@ use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
 use headwater_protocol::frame::Outgoing;
 use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, HEADS_MAX};
 use headwater_protocol::response::Reflects;
+use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{
     Consistency, Entry, EntryMeta, Lsn, Malformed, PackedMeta, Seqno, Served, ShardInfo, ShardName, request,
@@ -41,6 +42,14 @@ fn commit() -> impl Strategy<Value = Commit> {
     })
 }
 
+fn policy() -> impl Strategy<Value = RetentionPolicy> {
+    (TEXT, any::<[Option<u64>; 3]>()).prop_map(|(prefix, limits)| {
+        let mut policy = RetentionPolicy::new(prefix);
+        [policy.max_entries, policy.max_bytes, policy.max_age_ms] = limits;
+        policy
+    })
+}
+
 fn request() -> impl Strategy<Value = RequestFrame> {
     let request = prop_oneof![
         3 => (commit(), v1::commit()).prop_map(|(commit, mode)| Request::Commit { commit, mode }),
@@ -55,6 +64,9 @@ fn request() -> impl Strategy<Value = RequestFrame> {
             }
         ),
         1 => TEXT.prop_map(|prefix| Request::WatchPrefix { prefix }),
+        1 => (policy(), v1::commit()).prop_map(|(policy, mode)| Request::SetRetention { policy: policy.into(), mode }),
+        1 => (TEXT, v1::commit()).prop_map(|(prefix, mode)| Request::RemoveRetention { prefix, mode }),
+        1 => consistency().prop_map(|consistency| Request::Retention { consistency }),
         2 => (TEXT, feed::start(), consistency())
             .prop_map(|(prefix, start, consistency)| Request::Feed { prefix, start: start.into(), consistency }),
     ];
@@ -91,6 +103,8 @@ fn response() -> impl Strategy<Value = Response> {
             Response::WithMeta(Box::new(Response::Heads { shards, reflects }), metas)
         }),
         feed::response(),
+        (vec(policy(), 0..4), reflects())
+            .prop_map(|(policies, reflects)| Response::Retention { policies, reflects }),
         (lsn(), vec(effect, 0..5))
             .prop_map(|(lsn, effects)| Response::Commit(Outcome::Committed { lsn, effects })),
         (any::<(u32, bool)>(), option::of(seqno()), lsn()).prop_map(|((condition, deleted), head, lsn)| {

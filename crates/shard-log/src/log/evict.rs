@@ -216,7 +216,11 @@ impl ShardLog {
         }
     }
 
-    fn change_shard<R>(&self, name: &ShardName, change: impl FnOnce(&mut Shard) -> R) -> Option<R> {
+    pub(crate) fn change_shard<R>(
+        &self,
+        name: &ShardName,
+        change: impl FnOnce(&mut Shard) -> R,
+    ) -> Option<R> {
         let hash = hash_of(name.as_str());
         self.map(hash).write().get_mut(hash, name.as_str()).map(change)
     }

@@ -98,6 +98,12 @@ impl Shard {
         before - cold.len()
     }
 
+    pub(crate) fn set_first_time(&mut self, seqno: u64, time_ms: u64) {
+        if let Some(cold) = self.cold.as_mut().filter(|cold| cold.seqnos().start == seqno) {
+            cold.first_ms = time_ms;
+        }
+    }
+
     pub(crate) fn correct_size(&mut self, earlier: &Cold, data_bytes: u64) {
         if let Some(cold) = &mut self.cold {
             cold.correct(earlier, data_bytes);

@@ -1,13 +1,13 @@
 //! Decides an atomic commit: checks its conditions and appends its one record under the writer lock (W9).
 
 use headwater_node::Reply;
-use headwater_protocol::commit::{Commit, Condition, Outcome};
+use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_wal::Prepared;
 
 use super::plan::{Plan, plan};
 use super::quota::commit_memory;
-use super::{Decided, PrefixChecks, Tentative, Write, Writer};
+use super::{Decided, PrefixChecks, State, Tentative, Write, Writer};
 use crate::write::condition::CommitCondition;
 
 impl Writer {
@@ -80,9 +80,27 @@ impl Writer {
                 return Ok(Decided::observed(Reply::Commit(conflict), lsn));
             }
         }
+        let (decided, log_bytes) =
+            self.append_operations(&mut state, operations, after, stored, condition)?;
+        drop(state);
+        self.memory.allocated(log_bytes as usize);
+        Ok(decided)
+    }
+
+    /// Appends the one record of `operations`, and returns its size too. The decision so far depends on the log up to `after`.
+    pub(super) fn append_operations(
+        &self,
+        state: &mut State,
+        operations: Vec<Operation>,
+        mut after: Lsn,
+        stored: u64,
+        condition: CommitCondition,
+    ) -> Result<(Decided, u64), Error> {
+        let read =
+            |shard: &ShardName| state.interval(&self.log, shard).inspect(|read| after = after.max(read.lsn));
         let Plan { steps, effects, shards } = match plan(operations, read) {
             Ok(plan) => plan,
-            Err(error) => return Ok(Decided::observed(error, after)),
+            Err(error) => return Ok((Decided::observed(error, after), 0)),
         };
         // Format 1 is used wherever it suffices, so that those commits work before every member is upgraded.
         let single =
@@ -90,17 +108,13 @@ impl Writer {
         let (record, write) = match single {
             Some((change, lo)) => (Prepared::new(&change), Write::One(change, lo)),
             None if steps.is_empty() => {
-                return Ok(Decided::observed(
-                    Reply::Commit(Outcome::Committed { lsn: after, effects }),
-                    after,
-                ));
+                let reply = Reply::Commit(Outcome::Committed { lsn: after, effects });
+                return Ok((Decided::observed(reply, after), 0));
             }
             None => (Prepared::commit(&steps), Write::Commit(steps)),
         };
         let lsn = state.append(write, &record, condition, stored, self)?;
         state.tentative.extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));
-        drop(state);
-        self.memory.allocated(record.log_bytes() as usize);
-        Ok(Decided::written(Reply::Commit(Outcome::Committed { lsn, effects }), lsn))
+        Ok((Decided::written(Reply::Commit(Outcome::Committed { lsn, effects }), lsn), record.log_bytes()))
     }
 }

@@ -1,0 +1,93 @@
+//! Sets, lists and removes retention policies.
+
+use bytes::BytesMut;
+use headwater_protocol::response::Reflects;
+use headwater_protocol::v2::{self, Request, Response};
+
+use crate::operation::{Message, Operation};
+use crate::{Client, ClientError, Consistency, Lsn, Outcome, RetentionPolicy};
+
+/// The result of [`Client::retention`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Retention {
+    /// The policies, sorted by prefix.
+    pub policies: Vec<RetentionPolicy>,
+    /// The log position that the result reflects.
+    pub reflects: Reflects,
+}
+
+impl Client {
+    /// Replaces the policy for its prefix, and returns whether that changed anything. The RW then **removes the entries**
+    /// beyond its limits, in the background. Once this returns, the previous policy removes nothing more.
+    ///
+    /// It needs the role `admin`, access to the prefix and log format 3. It is safe to repeat.
+    pub async fn set_retention(&self, policy: &RetentionPolicy) -> Result<bool, ClientError> {
+        let request = || Request::SetRetention { policy: Box::new(policy.clone()), mode: self.commit };
+        self.write(|| change(request()), self.expiry()).await
+    }
+
+    /// Like [`Client::set_retention`], to remove the policy for exactly this prefix. One with a shorter prefix then applies.
+    pub async fn remove_retention(&self, prefix: &str) -> Result<bool, ClientError> {
+        self.write(
+            || change(Request::RemoveRetention { prefix: prefix.into(), mode: self.commit }),
+            self.expiry(),
+        )
+        .await
+    }
+
+    /// The policies whose prefixes overlap the user's.
+    pub async fn retention(&self, consistency: Consistency) -> Result<Retention, ClientError> {
+        let list = |consistency| Operation {
+            request: RetentionRequest(Request::Retention { consistency }),
+            answer: |response| match response {
+                Response::Retention { policies, reflects } => Some(Retention { policies, reflects }),
+                _ => None,
+            },
+        };
+        self.read(consistency, list, self.expiry()).await
+    }
+}
+
+fn change(request: Request) -> Operation<bool, RetentionRequest> {
+    Operation {
+        request: RetentionRequest(request),
+        answer: |response| match response {
+            Response::Commit(Outcome::Committed { effects, .. }) => Some(!effects.is_empty()),
+            _ => None,
+        },
+    }
+}
+
+/// A request that is sent only to nodes with protocol version 3.
+struct RetentionRequest(Request);
+
+impl Message for RetentionRequest {
+    type Response = Response;
+
+    const VERSION: u16 = v2::META_VERSION;
+
+    fn is_write(&self) -> bool {
+        self.0.is_write()
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    fn check(&self) -> Result<(), ClientError> {
+        self.0.check()
+    }
+
+    fn encode(self, version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+        self.0.encode(version, id, deadline_ms, out);
+    }
+
+    fn response(response: Response) -> Option<Response> {
+        Some(response)
+    }
+
+    fn reflected(response: &Response) -> Option<Lsn> {
+        Request::reflected(response)
+    }
+}

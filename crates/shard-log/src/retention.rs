@@ -1,0 +1,207 @@
+//! Finds the entries that a retention policy removes. `docs/retention.md` has the T rules.
+//!
+//! T2: a cut is derived from one instant of its shard. Later appends and truncates only move the right cut further, so it
+//! can be applied at any later time.
+
+mod search;
+
+use std::io;
+
+use headwater_protocol::retention::RetentionPolicy;
+use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
+
+use crate::{Cold, Shard, ShardLog};
+use search::Goal;
+pub use search::Search;
+
+/// The resident entries that are visited under one lock, for each limit.
+const SLICE: u64 = 16_384;
+
+/// A policy at one time.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    entries: u64,
+    bytes: u64,
+    age_ms: Option<u64>,
+    now_ms: u64,
+    undated_ms: u64,
+    settled: Lsn,
+}
+
+impl Limits {
+    /// Entries without a time count as written at `undated_ms`. Those after the LSN `settled` are kept (T4).
+    pub fn new(policy: &RetentionPolicy, now_ms: u64, undated_ms: u64, settled: Lsn) -> Limits {
+        let [entries, bytes] = [policy.max_entries, policy.max_bytes].map(|limit| limit.unwrap_or(u64::MAX));
+        Limits { entries, bytes, age_ms: policy.max_age_ms, now_ms, undated_ms, settled }
+    }
+
+    fn time_of(&self, meta: PackedMeta) -> u64 {
+        meta.get().map_or(self.undated_ms, |meta| meta.time_ms)
+    }
+
+    /// The last time at which an entry of `time_ms` is kept.
+    fn expiry(&self, time_ms: u64) -> u64 {
+        time_ms.saturating_add(self.age_ms.unwrap_or(u64::MAX))
+    }
+
+    fn has_expired(&self, time_ms: u64) -> bool {
+        self.now_ms > self.expiry(time_ms)
+    }
+}
+
+/// What retention does to one shard.
+#[non_exhaustive]
+pub struct Plan {
+    /// The shard.
+    pub shard: ShardName,
+    limits: Limits,
+    lo: u64,
+    /// The entries below it exceed a limit.
+    cut: u64,
+    /// The entries from here on are kept whatever the limits. It is at most the head.
+    end: u64,
+    /// The evicted entries, if the cut depends on their sizes or times.
+    cold: Option<Cold>,
+    /// How much of their data may be kept.
+    cold_bytes: u64,
+    /// The time of the entry at `cut`, if that is known not to have expired.
+    kept_ms: Option<u64>,
+    /// Resident entries remain to be checked.
+    is_partial: bool,
+}
+
+impl Plan {
+    /// Plans as far as memory decides. `None` if there is no such shard.
+    pub fn new(log: &ShardLog, name: &ShardName, limits: Limits) -> Option<Plan> {
+        log.read(name.as_str(), |shard| {
+            let (lo, head, first) =
+                (shard.bounds().lo.get(), shard.head().get(), shard.first_resident().get());
+            let end = match (shard.evictable(limits.settled), shard.cold()) {
+                (0, Some(cold)) => cold.end_at(limits.settled),
+                (settled, _) => first + settled as u64,
+            };
+            let mut plan = Plan {
+                shard: name.clone(),
+                limits,
+                lo,
+                cut: lo.max((head + 1).saturating_sub(limits.entries)),
+                end,
+                cold: None,
+                cold_bytes: limits.bytes.saturating_sub(shard.size().data_bytes),
+                kept_ms: None,
+                is_partial: false,
+            };
+            plan.limit_resident_bytes(shard);
+            match shard.cold().filter(|_| plan.cut < first) {
+                Some(cold) => plan.prepare_searches(cold),
+                None if limits.age_ms.is_some() => plan.limit_resident_age(shard),
+                None => {}
+            }
+            plan
+        })
+    }
+
+    /// The new lowest seqno, if that removes any entry.
+    pub fn cut(&self) -> Option<Seqno> {
+        Seqno::new(self.cut.min(self.end)).ok().filter(|cut| cut.get() > self.lo)
+    }
+
+    /// Whether the shard needs another plan once the cut is applied.
+    pub fn is_partial(&self) -> bool {
+        self.is_partial && self.cut < self.end
+    }
+
+    /// Until this time, a shard that needed no cut needs none unless it changes.
+    pub fn valid_until_ms(&self) -> u64 {
+        self.kept_ms.map_or(u64::MAX, |time_ms| self.limits.expiry(time_ms))
+    }
+
+    /// Keeps the time that was read from a file, so that later plans need not read it. Call it once the cut is applied.
+    pub fn remember(&self, log: &ShardLog) {
+        if let (Some(_), Some(time_ms)) = (&self.cold, self.kept_ms) {
+            log.change_shard(&self.shard, |shard| shard.set_first_time(self.cut, time_ms));
+        }
+    }
+
+    fn limit_resident_bytes(&mut self, shard: &Shard) {
+        let (first, mut bytes) = (shard.first_resident().get(), shard.size().data_bytes);
+        for (seqno, data) in (first..first + SLICE).zip(shard.entries_from(Seqno::ZERO)) {
+            if bytes <= self.limits.bytes {
+                return;
+            }
+            (self.cut, bytes) = (self.cut.max(seqno + 1), bytes - data.len() as u64);
+        }
+        self.is_partial |= bytes > self.limits.bytes;
+    }
+
+    /// Times can fall, so a bisection could let one wrongly dated entry remove all before it.
+    fn limit_resident_age(&mut self, shard: &Shard) {
+        for seqno in (self.cut..self.end.min(self.cut + SLICE)).flat_map(Seqno::new) {
+            let time_ms = self.limits.time_of(shard.meta(seqno));
+            if !self.limits.has_expired(time_ms) {
+                self.kept_ms = Some(time_ms);
+                return;
+            }
+            self.cut += 1;
+        }
+        self.is_partial = true;
+    }
+
+    fn prepare_searches(&mut self, cold: &Cold) {
+        let is_known = cold.first_ms > 0 && self.cut == self.lo && !self.limits.has_expired(cold.first_ms);
+        self.kept_ms = is_known.then_some(cold.first_ms);
+        let is_needed = cold.data_bytes() > self.cold_bytes || (self.limits.age_ms.is_some() && !is_known);
+        self.cold = (is_needed && self.cut < self.end).then(|| cold.clone());
+    }
+
+    /// Sums the sizes of the evicted entries, if only an upper bound is known and that exceeds the limit.
+    fn size_search(&self) -> Option<Search> {
+        let cold =
+            self.cold.as_ref().filter(|cold| !cold.is_exact() && cold.data_bytes() > self.cold_bytes)?;
+        Some(Search::new(&self.shard, cold, self.lo, Goal::Bytes(u64::MAX)))
+    }
+
+    /// An incomplete sum is too low, and so is the cut that follows from it.
+    fn take_size(&mut self, search: &Search) {
+        if let Some(cold) = &mut self.cold {
+            cold.correct(&cold.clone(), search.passed_bytes);
+        }
+    }
+
+    fn bytes_search(&self) -> Option<Search> {
+        let cold = self.cold.as_ref().filter(|cold| cold.data_bytes() > self.cold_bytes)?;
+        Some(Search::new(&self.shard, cold, self.lo, Goal::Bytes(cold.data_bytes() - self.cold_bytes)))
+    }
+
+    fn age_search(&self) -> Option<Search> {
+        let cold = self.cold.as_ref().filter(|_| self.limits.age_ms.is_some() && self.kept_ms.is_none())?;
+        Some(Search::new(&self.shard, cold, self.cut, Goal::Age(self.limits)))
+    }
+
+    fn take_cut(&mut self, search: &Search) {
+        if search.left.start >= self.cut {
+            (self.cut, self.kept_ms) = (search.left.start, search.found_ms);
+            self.is_partial = self.cold.as_ref().is_some_and(|cold| cold.seqnos().end == self.cut);
+        }
+    }
+}
+
+/// Completes plans, which are sorted by shard, from the evicted entries. It reads files on the calling thread.
+///
+/// After an error or a cancellation, the cuts are valid but can be too low.
+pub fn complete(log: &ShardLog, plans: &mut [Plan], is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+    let Some(store) = log.store() else { return Ok(()) };
+    let mut round = |start: fn(&Plan) -> Option<Search>, finish: fn(&mut Plan, &Search)| {
+        let (mut searches, plans): (Vec<_>, Vec<_>) =
+            plans.iter_mut().filter_map(|plan| Some((start(plan)?, plan))).unzip();
+        let result = store.search(&mut searches, is_cancelled);
+        plans.into_iter().zip(&searches).for_each(|(plan, search)| finish(plan, search));
+        result
+    };
+    let results = [
+        round(Plan::size_search, Plan::take_size),
+        round(Plan::bytes_search, Plan::take_cut),
+        round(Plan::age_search, Plan::take_cut),
+    ];
+    results.into_iter().collect()
+}

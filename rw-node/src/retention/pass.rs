@@ -1,0 +1,160 @@
+//! One pass over the shards that have a policy, in name order.
+//!
+//! It plans a page of shards on a blocking thread, and commits their truncates before it plans the next. Its memory and its
+//! share of the writes in flight are therefore bounded.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use headwater_node::reserved::policies::Policies;
+use headwater_node::{Reply, Stop};
+use headwater_protocol::commit::{Effect, Operation, Outcome};
+use headwater_protocol::retention::RetentionPolicy;
+use headwater_protocol::{Lsn, ShardName};
+use headwater_shard_log::ShardLog;
+use headwater_shard_log::retention::{self, Limits, Plan};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::config::RING_ENTRIES_MIN;
+use crate::service::Rw;
+
+const PAGE_SHARDS: u32 = 1024;
+/// A larger commit would delay the clients' reads and writes.
+const COMMIT_SHARDS: usize = 128;
+/// An upper bound on the size of a truncate in a record, without its name.
+const STEP_BYTES: usize = 64;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Pass {
+    now_ms: u64,
+    settled: Lsn,
+    policies: Policies,
+    /// The LSN of `policies`.
+    version: Lsn,
+    /// The last name of the current page.
+    after: Option<ShardName>,
+    plans: Vec<Plan>,
+    /// The time spent on planning.
+    pub(super) searched: Duration,
+    /// No further pass is needed up to this time, unless the log changes.
+    pub(super) valid_until_ms: u64,
+    /// Why some shard may still exceed its limits.
+    pub(super) error: Option<String>,
+}
+
+impl Pass {
+    /// Removes what exceeds the limits at `now_ms`, of the entries up to `settled`.
+    pub(super) async fn run(rw: &Arc<Rw>, now_ms: u64, settled: Lsn) -> Pass {
+        let mut pass = Pass {
+            now_ms,
+            settled,
+            policies: Policies::default(),
+            version: Lsn::ZERO,
+            after: None,
+            plans: Vec::new(),
+            searched: Duration::ZERO,
+            valid_until_ms: u64::MAX,
+            error: None,
+        };
+        loop {
+            // A hung file read keeps only these, so the role can still end.
+            let (log, stop) = (rw.commit.log.clone(), rw.stop.clone());
+            let Ok(planned) = spawn_blocking(move || pass.plan(&log, &stop)).await else {
+                // The runtime is shutting down.
+                return std::future::pending().await;
+            };
+            pass = planned;
+            if pass.plans.is_empty() {
+                return pass;
+            }
+            pass.truncate(rw).await;
+        }
+    }
+
+    /// Plans pages until one needs a truncate. At the end of the pass, it leaves no plans.
+    fn plan(mut self, log: &ShardLog, stop: &Stop) -> Pass {
+        let began = Instant::now();
+        while let Some(names) = self.next_page(log).filter(|_| !stop.is_stopped()) {
+            let plan = |name: &ShardName| {
+                let policy = self.policies.of(name.as_str())?;
+                Plan::new(log, name, Limits::new(policy, self.now_ms, self.policies.undated_ms, self.settled))
+            };
+            self.plans = names.iter().filter_map(plan).collect();
+            if let Err(error) = retention::complete(log, &mut self.plans, &|| stop.is_stopped()) {
+                self.error.get_or_insert(error.to_string());
+            }
+            if self.plans.iter().any(|plan| plan.cut().is_some()) {
+                break;
+            }
+        }
+        self.searched += began.elapsed();
+        self
+    }
+
+    /// Ends the current page, and returns its unfinished shards or else the next page.
+    fn next_page(&mut self, log: &ShardLog) -> Option<Vec<ShardName>> {
+        let mut unfinished = Vec::new();
+        for plan in self.plans.drain(..) {
+            plan.remember(log);
+            self.valid_until_ms = self.valid_until_ms.min(plan.valid_until_ms());
+            unfinished.extend(plan.is_partial().then_some(plan.shard));
+        }
+        // The pass goes on with the new policies, so that frequent changes cannot keep it from reaching the last shards.
+        if Policies::stored(log).is_some_and(|(_, version)| version != self.version) {
+            let loaded = Policies::load(log).inspect_err(|error| self.error = Some(error.to_string()));
+            (self.policies, self.version) = loaded.ok()?;
+        }
+        if !unfinished.is_empty() {
+            return Some(unfinished);
+        }
+        let after = self.after.as_ref().map_or("", ShardName::as_str);
+        let is_ahead =
+            |policy: &&RetentionPolicy| *policy.prefix > *after || after.starts_with(&policy.prefix);
+        // A prefix sorts before those within it, so the first page that is not empty has the lowest names.
+        let limited = self.policies.all().iter().filter(is_ahead).filter(|policy| !policy.keeps_all());
+        let names = limited
+            .map(|policy| log.shards(&policy.prefix, Some(after), PAGE_SHARDS).0)
+            .find(|names| !names.is_empty())?;
+        self.after = names.last().cloned();
+        Some(names)
+    }
+
+    async fn truncate(&self, rw: &Arc<Rw>) {
+        let truncate =
+            |plan: &Plan| Some(Operation::Truncate { cut: plan.cut()?, shard: plan.shard.clone() });
+        let truncates = Vec::from_iter(self.plans.iter().filter_map(truncate));
+        let longest = truncates.iter().map(|truncate| truncate.shard().as_str().len()).max().unwrap_or(0);
+        let fitting = (rw.wal.ring().bytes() / RING_ENTRIES_MIN) as usize / (longest + STEP_BYTES);
+        for batch in truncates.chunks(fitting.min(COMMIT_SHARDS)) {
+            let (began, mut pause) = (Instant::now(), RETRY_MIN);
+            while let Reply::Error(error) = commit(rw, self.version, batch.to_vec()).await {
+                if began.elapsed() > RETRY_MAX {
+                    rw.retention.set_error(Some(format!("cannot commit its truncates: {error}")));
+                }
+                sleep(pause).await;
+                pause = RETRY_MAX.min(pause * 2);
+            }
+        }
+    }
+}
+
+/// Commits in the default mode. It is safe to repeat. After a conflict, the change of the policies starts another pass.
+async fn commit(rw: &Arc<Rw>, version: Lsn, truncates: Vec<Operation>) -> Reply {
+    rw.commit.log.ready().await;
+    let counted = rw.clone();
+    let handled = rw.sized(false, None, Instant::now() + COMMIT_TIMEOUT, move |writer, condition| {
+        let decided = writer.expire(version, truncates, condition);
+        // Counted now, because the record stays in the log even if its reply times out.
+        if let Reply::Commit(Outcome::Committed { effects, .. }) = &decided.reply {
+            let removed =
+                effects.iter().map(|effect| if let Effect::Removed(count) = effect { *count } else { 0 });
+            counted.retention.status.lock().removed_entries += removed.sum::<u64>();
+        }
+        decided
+    });
+    rw.wal.wake_flusher();
+    handled.reply().await
+}

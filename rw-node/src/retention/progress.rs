@@ -1,0 +1,37 @@
+//! What the retention task shows in the node's status.
+
+use std::time::Instant;
+
+use headwater_protocol::status::RetentionStatus;
+use parking_lot::Mutex;
+use tracing::{info, warn};
+
+pub(crate) struct Progress {
+    pub(super) status: Mutex<RetentionStatus>,
+    /// When the current pass began.
+    pub(super) began: Mutex<Option<Instant>>,
+}
+
+impl Progress {
+    pub(crate) fn new(is_paused: bool) -> Progress {
+        let mut status = RetentionStatus::default();
+        status.paused = is_paused;
+        Progress { status: Mutex::new(status), began: Mutex::default() }
+    }
+
+    pub(crate) fn status(&self) -> RetentionStatus {
+        let mut status = self.status.lock().clone();
+        status.running_ms = self.began.lock().map_or(0, |began| began.elapsed().as_millis() as u64);
+        status
+    }
+
+    /// Logs the first of consecutive errors, and their end.
+    pub(super) fn set_error(&self, error: Option<String>) {
+        let previous = std::mem::replace(&mut self.status.lock().error, error.clone());
+        match (previous, error) {
+            (None, Some(error)) => warn!(error, "cannot enforce retention; retrying"),
+            (Some(_), None) => info!("retention resumed"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Orders changes to the retention policies with the truncates that they cause (T3).
+
+use headwater_node::Reply;
+use headwater_node::reserved::policies::{Policies, PolicyChange};
+use headwater_protocol::commit::{Commit, Operation, Outcome};
+use headwater_protocol::retention::SHARD;
+use headwater_protocol::{Error, Lsn, Seqno, ShardName};
+
+use super::{Basis, Decided, Writer};
+use crate::config::RING_ENTRIES_MIN;
+use crate::write::condition::CommitCondition;
+
+/// The size of all policies, which every change decodes and logs.
+const POLICIES_BYTES_MAX: u64 = 64 << 10;
+/// Earlier versions are kept up to about this size, because their removal is a gap for a feed that lags.
+const VERSIONS_BYTES: u64 = 256 << 10;
+const VERSION_OVERHEAD_BYTES: u64 = 128;
+
+impl Writer {
+    /// Appends the policies after `change`. The reply is that of a commit, without effects if they are unchanged.
+    pub(crate) fn change_policies(&self, change: PolicyChange, condition: CommitCondition) -> Decided {
+        self.decide_policies(change, condition).unwrap_or_else(Decided::refused)
+    }
+
+    fn decide_policies(&self, change: PolicyChange, condition: CommitCondition) -> Result<Decided, Error> {
+        let mut state = self.state.lock();
+        if state.refuses {
+            return Ok(Decided::not_writable());
+        }
+        let (before, version) = state.policies.clone().unwrap_or_default();
+        let mut policies = Policies::default();
+        policies.undated_ms = state.appender.wal().time_ms();
+        if state.policies.is_some() {
+            policies = Policies::decode(&before)?;
+        }
+        if !policies.apply(change)? {
+            let unchanged = Outcome::Committed { lsn: version, effects: Vec::new() };
+            return Ok(Decided::observed(Reply::Commit(unchanged), version));
+        }
+        // T1: no earlier release, which would ignore the policies, can then become the RW.
+        if state.meta_since.is_none() {
+            return Err(Error::needs_format_3("retention"));
+        }
+        let json = policies.encode();
+        let bytes_max = POLICIES_BYTES_MAX.min(state.appender.wal().ring().bytes() / RING_ENTRIES_MIN);
+        if json.len() > before.len().max(bytes_max as usize) {
+            let why = format!(
+                "the retention policies would exceed {bytes_max} bytes; use fewer or shorter prefixes"
+            );
+            return Ok(Decided::observed(Error::InvalidArgument(why), version));
+        }
+        let shard = ShardName::new(SHARD).expect("the name is valid");
+        let commit = match state.interval(&self.log, &shard) {
+            None => Commit::new().append(&shard, json.clone()),
+            Some(now) if now.deleted => {
+                Commit::new().recreate(&shard, now.head.next().unwrap_or(now.head), json.clone())
+            }
+            Some(now) => {
+                let cut = now
+                    .head
+                    .get()
+                    .saturating_sub(VERSIONS_BYTES / (json.len() as u64 + VERSION_OVERHEAD_BYTES));
+                Commit::new()
+                    .append(&shard, json.clone())
+                    .truncate(&shard, Seqno::new(cut).unwrap_or(Seqno::ZERO))
+            }
+        };
+        // The stored data does not count: a policy is a way out of a full quota, and the versions' size is bounded.
+        let (decided, _) = self.append_operations(&mut state, commit.operations, version, 0, condition)?;
+        if decided.basis == Basis::Record {
+            state.policies = Some((json, decided.after));
+            self.policies_changed.send_replace(decided.after);
+        }
+        Ok(decided)
+    }
+
+    /// Appends `truncates` as one commit, which conflicts unless `version` is the LSN of the newest policies.
+    pub(crate) fn expire(
+        &self,
+        version: Lsn,
+        mut truncates: Vec<Operation>,
+        condition: CommitCondition,
+    ) -> Decided {
+        let mut state = self.state.lock();
+        if state.refuses {
+            return Decided::not_writable();
+        }
+        let lsn = state.policies.as_ref().map_or(Lsn::ZERO, |(_, lsn)| *lsn);
+        if lsn != version {
+            let conflict = Outcome::Conflict { condition: 0, head: None, deleted: false, lsn };
+            return Decided::observed(Reply::Commit(conflict), lsn);
+        }
+        // A deleted shard would fail the commit. A recreated one starts above the cut (W10).
+        let mut after = lsn;
+        truncates.retain(|truncate| {
+            let now = state.interval(&self.log, truncate.shard()).inspect(|now| after = after.max(now.lsn));
+            now.is_some_and(|now| !now.deleted)
+        });
+        self.append_operations(&mut state, truncates, after, self.log.memory_bytes(), condition)
+            .map_or_else(Decided::refused, |(decided, _)| decided)
+    }
+}

@@ -1,0 +1,71 @@
+//! Advances retention's searches. They go through the layers together, so that each is opened once.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use headwater_layer::Cursor;
+use headwater_protocol::Lsn;
+use headwater_shard_log::retention::Search;
+
+use super::read::LARGE_BYTES;
+use super::{Layer, LayerStore};
+
+/// Stepping over this many runs costs about as much as a seek.
+const STEPS_MAX: usize = 128;
+
+pub(super) fn advance(
+    store: &LayerStore,
+    searches: &mut [Search],
+    is_cancelled: &dyn Fn() -> bool,
+) -> io::Result<()> {
+    let mut pending = Vec::from_iter(searches.iter_mut().filter(|search| !search.left.is_empty()));
+    let (mut done, mut result) = (Lsn::ZERO, Ok(()));
+    while let Some(first) = pending.iter().map(|search| search.lsns.start().get()).min()
+        && let Some(layer) = store.layer_after(done.max(Lsn::new(first.saturating_sub(1))))
+        && !is_cancelled()
+    {
+        match advance_in(store, &layer, &mut pending) {
+            // Compaction has replaced it.
+            Err(_) if !store.has(&layer) => continue,
+            Err(error) => result = result.and(Err(io::Error::new(error.kind(), store.failed(&layer, error)))),
+            Ok(()) => {}
+        }
+        done = layer.name.to;
+        pending.retain(|search| !search.left.is_empty() && *search.lsns.end() > done);
+    }
+    // The bounds on the LSNs can include layers that no search needs.
+    if searches.iter().all(|search| search.left.is_empty()) { Ok(()) } else { result }
+}
+
+fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [&mut Search]) -> io::Result<()> {
+    let mut cursor = layer.open()?;
+    for search in searches.iter_mut().filter(|search| *search.lsns.start() <= layer.name.to) {
+        while !search.left.is_empty()
+            && find(&mut cursor, search.shard.as_str().as_bytes(), search.left.start)?
+        {
+            let run = cursor.run();
+            if !search.pass_run(&run.seqnos, run.data_bytes) {
+                store.read_bytes.fetch_add(run.data_bytes, Relaxed);
+                let _turn = (run.data_bytes > LARGE_BYTES).then(|| store.readers.large.lock());
+                cursor.entries()?.iter().for_each(|(entry, meta)| search.visit(entry, *meta));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Moves forward to the run with an entry. False if the layer lacks it.
+fn find(cursor: &mut Cursor<Arc<File>>, shard: &[u8], seqno: u64) -> io::Result<bool> {
+    let mut steps = if cursor.run().seqnos.is_empty() { STEPS_MAX } else { 0 };
+    while (&*cursor.run().shard, cursor.run().seqnos.end) <= (shard, seqno) {
+        if steps == STEPS_MAX {
+            cursor.seek(shard, seqno)?;
+        } else if !cursor.advance()? {
+            break;
+        }
+        steps += 1;
+    }
+    Ok(cursor.run().shard == shard && cursor.run().seqnos.contains(&seqno))
+}
