@@ -69,6 +69,7 @@ impl Client {
     ///   support atomic commits.
     /// - The user needs permission for the producer's name. Keep that name outside watched prefixes, where
     ///   its truncation can cause gaps. Delete a producer only when it is retired.
+    /// - A retention policy that covers the producer can remove all receipts but the last.
     ///
     /// ```no_run
     /// use std::time::Duration;

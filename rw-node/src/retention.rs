@@ -5,7 +5,7 @@ mod pass;
 pub(crate) mod progress;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
@@ -22,13 +22,9 @@ const GRACE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-fn wall_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
-}
-
 /// Runs until it is aborted. `log_time_ms` is the time of the previous epoch's last record.
 pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) {
-    let (started, mut clock) = (Instant::now(), ExpiryClock::new(log_time_ms, wall_ms()));
+    let (started, mut clock) = (Instant::now(), ExpiryClock::new(log_time_ms, headwater_wal::now_ms()));
     let (commit, progress) = (&rw.commit, &rw.retention);
     // A watch of the policies' shard would add a lookup to every write.
     let mut changes = commit.writer.policies_changed.subscribe();
@@ -43,7 +39,7 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) 
         };
         let (settled, grace, mut pause) = (commit.visible().get(), every.min(GRACE), every);
         sleep(grace).await;
-        let wall_ms = wall_ms();
+        let wall_ms = headwater_wal::now_ms();
         let now_ms = clock.read(wall_ms, started.elapsed().as_millis() as u64);
         let lag_ms = wall_ms - now_ms;
         if std::mem::replace(&mut progress.status.lock().clock_lag_ms, lag_ms) == 0 && lag_ms > 0 {
@@ -54,7 +50,11 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) 
             let pass = Pass::run(&rw, now_ms, settled).await;
             *progress.began.lock() = None;
             idle = (settled, if pass.error.is_none() { pass.valid_until_ms } else { 0 });
-            pause = pause.max((pass.searched * PAUSE_FACTOR).min(PAUSE_MAX));
+            pause = if pass.has_backlog {
+                grace
+            } else {
+                every.max((pass.searched * PAUSE_FACTOR).min(PAUSE_MAX))
+            };
             progress.set_error(pass.error);
         }
         progress.status.lock().passes += 1;

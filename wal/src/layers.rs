@@ -265,8 +265,8 @@ impl ColdStore for LayerStore {
         feed::collect(self, log, prefixes, first, window)
     }
 
-    fn search(&self, searches: &mut [Search], is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
-        search::advance(self, searches, is_cancelled)
+    fn search(&self, searches: &mut [Search], should_stop: &dyn Fn(&[Search]) -> bool) -> io::Result<()> {
+        search::advance(self, searches, should_stop)
     }
 
     fn observe(&self, used: u64) {

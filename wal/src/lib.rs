@@ -62,7 +62,7 @@ pub use health::DiskHealth;
 pub use range_verifier::RangeVerifier;
 pub use reader::LogReader;
 pub use receive::{Received, Receiver};
-pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record, RecordInfo};
+pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record, RecordInfo, now_ms};
 pub use recover::{Report, Torn, check_log};
 pub use recovered::{LogIdentity, Recovered, Standing};
 pub use ring::{Ring, Words};

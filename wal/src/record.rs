@@ -81,8 +81,8 @@ pub(crate) const BODY_BYTES_MAX: usize = commit::BYTES_MAX;
 const _: () = assert!(APPEND_BYTES_MAX <= BODY_BYTES_MAX);
 const _: () = assert!(BODY_BYTES_MAX < u32::MAX as usize && SHARD_NAME_BYTES_MAX <= u16::MAX as usize);
 
-/// Now, ms since 1970.
-pub(crate) fn now_ms() -> u64 {
+/// The wall clock, in Unix milliseconds.
+pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 

@@ -19,7 +19,8 @@ pub struct Retention {
 
 impl Client {
     /// Replaces the policy for its prefix, and returns whether that changed anything. The RW then **removes the entries**
-    /// beyond its limits, in the background. Once this returns, the previous policy removes nothing more.
+    /// beyond its limits, in the background. Once this returns, the previous policy removes nothing more, unless a failover
+    /// loses this write.
     ///
     /// It needs the role `admin`, access to the prefix and log format 3. It is safe to repeat.
     pub async fn set_retention(&self, policy: &RetentionPolicy) -> Result<bool, ClientError> {

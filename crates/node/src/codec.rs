@@ -5,7 +5,6 @@ use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
 
 use crate::reserved::policies::PolicyChange;
@@ -77,13 +76,11 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::Feed { prefix, start, consistency } => {
             Operation::Feed { prefix: prefix.into(), start, consistency }
         }
-        v2::Request::SetRetention { policy, mode } => Operation::Write(
-            Write::Retention(Box::new(PolicyChange { policy: *policy, is_removal: false })),
-            mode,
-        ),
+        v2::Request::SetRetention { policy, mode } => {
+            Operation::Write(Write::Retention(PolicyChange::set(*policy).into()), mode)
+        }
         v2::Request::RemoveRetention { prefix, mode } => {
-            let change = PolicyChange { policy: RetentionPolicy::new(prefix), is_removal: true };
-            Operation::Write(Write::Retention(Box::new(change)), mode)
+            Operation::Write(Write::Retention(PolicyChange::remove(prefix).into()), mode)
         }
         v2::Request::Retention { consistency } => {
             Operation::Read(Read::Retention { prefix: "".into() }, consistency)

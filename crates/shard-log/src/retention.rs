@@ -16,6 +16,12 @@ pub use search::Search;
 
 /// The resident entries that are visited under one lock, for each limit.
 const SLICE: u64 = 16_384;
+/// Stands for the time of an entry that has none. The policies supply that, so it can change while it is remembered.
+const UNDATED: u64 = u64::MAX;
+
+fn time_of(meta: PackedMeta) -> u64 {
+    meta.get().map_or(UNDATED, |meta| meta.time_ms)
+}
 
 /// A policy at one time.
 #[derive(Clone, Copy, Debug)]
@@ -35,12 +41,9 @@ impl Limits {
         Limits { entries, bytes, age_ms: policy.max_age_ms, now_ms, undated_ms, settled }
     }
 
-    fn time_of(&self, meta: PackedMeta) -> u64 {
-        meta.get().map_or(self.undated_ms, |meta| meta.time_ms)
-    }
-
     /// The last time at which an entry of `time_ms` is kept.
     fn expiry(&self, time_ms: u64) -> u64 {
+        let time_ms = if time_ms == UNDATED { self.undated_ms } else { time_ms };
         time_ms.saturating_add(self.age_ms.unwrap_or(u64::MAX))
     }
 
@@ -54,6 +57,8 @@ impl Limits {
 pub struct Plan {
     /// The shard.
     pub shard: ShardName,
+    /// The search for expired entries was cut short after it had found some.
+    pub has_backlog: bool,
     limits: Limits,
     lo: u64,
     /// The entries below it exceed a limit.
@@ -82,6 +87,7 @@ impl Plan {
             };
             let mut plan = Plan {
                 shard: name.clone(),
+                has_backlog: false,
                 limits,
                 lo,
                 cut: lo.max((head + 1).saturating_sub(limits.entries)),
@@ -137,7 +143,7 @@ impl Plan {
     /// Times can fall, so a bisection could let one wrongly dated entry remove all before it.
     fn limit_resident_age(&mut self, shard: &Shard) {
         for seqno in (self.cut..self.end.min(self.cut + SLICE)).flat_map(Seqno::new) {
-            let time_ms = self.limits.time_of(shard.meta(seqno));
+            let time_ms = time_of(shard.meta(seqno));
             if !self.limits.has_expired(time_ms) {
                 self.kept_ms = Some(time_ms);
                 return;
@@ -179,6 +185,7 @@ impl Plan {
     }
 
     fn take_cut(&mut self, search: &Search) {
+        self.has_backlog = search.expired_bytes > 0 && !search.left.is_empty();
         if search.left.start >= self.cut {
             (self.cut, self.kept_ms) = (search.left.start, search.found_ms);
             self.is_partial = self.cold.as_ref().is_some_and(|cold| cold.seqnos().end == self.cut);
@@ -188,13 +195,21 @@ impl Plan {
 
 /// Completes plans, which are sorted by shard, from the evicted entries. It reads files on the calling thread.
 ///
-/// After an error or a cancellation, the cuts are valid but can be too low.
-pub fn complete(log: &ShardLog, plans: &mut [Plan], is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+/// After an error, a cancellation or about `bytes_max` of expired entries, the cuts are valid but can be too low.
+pub fn complete(
+    log: &ShardLog,
+    plans: &mut [Plan],
+    bytes_max: u64,
+    is_cancelled: &dyn Fn() -> bool,
+) -> io::Result<()> {
     let Some(store) = log.store() else { return Ok(()) };
+    let should_stop = |all: &[Search]| {
+        is_cancelled() || all.iter().map(|search| search.expired_bytes).sum::<u64>() >= bytes_max
+    };
     let mut round = |start: fn(&Plan) -> Option<Search>, finish: fn(&mut Plan, &Search)| {
         let (mut searches, plans): (Vec<_>, Vec<_>) =
             plans.iter_mut().filter_map(|plan| Some((start(plan)?, plan))).unzip();
-        let result = store.search(&mut searches, is_cancelled);
+        let result = store.search(&mut searches, &should_stop);
         plans.into_iter().zip(&searches).for_each(|(plan, search)| finish(plan, search));
         result
     };

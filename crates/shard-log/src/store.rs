@@ -103,8 +103,8 @@ pub trait ColdStore: Any + Send + Sync {
     ) -> io::Result<()>;
 
     /// Advances searches, which are sorted by shard, on the calling thread. One stays incomplete if its next entry has been
-    /// removed or is unreadable, or once `is_cancelled`. An error holds up only those that need its file.
-    fn search(&self, searches: &mut [Search], is_cancelled: &dyn Fn() -> bool) -> io::Result<()>;
+    /// removed or is unreadable, or once `should_stop`. An error holds up only those that need its file.
+    fn search(&self, searches: &mut [Search], should_stop: &dyn Fn(&[Search]) -> bool) -> io::Result<()>;
 
     /// Reports the log's memory usage after changes. It does not block.
     fn observe(&self, used: u64);

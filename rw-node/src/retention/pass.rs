@@ -3,6 +3,7 @@
 //! It plans a page of shards on a blocking thread, and commits their truncates before it plans the next. Its memory and its
 //! share of the writes in flight are therefore bounded.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ use crate::config::RING_ENTRIES_MIN;
 use crate::service::Rw;
 
 const PAGE_SHARDS: u32 = 1024;
+/// The expired entries that a page reads from files. The rest waits for the next pass, so that other pages get their turn.
+const PAGE_BYTES: u64 = 1 << 30;
 /// A larger commit would delay the clients' reads and writes.
 const COMMIT_SHARDS: usize = 128;
 /// An upper bound on the size of a truncate in a record, without its name.
@@ -41,6 +44,8 @@ pub(super) struct Pass {
     pub(super) searched: Duration,
     /// No further pass is needed up to this time, unless the log changes.
     pub(super) valid_until_ms: u64,
+    /// It has left expired entries for the next pass.
+    pub(super) has_backlog: bool,
     /// Why some shard may still exceed its limits.
     pub(super) error: Option<String>,
 }
@@ -57,6 +62,7 @@ impl Pass {
             plans: Vec::new(),
             searched: Duration::ZERO,
             valid_until_ms: u64::MAX,
+            has_backlog: false,
             error: None,
         };
         loop {
@@ -70,7 +76,9 @@ impl Pass {
             if pass.plans.is_empty() {
                 return pass;
             }
-            pass.truncate(rw).await;
+            if pass.truncate(rw).await.is_break() {
+                return Pass { valid_until_ms: 0, ..pass };
+            }
         }
     }
 
@@ -83,7 +91,7 @@ impl Pass {
                 Plan::new(log, name, Limits::new(policy, self.now_ms, self.policies.undated_ms, self.settled))
             };
             self.plans = names.iter().filter_map(plan).collect();
-            if let Err(error) = retention::complete(log, &mut self.plans, &|| stop.is_stopped()) {
+            if let Err(error) = retention::complete(log, &mut self.plans, PAGE_BYTES, &|| stop.is_stopped()) {
                 self.error.get_or_insert(error.to_string());
             }
             if self.plans.iter().any(|plan| plan.cut().is_some()) {
@@ -100,6 +108,7 @@ impl Pass {
         for plan in self.plans.drain(..) {
             plan.remember(log);
             self.valid_until_ms = self.valid_until_ms.min(plan.valid_until_ms());
+            self.has_backlog |= plan.has_backlog;
             unfinished.extend(plan.is_partial().then_some(plan.shard));
         }
         // The pass goes on with the new policies, so that frequent changes cannot keep it from reaching the last shards.
@@ -122,7 +131,8 @@ impl Pass {
         Some(names)
     }
 
-    async fn truncate(&self, rw: &Arc<Rw>) {
+    /// Commits the page's truncates, unless the wall clock is set back to before the pass (T5).
+    async fn truncate(&self, rw: &Arc<Rw>) -> ControlFlow<()> {
         let truncate =
             |plan: &Plan| Some(Operation::Truncate { cut: plan.cut()?, shard: plan.shard.clone() });
         let truncates = Vec::from_iter(self.plans.iter().filter_map(truncate));
@@ -130,7 +140,11 @@ impl Pass {
         let fitting = (rw.wal.ring().bytes() / RING_ENTRIES_MIN) as usize / (longest + STEP_BYTES);
         for batch in truncates.chunks(fitting.min(COMMIT_SHARDS)) {
             let (began, mut pause) = (Instant::now(), RETRY_MIN);
-            while let Reply::Error(error) = commit(rw, self.version, batch.to_vec()).await {
+            loop {
+                if headwater_wal::now_ms() < self.now_ms {
+                    return ControlFlow::Break(());
+                }
+                let Reply::Error(error) = commit(rw, self.version, batch.to_vec()).await else { break };
                 if began.elapsed() > RETRY_MAX {
                     rw.retention.set_error(Some(format!("cannot commit its truncates: {error}")));
                 }
@@ -138,6 +152,7 @@ impl Pass {
                 pause = RETRY_MAX.min(pause * 2);
             }
         }
+        ControlFlow::Continue(())
     }
 }
 

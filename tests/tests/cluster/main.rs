@@ -70,6 +70,7 @@ mod promotion;
 mod rdma;
 mod read_leases;
 mod reordering;
+mod retention;
 mod security;
 mod settings;
 mod shipping;

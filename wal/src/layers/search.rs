@@ -18,30 +18,40 @@ const STEPS_MAX: usize = 128;
 pub(super) fn advance(
     store: &LayerStore,
     searches: &mut [Search],
-    is_cancelled: &dyn Fn() -> bool,
+    should_stop: &dyn Fn(&[Search]) -> bool,
 ) -> io::Result<()> {
-    let mut pending = Vec::from_iter(searches.iter_mut().filter(|search| !search.left.is_empty()));
     let (mut done, mut result) = (Lsn::ZERO, Ok(()));
-    while let Some(first) = pending.iter().map(|search| search.lsns.start().get()).min()
+    while let Some(first) = searches
+        .iter()
+        .filter(|search| is_pending(search, done))
+        .map(|search| search.lsns.start().get())
+        .min()
         && let Some(layer) = store.layer_after(done.max(Lsn::new(first.saturating_sub(1))))
-        && !is_cancelled()
+        && !should_stop(searches)
     {
-        match advance_in(store, &layer, &mut pending) {
+        match advance_in(store, &layer, searches) {
             // Compaction has replaced it.
             Err(_) if !store.has(&layer) => continue,
             Err(error) => result = result.and(Err(io::Error::new(error.kind(), store.failed(&layer, error)))),
             Ok(()) => {}
         }
         done = layer.name.to;
-        pending.retain(|search| !search.left.is_empty() && *search.lsns.end() > done);
     }
     // The bounds on the LSNs can include layers that no search needs.
     if searches.iter().all(|search| search.left.is_empty()) { Ok(()) } else { result }
 }
 
-fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [&mut Search]) -> io::Result<()> {
+/// Whether a layer after `lsn` can advance the search. The first one also has the entries without an LSN.
+fn is_pending(search: &Search, lsn: Lsn) -> bool {
+    !search.left.is_empty() && (*search.lsns.end() > lsn || lsn == Lsn::ZERO)
+}
+
+fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search]) -> io::Result<()> {
     let mut cursor = layer.open()?;
-    for search in searches.iter_mut().filter(|search| *search.lsns.start() <= layer.name.to) {
+    for search in searches
+        .iter_mut()
+        .filter(|search| is_pending(search, layer.name.from) && *search.lsns.start() <= layer.name.to)
+    {
         while !search.left.is_empty()
             && find(&mut cursor, search.shard.as_str().as_bytes(), search.left.start)?
         {

@@ -19,12 +19,23 @@ pub struct Policies {
 
 /// A change to the policies.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PolicyChange {
     /// The new policy. Of a removal, only the prefix matters.
-    pub policy: RetentionPolicy,
+    pub(crate) policy: RetentionPolicy,
     /// Whether the prefix is left without a policy.
-    pub is_removal: bool,
+    is_removal: bool,
+}
+
+impl PolicyChange {
+    /// Replaces the policy for its prefix.
+    pub fn set(policy: RetentionPolicy) -> PolicyChange {
+        PolicyChange { policy, is_removal: false }
+    }
+
+    /// Removes the policy for exactly this prefix.
+    pub fn remove(prefix: String) -> PolicyChange {
+        PolicyChange { policy: RetentionPolicy::new(prefix), is_removal: true }
+    }
 }
 
 impl Policies {
@@ -103,7 +114,7 @@ mod tests {
         for set in 0..1 << prefixes.len() {
             let mut policies = Policies::default();
             for (_, prefix) in prefixes.iter().enumerate().rev().filter(|(bit, _)| set >> bit & 1 == 1) {
-                let change = PolicyChange { policy: RetentionPolicy::new(*prefix), is_removal: false };
+                let change = PolicyChange::set(RetentionPolicy::new(*prefix));
                 assert_eq!(policies.apply(change), Ok(true));
             }
             assert_eq!(Policies::decode(&policies.encode()).as_ref(), Ok(&policies));

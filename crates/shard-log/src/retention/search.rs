@@ -4,8 +4,8 @@ use std::ops::{Range, RangeInclusive};
 
 use headwater_protocol::{Entry, Lsn, PackedMeta, ShardName};
 
-use super::Limits;
-use crate::Cold;
+use super::{Limits, time_of};
+use crate::{Cold, entries_memory};
 
 /// Where a search ends.
 #[derive(Clone, Copy)]
@@ -27,6 +27,8 @@ pub struct Search {
     pub lsns: RangeInclusive<Lsn>,
     goal: Goal,
     pub(super) passed_bytes: u64,
+    /// The size of the entries that it has read and found expired.
+    pub(super) expired_bytes: u64,
     /// The time of the entry that has not expired.
     pub(super) found_ms: Option<u64>,
 }
@@ -34,7 +36,7 @@ pub struct Search {
 impl Search {
     pub(super) fn new(shard: &ShardName, cold: &Cold, from: u64, goal: Goal) -> Search {
         let (left, lsns) = (from..cold.seqnos().end, *cold.lsn_of(from).start()..=cold.last_lsn());
-        Search { shard: shard.clone(), left, lsns, goal, passed_bytes: 0, found_ms: None }
+        Search { shard: shard.clone(), left, lsns, goal, passed_bytes: 0, expired_bytes: 0, found_ms: None }
     }
 
     /// Passes a whole run of entries, if their total size alone decides that.
@@ -53,11 +55,12 @@ impl Search {
         if self.left.is_empty() || entry.seqno.get() != self.left.start {
             return;
         }
-        if let Goal::Age(limits) = self.goal
-            && !limits.has_expired(limits.time_of(meta))
-        {
-            (self.left.end, self.found_ms) = (self.left.start, Some(limits.time_of(meta)));
-            return;
+        if let Goal::Age(limits) = self.goal {
+            if !limits.has_expired(time_of(meta)) {
+                (self.left.end, self.found_ms) = (self.left.start, Some(time_of(meta)));
+                return;
+            }
+            self.expired_bytes += entries_memory(1, entry.data.len() as u64);
         }
         self.left.start += 1;
         self.passed_bytes += entry.data.len() as u64;

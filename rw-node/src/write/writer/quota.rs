@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use headwater_node::memory::{Demand, Frees, Memory};
 use headwater_protocol::commit::{Commit, Operation};
 use headwater_protocol::status::MemoryStatus;
-use headwater_protocol::{Error, ShardName};
+use headwater_protocol::{Error, ShardName, retention};
 use headwater_shard_log::{
     Change, Relief, Shard, ShardLog, Step, entries_memory, metas_memory, shard_memory,
 };
@@ -147,6 +147,13 @@ impl State {
     ) -> Result<u64, Error> {
         let log = &writer.log;
         let demand = match write {
+            // A retention policy is a way out of a full quota, and the size of its shard is bounded.
+            Write::One(Change::Append { shard, .. }, _) if shard.as_str() == retention::SHARD => {
+                return Ok(added);
+            }
+            Write::Commit(steps) if steps.iter().all(|step| step.shard.as_str() == retention::SHARD) => {
+                return Ok(added);
+            }
             Write::One(..) | Write::Format => Demand::new(added, 0),
             Write::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());

@@ -4,7 +4,9 @@ use headwater_node::Reply;
 use headwater_node::reserved::policies::{Policies, PolicyChange};
 use headwater_protocol::commit::{Commit, Operation, Outcome};
 use headwater_protocol::retention::SHARD;
-use headwater_protocol::{Error, Lsn, Seqno, ShardName};
+use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
+use headwater_shard_log::Shard;
+use headwater_wal::now_ms;
 
 use super::{Basis, Decided, Writer};
 use crate::config::RING_ENTRIES_MIN;
@@ -28,12 +30,14 @@ impl Writer {
             return Ok(Decided::not_writable());
         }
         let (before, version) = state.policies.clone().unwrap_or_default();
-        let mut policies = Policies::default();
-        policies.undated_ms = state.appender.wal().time_ms();
-        if state.policies.is_some() {
-            policies = Policies::decode(&before)?;
+        let mut policies =
+            if state.policies.is_some() { Policies::decode(&before)? } else { Policies::default() };
+        if policies.all().iter().all(|policy| policy.max_age_ms.is_none()) {
+            policies.undated_ms = now_ms().max(state.appender.wal().time_ms());
         }
-        if !policies.apply(change)? {
+        let is_changed = policies.apply(change)?;
+        // Otherwise a repetition is logged too, because the first request may have waited for fewer ROs.
+        if !is_changed && (state.policies.is_none() || condition.mode == CommitMode::Local) {
             let unchanged = Outcome::Committed { lsn: version, effects: Vec::new() };
             return Ok(Decided::observed(Reply::Commit(unchanged), version));
         }
@@ -56,17 +60,23 @@ impl Writer {
                 Commit::new().recreate(&shard, now.head.next().unwrap_or(now.head), json.clone())
             }
             Some(now) => {
-                let cut = now
-                    .head
-                    .get()
-                    .saturating_sub(VERSIONS_BYTES / (json.len() as u64 + VERSION_OVERHEAD_BYTES));
-                Commit::new()
-                    .append(&shard, json.clone())
-                    .truncate(&shard, Seqno::new(cut).unwrap_or(Seqno::ZERO))
+                let count = now.head.get() - now.lo.get() + 1;
+                let bytes =
+                    self.log.read(SHARD, Shard::data_bytes).unwrap_or(0) + count * VERSION_OVERHEAD_BYTES;
+                let cut = now.lo.get() + if bytes > VERSIONS_BYTES { count / 2 } else { 0 };
+                Commit::new().append(&shard, json.clone()).truncate(&shard, Seqno::new(cut).unwrap_or(now.lo))
             }
         };
-        // The stored data does not count: a policy is a way out of a full quota, and the versions' size is bounded.
-        let (decided, _) = self.append_operations(&mut state, commit.operations, version, 0, condition)?;
+        let (mut decided, _) = self.append_operations(
+            &mut state,
+            commit.operations,
+            version,
+            self.log.memory_bytes(),
+            condition,
+        )?;
+        if let Reply::Commit(Outcome::Committed { effects, .. }) = &mut decided.reply {
+            effects.retain(|_| is_changed);
+        }
         if decided.basis == Basis::Record {
             state.policies = Some((json, decided.after));
             self.policies_changed.send_replace(decided.after);

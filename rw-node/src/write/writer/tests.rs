@@ -1,5 +1,6 @@
 mod commits;
 mod eviction;
+mod retention;
 
 use std::sync::atomic::AtomicU64;
 

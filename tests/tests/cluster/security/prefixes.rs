@@ -1,7 +1,7 @@
 //! Users with several prefixes, and prefixes that look like patterns.
 
 use futures_util::SinkExt;
-use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch};
+use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch, RetentionPolicy};
 use headwater_embedded::{Choice, OpenError, Replica};
 use headwater_protocol::Consistency::Strong;
 use headwater_tests::cluster::connect;
@@ -134,4 +134,31 @@ async fn sql_reaches_all_of_a_users_prefixes_and_nothing_else() {
     session.batch_execute("COMMIT").await.unwrap();
     let left = node.connect().await.shards("", "", 99, Strong, PATIENCE).await.unwrap();
     assert_eq!(left.names, OTHERS.map(shard));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_only_an_admin_of_a_prefix_changes_its_policies_and_only_its_users_list_them() {
+    let files = Files::new();
+    let (root, bob) =
+        (files.user(&["root", "--role=admin"]), files.user(&["bob", "--role=admin", "--shards=b/"]));
+    let (node, ann) = start(&files).await;
+    let user = |name, secret| {
+        connect(Options { identity: files.trusting().user(name, secret), ..options(node.address()) })
+    };
+    let (root, bob, ann) = (user("root", &root).await, user("bob", &bob).await, user("ann", &ann).await);
+    for (prefix, is_bobs) in
+        [("", false), ("b", false), ("b/", true), ("b/1", true), ("c/", false), ("d/2", false)]
+    {
+        let policy = RetentionPolicy::new(prefix);
+        denied(ann.set_retention(&policy).await);
+        assert!(if is_bobs { &bob } else { &root }.set_retention(&policy).await.unwrap());
+        denied(ann.remove_retention(prefix).await);
+        if !is_bobs {
+            denied(bob.set_retention(&policy).await);
+            denied(bob.remove_retention(prefix).await);
+        }
+    }
+    let visible = ["", "b", "b/", "b/1", "d/2"].map(RetentionPolicy::new);
+    assert_eq!(ann.retention(Strong).await.unwrap().policies, visible);
+    assert_eq!(bob.retention(Strong).await.unwrap().policies, visible[..4]);
 }

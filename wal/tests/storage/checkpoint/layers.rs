@@ -1,6 +1,7 @@
 //! A state that evicts, compacts and reloads equals one that keeps everything in memory.
 
 mod feed;
+mod retention;
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Once};

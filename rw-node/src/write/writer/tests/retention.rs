@@ -1,0 +1,60 @@
+//! Retention's truncates, against the changes that follow their planning.
+
+use headwater_node::reserved::policies::PolicyChange;
+use headwater_protocol::commit::{Commit, Outcome};
+use headwater_protocol::retention::RetentionPolicy;
+
+use super::*;
+
+fn in_format_3() -> Unflushed {
+    let log = ShardLog::new();
+    log.record(Lsn::new(8), Some(1)).start_meta();
+    unflushed_on(log, 100, 64 << 10)
+}
+
+fn set(test: &Unflushed, prefix: &str, entries: u64) -> Decided {
+    test.writer
+        .change_policies(PolicyChange::set(RetentionPolicy::new(prefix).with_max_entries(entries)), LOCAL)
+}
+
+#[test]
+fn t3_truncates_yield_to_uncommitted_policies_and_deletions() {
+    let (test, shards) = (in_format_3(), ["kept", "deleted", "recreated"]);
+    for (shard, expected) in shards.into_iter().flat_map(|shard| [(shard, None), (shard, Some(0))]) {
+        test.cas(shard, expected);
+    }
+    let planned = set(&test, "", 1).after;
+    test.make_visible();
+    let truncates =
+        shards.iter().fold(Commit::new(), |commit, shard| commit.truncate(&name(shard), seqno(1))).operations;
+    let changed = set(&test, "kept", 9).after;
+    let decided = test.writer.expire(planned, truncates.clone(), LOCAL);
+    assert!(matches!(decided.reply, Reply::Commit(Outcome::Conflict { .. })));
+    assert_eq!((decided.after, test.wal.appended()), (changed, changed));
+    // W4: that nothing changes depends on the uncommitted policies too.
+    assert_eq!((set(&test, "kept", 9).after, test.wal.appended()), (changed, changed));
+
+    let commit = Commit::new().delete(&name("deleted")).delete(&name("recreated")).recreate(
+        &name("recreated"),
+        seqno(2),
+        "x",
+    );
+    test.writer.commit(commit.clone(), test.writer.prepare(&commit).unwrap(), LOCAL);
+    assert_eq!(test.writer.expire(changed, truncates, LOCAL).basis, Basis::Record);
+    test.make_visible();
+    assert_eq!(shards.map(|shard| test.log.bounds(shard).map(|now| now.lo.get())), [Some(1), None, Some(2)]);
+}
+
+#[test]
+fn a_repeated_change_waits_for_its_own_commit_mode() {
+    let test = in_format_3();
+    let change = || PolicyChange::set(RetentionPolicy::new("a"));
+    let first = test.writer.change_policies(change(), LOCAL).after;
+    let repeated =
+        test.writer.change_policies(change(), CommitCondition { mode: CommitMode::Flushed(1), ..LOCAL });
+    assert!(repeated.after > first);
+    assert_eq!(
+        repeated.reply,
+        Reply::Commit(Outcome::Committed { lsn: repeated.after, effects: Vec::new() })
+    );
+}

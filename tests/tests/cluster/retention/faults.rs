@@ -1,0 +1,135 @@
+//! Retention through failovers and restores, and with full, slow or wrongly set nodes.
+
+use std::fs;
+use std::process::Command;
+
+use headwater_client::Promotion;
+use headwater_tests::faulty_host::FaultyHost;
+
+use super::*;
+use crate::archive::support::headwater;
+use crate::cold::{corrupt_first_file, files};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
+    let archive = tempfile::tempdir().unwrap();
+    let place = archive.path().to_str().unwrap();
+    let flags =
+        [TINY[0], OFTEN, ("archive", place), ("archive-every", "10ms"), ("checkpoint-bytes", "200KiB")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let first = client(&cluster).await;
+    set(&first, policy("").with_max_entries(150)).await;
+    fill(&cluster, 0..150).await;
+    cluster.all_persisted().await;
+    assert_serves(&cluster.ros[0], 0..150).await;
+    cluster.rw.kill();
+    first.promote(&Promotion::default()).await.unwrap();
+    let commit =
+        SHARDS.iter().fold(Commit::new(), |commit, shard| commit.append(&name(shard), data(shard, 150)));
+    let (lsn, rw) = (committed(&client(&cluster).await, commit).await, &cluster.ros[0]);
+    pass(rw).await;
+    assert_serves(rw, 1..151).await;
+    rw.until("the log is archived", |status| status.positions.archived >= Some(lsn)).await;
+
+    let mut restored = Node::rw(cluster.dir.path(), "restored");
+    let to = restored.data_dir();
+    let (code, output) =
+        headwater(&[], &["restore", place, "--to", to.to_str().unwrap(), "--lsn", &lsn.to_string()]).await;
+    assert_eq!(code, 0, "{output}");
+    restored.set("retention-every", "off").start().await;
+    until(&restored, "it has the policy", |status| status.policies == 1 && status.paused).await;
+    // Longer than a first pass would wait.
+    tokio::time::sleep(Duration::from_millis(1200)).await;
+    assert_serves(&restored, 0..151).await;
+    restored.kill();
+    restored.set(OFTEN.0, OFTEN.1).start().await;
+    pass(&restored).await;
+    assert_serves(&restored, 1..151).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_ends_a_full_memory_quota() {
+    let flags = [TINY[0], OFTEN, ("evict-above", "off"), ("commit", "applied:1")];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let (client, shard) = (client(&cluster).await, name("s"));
+    for bytes in [16_000, 1000, 0] {
+        let error = loop {
+            if let Err(error) = client.append(&shard, vec![0; bytes].into()).await {
+                break error;
+            }
+        };
+        assert!(error.is_memory_quota(), "{error}");
+    }
+    set(&client, policy("s").with_max_bytes(50_000)).await;
+    pass(&cluster.rw).await;
+    fill(&cluster, 0..20).await;
+    assert_serves(&cluster.ros[0], 0..20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn truncates_that_cannot_commit_are_reported_and_resume() {
+    let flags = [OFTEN, ("commit", "flushed:1"), ("commit-when-short", "refuse")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    fill(&cluster, 0..10).await;
+    let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
+    cluster.ros[0].kill();
+    set(&local, policy("").with_max_entries(3)).await;
+    let status = until(&cluster.rw, "it reports an error", |status| status.error.is_some()).await;
+    assert!(status.running_ms > 0 && status.error.unwrap().contains("cannot commit"));
+    cluster.ros[0].start().await;
+    let status = pass(&cluster.rw).await;
+    assert_eq!((status.removed_entries, status.error), (28, None));
+    assert_serves(&cluster.ros[0], 7..10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
+    const DAY: i64 = 86_400;
+    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
+    fill(&cluster, 0..10).await;
+    set(&client(&cluster).await, policy("").with_max_age(Duration::from_secs(3600))).await;
+    cluster.rw.kill();
+    let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    host.set_clock_off_by(DAY);
+    cluster.rw.start().await;
+    for days in [1, 0, 400, 0] {
+        host.set_clock_off_by(days * DAY);
+        let status = pass(&cluster.rw).await;
+        assert_eq!((status.removed_entries, (status.clock_lag_ms as i64 / 1000 + DAY / 2) / DAY), (0, days));
+    }
+    set(&client(&cluster).await, policy("a").with_max_age(Duration::from_millis(1))).await;
+    until(&cluster.rw, "entries expire", |status| status.removed_entries == 9).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t3_a_pass_that_hangs_on_a_file_delays_no_write_and_obeys_a_new_policy() {
+    let mut cluster = Cluster::start(&[OFTEN, ("evict-above", "1MiB")], &[]).await;
+    fill(&cluster, 0..300).await;
+    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
+    // Opening a pipe blocks, like a disk that hangs.
+    cluster.rw.kill();
+    let (file, dir) = (files(&cluster.rw).remove(0), cluster.dir.path());
+    fs::rename(&file, dir.join("file")).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    cluster.rw.start().await;
+
+    let client = client(&cluster).await;
+    set(&client, policy("").with_max_entries(290).with_max_age(Duration::from_secs(3600))).await;
+    until(&cluster.rw, "the pass hangs", |status| status.running_ms > 100).await;
+    fill(&cluster, 300..302).await;
+    set(&client, policy("").with_max_entries(300)).await;
+    fs::hard_link(&file, dir.join("pipe")).unwrap();
+    fs::rename(dir.join("file"), &file).unwrap();
+    let _writer = fs::File::options().read(true).write(true).open(dir.join("pipe")).unwrap();
+    pass(&cluster.rw).await;
+    assert_serves(&cluster.rw, 2..302).await;
+
+    corrupt_first_file(&cluster.rw);
+    set(&client, policy("a").with_max_age(Duration::from_millis(1))).await;
+    set(&client, policy("b").with_max_entries(280)).await;
+    assert!(pass(&cluster.rw).await.error.unwrap().contains("checksum"));
+    assert_eq!([lowest(&client, "a").await, lowest(&client, "b").await], [2, 22]);
+    // This flips the bit back.
+    corrupt_first_file(&cluster.rw);
+    assert_eq!((pass(&cluster.rw).await.error, lowest(&client, "a").await), (None, 301));
+}
