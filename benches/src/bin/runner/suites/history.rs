@@ -3,6 +3,7 @@
 mod data;
 mod files;
 mod reads;
+mod retention;
 mod writes;
 
 use std::env::temp_dir;
@@ -64,6 +65,8 @@ const CONTROL: &str = "beside another node's cold scans";
 const COLUMNS: &[Column] = &[
     Range("p99 beside a file, µs", Field("/beside_file_p99_us")),
     Range("p99 otherwise, µs", Field("/otherwise_p99_us")),
+    Median("removed entries", Field("/removed")),
+    Median("passes", Field("/passes")),
     Median("scans/s", Field("/scans_per_s")),
     Median("disk KiB per scan", Field("/disk_kib")),
     Median("live MiB", InUnits("/live_bytes", MIB)),
@@ -81,6 +84,7 @@ const COLUMNS: &[Column] = &[
 ];
 const TABLES: &[Table] = &[
     Table("Writes", ".*writes", &[LOAD, COLUMNS]),
+    Table("Writes under retention", "retention", &[LOAD, COLUMNS]),
     Table("Storage", "storage", &[COLUMNS]),
     Table("Reads", "heads|cold scans", &[LOAD, COLUMNS]),
     Table("Restarts", "restart", &[COLUMNS]),
@@ -104,6 +108,8 @@ const TARGETS: &[Target] = &[
     at_most(1.0, "cold scan p50 / PostgreSQL").on("cold scans", "Headwater", Ratio(READ_P50, "PostgreSQL")),
     at_most(2.3, "written / log bytes").on("storage", FULL, Per("/written_bytes", "/log_bytes")),
     at_most(2.2, "disk / live bytes").on("storage", FULL, Per("/disk_bytes", "/live_bytes")),
+    at_most(2.2, "disk / live bytes").on("retention", "max-.*", Per("/disk_bytes", "/live_bytes")),
+    at_least(0.8, "writes/s / no policy").on("retention", "max-.*", Ratio(WRITE_RATE, retention::NO_POLICY)),
 ];
 
 pub(crate) fn main(args: &Args) -> Result {
@@ -144,5 +150,6 @@ async fn measure(run: &mut Run, args: &Args) -> Result {
     })
     .await?;
     drop(tenth);
-    reads::cold_scans(run, &full, 5 * rounds).await
+    reads::cold_scans(run, &full, 5 * rounds).await?;
+    retention::measure(run, args, &mut full).await
 }

@@ -55,7 +55,7 @@ pub(super) async fn measure(run: &mut Run, args: &Args, store: &mut Store) -> Re
     .await
 }
 
-async fn round(store: &Store, schedule: Schedule) -> Value {
+pub(super) async fn round(store: &Store, schedule: Schedule) -> Value {
     let client = Classifying(store.writer.clone(), Arc::default());
     let (flags, dir) = (Arc::downgrade(&client.1), store.cluster.rw().data_dir());
     thread::spawn(move || {
