@@ -140,6 +140,17 @@ tests:
           - { labels: '{alertname="HeadwaterHistoryCorrupt", instance="no-copy", severity="page"}', value: 1 }
           - { labels: '{alertname="HeadwaterHistoryFailing", instance="lasting", severity="ticket"}', value: 1 }
 
+  - name: unenforced retention alerts only if it lasts
+    interval: 1m
+    input_series:
+      - { series: 'headwater_problem{instance="lasting", problem="retention-unenforced"}', values: 1x20 }
+      - { series: 'headwater_problem{instance="brief", problem="retention-unenforced"}', values: 0x9 1x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterRetentionUnenforced", instance="lasting", severity="ticket"}', value: 1 }
+
   - name: a rollback pages at once
     interval: 15s
     input_series:

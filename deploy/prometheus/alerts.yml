@@ -163,6 +163,16 @@ groups:
           description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
           runbook: docs/runbooks.md#repair-history-files
 
+      - alert: HeadwaterRetentionUnenforced
+        expr: headwater_problem{problem="retention-unenforced"} == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          problem: retention-unenforced
+          summary: "{{ $labels.instance }}: Retention policies are not enforced"
+          description: Check the RW's `retention_every`, its log and its disk; shards grow beyond their limits meanwhile.
+          runbook: docs/runbooks.md#resume-retention
+
       - alert: HeadwaterMemoryLow
         expr: headwater_problem{problem="memory-low"} == 1
         for: 5m

@@ -21,6 +21,7 @@ mod embedded;
 mod history;
 mod problems;
 mod read_leases;
+mod retention;
 
 /// Arguments of `status`.
 #[derive(Args, Debug)]
@@ -93,6 +94,7 @@ impl Report {
         let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
         let known = Vec::from_iter(self.known());
         tables.extend(history::table(out, &known));
+        tables.extend(self.known().filter_map(retention::line));
         tables.extend(read_leases::table(out, &known));
         tables.extend(self.known().filter_map(|node| embedded::table(out, node)));
         tables.extend(problems::list(self));
@@ -313,6 +315,20 @@ mod tests {
         (archive.history_files, archive.history_bytes) = (7, 8);
         let text = Vec::from_iter(text_of([rw]).split_whitespace()).join(" ");
         assert!(text.contains("rw 1 2 B 3 4 B 5 B 6 B (archive) 7 8 B - - - -"), "{text}");
+    }
+
+    #[test]
+    fn retention_is_shown_once_there_are_policies() {
+        let text = |retention| {
+            let mut rw = node("rw", Value::Null);
+            rw.retention = serde_json::from_value(retention).unwrap();
+            text_of([rw])
+        };
+        assert!(!text(json!({ "paused": true })).contains("retention"));
+        let text =
+            text(json!({ "policies": 2, "passes": 3, "removed_entries": 4, "clock_lag_ms": 7_200_000 }));
+        assert!(text.contains("retention on rw: 2 policies; 4 entries removed in 3 passes\n"), "{text}");
+        assert!(text.contains("expire 2h late"), "{text}");
     }
 
     fn ro_with_lease(state: &str) -> NodeReport {

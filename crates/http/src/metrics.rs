@@ -9,6 +9,7 @@ mod embedded;
 mod health;
 mod history;
 mod read_leases;
+mod retention;
 
 use headwater_protocol::CommitMode;
 use headwater_protocol::status::{NodeReport, NodeStatus, ReplicaStatus, Timing, UpstreamStatus};
@@ -41,6 +42,9 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         }
         if let Some(history) = &status.history {
             text.history(history);
+        }
+        if let Some(retention) = &status.retention {
+            text.retention(retention);
         }
         text.requests(status);
         text.replicas(status);

@@ -40,6 +40,7 @@ fn report(role: Role) -> NodeReport {
                 "duration_ms": 100, "suspensions": 2, "expirations": 3,
                 "holders": [{ "name": "ro", "address": "b:2", "remaining_ms": 90 }],
             },
+            "retention": { "policies": 1, "passes": 2, "removed_entries": 3, "clock_lag_ms": 4500 },
             "embedded": { "max": 64, "read_leases": true, "replicas": [embedded(16, true), embedded(40, false)] },
             "replicas": [{
                 "name": "ro", "address": "b:2", "transport": "shm", "why": "", "shipped": 8, "source": "ring",
@@ -165,6 +166,13 @@ fn history_files_are_exported() {
         "files 1, disk_bytes 2, corrupt_files 3, entries 4, data_bytes 5, read_bytes_total 6, written_bytes_total 7"
     );
     assert_eq!(samples("headwater_archive_history_"), "files 8, bytes 9");
+}
+
+#[test]
+fn retention_is_exported() {
+    let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+    let samples = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("headwater_retention_")));
+    assert_eq!(samples, ["policies 1", "passes_total 2", "removed_entries_total 3", "clock_lag_seconds 4.5"]);
 }
 
 #[test]

@@ -92,6 +92,13 @@ impl Findings<'_> {
         if let Some(history) = &report.history {
             self.history(history);
         }
+        // Policies that cannot be decoded are not counted.
+        if let Some(retention) = &report.retention
+            && (retention.policies > 0 || retention.error.is_some())
+            && let Some(why) = retention.why_unenforced()
+        {
+            self.add(RetentionUnenforced, why);
+        }
         if report.role == Role::Rw {
             self.quorum(report);
             self.members(report);

@@ -79,6 +79,8 @@ problem_kinds! {
         "Set the same `archive` on all nodes; nothing is archived while this node is the RW.";
     CheckpointFailing = 15, "checkpoint-failing", Warning, "Checkpoints fail",
         "Check the data directory's free space and permissions; the WAL grows meanwhile.";
+    RetentionUnenforced = 34, "retention-unenforced", Warning, "Retention policies are not enforced",
+        "Check the RW's `retention_every`, its log and its disk; shards grow beyond their limits meanwhile.";
     EtcdUnavailable = 16, "etcd-unavailable", Warning, "Requests to etcd fail",
         "Restore etcd; the RW steps down when its etcd leader lease expires.";
     ReloadFailing = 17, "reload-failing", Warning, "A security file cannot be reloaded",

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A pass that runs for longer counts as stalled.
+const PASS_MAX_MS: u64 = 30 * 60_000;
+
 /// The state of retention on the RW. The counts start at 0 in each epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,4 +24,15 @@ pub struct RetentionStatus {
     pub clock_lag_ms: u64,
     /// Why it cannot enforce some policy.
     pub error: Option<String>,
+}
+
+impl RetentionStatus {
+    /// Why the RW does not enforce its policies, or would not if it had any.
+    pub fn why_unenforced(&self) -> Option<String> {
+        if self.paused {
+            return Some("`retention_every` is off on the RW".into());
+        }
+        let stalled = || format!("a pass has been running for {} minutes", self.running_ms / 60_000);
+        self.error.clone().or_else(|| (self.running_ms > PASS_MAX_MS).then(stalled))
+    }
 }

@@ -1,0 +1,26 @@
+//! The summary of the RW's retention activity.
+
+use std::time::Duration;
+
+use headwater_protocol::status::NodeReport;
+use headwater_protocol::text::Name;
+
+use crate::units;
+
+/// `None` unless the node is an RW with policies.
+pub(super) fn line(node: &NodeReport) -> Option<String> {
+    let retention = node.retention.as_ref().filter(|retention| retention.policies > 0)?;
+    let mut text = format!(
+        "retention on {}: {}; {} removed in {}",
+        Name(&node.name),
+        units::of(retention.policies, "policy", "policies"),
+        units::of(retention.removed_entries, "entry", "entries"),
+        units::of(retention.passes, "pass", "passes"),
+    );
+    if retention.clock_lag_ms > 0 {
+        let lag = units::time(Duration::from_millis(retention.clock_lag_ms));
+        text +=
+            &format!("\n    Entries expire {lag} late, for up to an hour after a clock jump or downtime.");
+    }
+    Some(text)
+}
