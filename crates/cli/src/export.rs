@@ -15,8 +15,8 @@ use std::time::Instant;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use headwater_client::{ReadFrom, SnapshotReader};
-use headwater_protocol::Consistency;
 use headwater_protocol::text::Name;
+use headwater_protocol::{Consistency, ShardName, retention};
 
 use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
@@ -52,12 +52,14 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
             .map_err(Failure::of("cannot list shards"))
     };
     let opened = SnapshotReader::open(&client, &args.prefix).await;
-    let names = match &opened {
+    let mut names: Vec<_> = match &opened {
         Ok((_, first)) => {
             first.shards.values().filter(|state| !state.deleted).map(|state| state.name.clone()).collect()
         }
         Err(_) => list().await?,
     };
+    let may_have_policies = !names.iter().all(is_exported);
+    names.retain(is_exported);
     if names.is_empty() && !args.prefix.is_empty() {
         out.note("warning: no shard matches --prefix; the export is empty");
     }
@@ -73,7 +75,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
     };
     if copies.pending.values().any(|copy| copy.is_unconfirmed) {
         // Another history can have other shards.
-        for name in list().await? {
+        for name in list().await?.into_iter().filter(is_exported) {
             copies.reopen(name, &destination);
         }
     }
@@ -91,6 +93,12 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         out.note(format_args!(
             "warning: the export is not a snapshot, and can hold part of an atomic commit: {why}"
         ));
+    }
+    // The shard remains after its last policy is removed.
+    if may_have_policies
+        && !client.retention(Consistency::Strong).await.is_ok_and(|found| found.policies.is_empty())
+    {
+        out.note("warning: the export omits the retention policies; see `headwater retention list`");
     }
     let (mut shards, mut deleted) = (Vec::new(), Vec::new());
     for Exported { name, is_lost, result, .. } in exported {
@@ -111,4 +119,9 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
     }
     let report = Report::new(lsn.ok(), shards, deleted, started.elapsed());
     Ok(out.outcome(report.exit(), &report, || report.people(out, &args.dir)))
+}
+
+/// Nodes reject appends to the shard of the retention policies (T1), so no import could restore it.
+fn is_exported(shard: &ShardName) -> bool {
+    shard.as_str() != retention::SHARD
 }

@@ -4,6 +4,7 @@ mod corruption;
 mod delta;
 mod fallback;
 pub(crate) mod interleave;
+mod policies;
 mod round_trip;
 mod snapshot;
 

@@ -12,9 +12,9 @@ use headwater_client::{Client, ClientError, Snapshot, SnapshotReader};
 use headwater_protocol::{Lsn, ShardName};
 use thiserror::Error;
 
-use super::SHARDS_AT_ONCE;
 use super::destination::Destination;
 use super::shard::ShardCopy;
+use super::{SHARDS_AT_ONCE, is_exported};
 use crate::output::Progress;
 
 /// The memory for entries that are not written yet.
@@ -140,7 +140,7 @@ impl Copies {
     }
 
     fn set_goals(&mut self, snapshot: Snapshot, destination: &Destination) {
-        for (name, state) in snapshot.shards {
+        for (name, state) in snapshot.shards.into_iter().filter(|(name, _)| is_exported(name)) {
             if !state.deleted || self.done.contains_key(&name) || self.pending.contains_key(&name) {
                 self.reopen(name, destination).set_goal(state);
             }

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use headwater_protocol::retention;
+
 use super::listing::{Listing, base_name};
 use super::manifest::{self, Checksum, Manifest};
 use super::{Log, Logs, Versions};
@@ -46,6 +48,12 @@ pub(super) fn read(root: &Listing, staging: &Path) -> Result<Logs, Failure> {
         } else {
             found.warnings.push(format!("skipped {}: it is not part of the export", dir.display()));
         }
+    }
+    // Earlier releases export this shard, but nodes reject appends to it (T1).
+    if let Some(index) = found.logs.iter().position(|log| log.name == retention::SHARD) {
+        let name = found.logs.remove(index).name;
+        found.ignored += 1;
+        found.warnings.push(format!("skipped {name}: set retention policies with `headwater retention set`"));
     }
     found.verified = found.logs.iter().all(|log| log.versions.is_ok());
     Ok(found)

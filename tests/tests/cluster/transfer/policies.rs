@@ -1,0 +1,60 @@
+//! Retention policies are neither exported nor imported.
+
+use std::fs;
+
+use headwater_client::RetentionPolicy;
+use headwater_protocol::Error;
+use headwater_protocol::retention::SHARD;
+use headwater_protocol::v2::Request;
+use headwater_tests::cluster::Cluster;
+use serde_json::json;
+
+use super::interleave::{Action, Export, scanned};
+use super::snapshot::pairs;
+use super::{connect, contents, headwater, succeed};
+use crate::commits::support::{committed, name};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_omits_them_and_warns_only_if_there_are_any() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let client = connect(&cluster).await;
+    committed(&client, pairs(&["a"])).await;
+    let expected = contents(&cluster).await;
+    client.set_retention(&RetentionPolicy::new("b")).await.unwrap();
+    // A snapshot, a fallback from the start, and a fallback that lists the shards again after it lost its watch.
+    for (is_snapshot, mut watches) in [(true, 1), (false, 0), (false, 1)] {
+        let mut disconnects = !is_snapshot && watches > 0;
+        let export = Export::interleaved(cluster.rw.address(), async |request| match request {
+            Request::WatchPrefix { .. } if watches == 0 => {
+                Action::Refuse(Error::InvalidArgument("none".into()))
+            }
+            Request::WatchPrefix { .. } => {
+                watches -= 1;
+                Action::Forward
+            }
+            _ if scanned(&request).is_some() && std::mem::take(&mut disconnects) => Action::Disconnect,
+            _ => Action::Forward,
+        })
+        .await;
+        assert_eq!((export.report["lsn"].is_u64(), &export.report["exported"]), (is_snapshot, &json!(1)));
+        assert!(export.stderr.contains("omits the retention policies"), "{}", export.stderr);
+        assert_eq!(export.contents().await, expected);
+    }
+    client.remove_retention("b").await.unwrap();
+    let export = Export::run(cluster.rw.address(), "export .").await;
+    assert_eq!((&export.report["exported"], &*export.stderr), (&json!(1), ""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_skips_those_that_an_earlier_release_exported() {
+    let (source, target) = tokio::join!(Cluster::start(&[], &[]), Cluster::start(&[], &[]));
+    committed(&connect(&source).await, pairs(&["@pg/.renamed", "a"])).await;
+    let dir = source.dir.path();
+    succeed(&source, dir, &["export", "out"]);
+    let manifest = dir.join("out/_headwater-export.json");
+    fs::write(&manifest, fs::read_to_string(&manifest).unwrap().replace("@pg/.renamed", SHARD)).unwrap();
+    let (code, report, stderr) = headwater(&target, dir, &["import", "out"]);
+    assert!(code == 0 && report["verified"] == true && report["ignored"] == 1, "{report}");
+    assert!(stderr.contains("warning: skipped @pg/.retention"), "{stderr}");
+    assert_eq!(Vec::from_iter(contents(&target).await.into_keys()), [name("a")]);
+}
