@@ -14,7 +14,7 @@ pub(crate) enum Exit {
     Mismatch = 3,
     /// A write may or may not have happened.
     Unknown = 4,
-    /// The shard does not exist, or the archive has nothing for that point.
+    /// The shard or policy does not exist, or the archive has nothing for that point.
     Nothing = 5,
     /// Corrupt data, a lost write, a stale read or diverged nodes.
     Damaged = 6,
@@ -31,7 +31,7 @@ Exit codes:
     2  invalid command line or configuration, or neither --nodes nor a local node
     3  mismatch: the head is not the expected one, or a condition does not hold
     4  outcome unknown: the write may have happened, or still may; see the message before retrying
-    5  not found: the shard does not exist, or the archive has nothing for that point
+    5  not found: the shard or policy does not exist, or the archive has nothing for that point
     6  corrupt WAL, checkpoint or archive; lost write, stale read or diverged nodes
   130  interrupted by a signal";
 }

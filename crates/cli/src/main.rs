@@ -35,6 +35,7 @@ mod shards;
 mod cas;
 mod append;
 mod truncate;
+mod retention;
 mod commit;
 mod delete;
 mod warnings;
@@ -102,6 +103,9 @@ enum Command {
     /// Remove a shard's oldest entries
     #[command(after_long_help = help!("truncate"))]
     Truncate(truncate::TruncateArgs),
+    /// Set, list or remove the policies that truncate shards by count, size or age
+    #[command(subcommand)]
+    Retention(retention::RetentionCommand),
     /// Apply conditions and writes on several shards, all or nothing
     #[command(after_long_help = help!("commit"))]
     Commit(commit::CommitCommandArgs),
@@ -218,6 +222,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Cas(args) => cas::run(out, cluster, args).await,
         Command::Append(args) => append::run(out, cluster, args).await,
         Command::Truncate(args) => truncate::run(out, cluster, args).await,
+        Command::Retention(command) => retention::run(out, cluster, command).await,
         Command::Commit(args) => commit::run(out, cluster, args).await,
         Command::Delete(args) => delete::delete(out, cluster, args).await,
         Command::Recreate(args) => delete::recreate(out, cluster, args).await,

@@ -71,6 +71,7 @@ mod rdma;
 mod read_leases;
 mod reordering;
 mod retention;
+mod retention_cli;
 mod security;
 mod settings;
 mod shipping;

@@ -28,6 +28,7 @@ scenarios! {
     feed: "docs/feed.md",
     postgres: "docs/postgres.md",
     read_leases: "docs/read-leases.md",
+    retention: "docs/retention.md",
     runbooks: "docs/runbooks.md",
 }
 
@@ -115,4 +116,8 @@ async fn postgres(page: &mut Page) {
 
 async fn read_leases(page: &mut Page) {
     page.terminal.start(&["rw-node --data-dir data --listen 10.0.0.1:7600 --anonymous on"]).await;
+}
+
+async fn retention(page: &mut Page) {
+    page.terminal.start(&["rw-node --data-dir ./data"]).await;
 }

@@ -14,7 +14,7 @@ fn argument(word: &str) -> &str {
     match word.trim_matches(['[', ']']).split('|').next().unwrap() {
         "COMMAND" => "status",
         "SHELL" => "bash",
-        "N" | "LSN" | "SEQNO" | "CUT" => "8",
+        "N" | "SIZE" | "LSN" | "SEQNO" | "CUT" => "8",
         "TIME" => "2026-12-31T23:59:59Z",
         "DURATION" => "7d",
         "ROLE" => "reader",
