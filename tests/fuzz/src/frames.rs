@@ -16,9 +16,13 @@ use headwater_protocol::v2;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Their positions have checksums, which no mutation would get right.
-const FEED_SEEDS: [&[u8]; 2] =
-    [include_bytes!("../corpus/frames/feed-requests"), include_bytes!("../corpus/frames/feed-responses")];
+/// Every frame in these must decode. Feed positions have checksums, which no mutation would get right.
+const VALID_SEEDS: [&[u8]; 4] = [
+    include_bytes!("../corpus/frames/feed-requests"),
+    include_bytes!("../corpus/frames/feed-responses"),
+    include_bytes!("../corpus/frames/retention-requests"),
+    include_bytes!("../corpus/frames/retention-responses"),
+];
 
 pub(crate) fn run(input: &[u8]) {
     if let Some(opening) = input.first_chunk() {
@@ -26,14 +30,14 @@ pub(crate) fn run(input: &[u8]) {
         VERSIONS.common(theirs);
     }
     oversized(input, 1 << 20);
-    let is_feed_seed = FEED_SEEDS.contains(&input);
+    let is_valid_seed = VALID_SEEDS.contains(&input);
     let mut bytes = BytesMut::from(input);
     while let Ok(Some(frame)) = split(&mut bytes, FRAME_BYTES_MAX) {
         request(&frame);
         response(&frame);
         any_request(&frame);
         any_response(&frame);
-        assert!(!is_feed_seed || is_valid(frame), "a seed does not reach the end of its decoder");
+        assert!(!is_valid_seed || is_valid(frame), "a seed does not reach the end of its decoder");
     }
 }
 
@@ -101,7 +105,10 @@ fn any_response(frame: &Frame) {
     let mut out = Outgoing::default();
     response.encode(frame.id, &mut out);
     let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
-    if matches!(response, v2::Response::WithMeta(..) | v2::Response::Feed { .. }) {
+    if matches!(
+        response,
+        v2::Response::WithMeta(..) | v2::Response::Feed { .. } | v2::Response::Retention { .. }
+    ) {
         assert_eq!(again, *frame, "the response has another encoding");
     }
     assert_eq!(v2::Response::decode(again.kind, again.body), Ok(response));

@@ -16,6 +16,7 @@
 //! | `tombstones` | checkpoints' runs and removals, in each format |
 //! | `layer` | history files, their names and indexes, and checkpoints' ranges of evicted entries |
 //! | `feed` | feed positions and removals, and the feeds that read them |
+//! | `policies` | stored retention policies, and the choice of a shard's policy |
 //! | `config` | a configuration file and flags |
 //!
 //! A [`Target`] is a function of bytes. `scripts/fuzz` runs it under libFuzzer. `cargo test` replays
@@ -36,6 +37,7 @@ mod frames;
 mod layer;
 mod link;
 mod messages;
+mod policies;
 mod records;
 mod recovery;
 mod state;
@@ -85,7 +87,7 @@ impl Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 12] = [
+pub static TARGETS: [Target; 13] = [
     Target::new("frames", frames::run, 2 << 20),
     Target::new("messages", messages::run, 1 << 20),
     Target::new("attach", attach::run, 1 << 20),
@@ -96,6 +98,7 @@ pub static TARGETS: [Target; 12] = [
     Target::new("tombstones", tombstones::run, 8 << 20),
     Target::new("layer", layer::run, 1 << 20),
     Target::new("feed", feed::run, 1 << 20),
+    Target::new("policies", policies::run, 1 << 20),
     Target::new("link", link::run, 1 << 20),
     Target::new("config", config::run, 4 << 20),
 ];

@@ -33,7 +33,7 @@ fn an_rw_outlives_whatever_it_is_told() {
     let mut args: Vec<OsString> =
         ["rw-node", "--listen=127.0.0.1:0", "--ring-bytes=1MiB", "--entry-bytes-max=64KiB"]
             .into_iter()
-            .chain(["--fsync=off", "--rdma=off", "--lease=100ms"])
+            .chain(["--fsync=off", "--rdma=off", "--lease=100ms", "--retention-every=10ms"])
             .map(Into::into)
             .collect();
     args.extend(["--data-dir".into(), data_dir.into(), "--ready-file".into(), ready_file.clone().into()]);
@@ -51,7 +51,9 @@ fn an_rw_outlives_whatever_it_is_told() {
         |name: &str| fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name)).unwrap();
     let (messages, requests) = (
         kept("messages/to-rw"),
-        ["frames/requests", "frames/requests-2", "frames/feed-requests"].map(kept).concat(),
+        ["frames/requests", "frames/requests-2", "frames/feed-requests", "frames/retention-requests"]
+            .map(kept)
+            .concat(),
     );
     let mut attached = 0;
     for seed in 0..CONVERSATIONS {
