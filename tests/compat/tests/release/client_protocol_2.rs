@@ -14,6 +14,7 @@ use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Seqno, Served, Sha
 use crate::client_protocol::{bytes, replay};
 use crate::support::fixture_value;
 
+const FILE: &str = "client-frames-2.txt";
 const ID: u64 = 7;
 
 pub(crate) fn shard(name: &str) -> ShardName {
@@ -54,10 +55,26 @@ pub(crate) fn commit(rw: &Node, commit: Commit) -> Result<Lsn, Error> {
     }
 }
 
-fn pinned(name: &str, encoded: &[u8]) -> Frame {
-    let mut expected = bytes(&fixture_value("client-frames-2.txt", name));
+fn pinned(file: &str, name: &str, encoded: &[u8]) -> Frame {
+    let mut expected = bytes(&fixture_value(file, name));
     assert_eq!(encoded, expected, "{name}");
     frame::split(&mut expected, 1024).unwrap().unwrap()
+}
+
+pub(crate) fn assert_request(file: &str, name: &str, request: Request) {
+    let request = RequestFrame::new(ID, 1000, request);
+    let mut encoded = BytesMut::new();
+    request.clone().encode(&mut encoded);
+    let Frame { kind, id, body } = pinned(file, &format!("request/{name}"), &encoded);
+    assert_eq!(RequestFrame::decode(kind, id, body), Ok(request));
+}
+
+pub(crate) fn assert_response(file: &str, name: &str, response: Response) {
+    let mut encoded = Outgoing::default();
+    response.encode(ID, &mut encoded);
+    let Frame { kind, id, body } =
+        pinned(file, &format!("response/{name}"), &encoded.copy_to_bytes(encoded.remaining()));
+    assert_eq!((id, Response::decode(kind, body)), (ID, Ok(response)));
 }
 
 #[test]
@@ -99,11 +116,7 @@ fn requests() {
         ),
         ("watch-prefix", Request::WatchPrefix { prefix: "p".into() }),
     ] {
-        let request = RequestFrame::new(ID, 1000, request);
-        let mut encoded = BytesMut::new();
-        request.clone().encode(&mut encoded);
-        let Frame { kind, id, body } = pinned(&format!("request/{name}"), &encoded);
-        assert_eq!(RequestFrame::decode(kind, id, body), Ok(request));
+        assert_request(FILE, name, request);
     }
 }
 
@@ -126,20 +139,18 @@ fn responses() {
         ("list", Response::List { shards: vec![tombstone.clone(), bounds], more: true, reflects }),
         ("changed", Response::Changed { shards: vec![tombstone, with_data], more: false, lsn }),
     ] {
-        let mut encoded = Outgoing::default();
-        response.encode(ID, &mut encoded);
-        let Frame { kind, id, body } =
-            pinned(&format!("response/{name}"), &encoded.copy_to_bytes(encoded.remaining()));
-        assert_eq!((id, Response::decode(kind, body)), (ID, Ok(response)));
+        assert_response(FILE, name, response);
     }
 }
 
-/// These errors travel as version 1 errors, so clients of other releases recognize them by how their text starts.
+/// These errors travel as version 1 errors, so clients of other releases recognize them by their text.
 #[test]
 fn the_texts_that_mark_new_errors() {
     assert!(Error::InvalidArgument("the shard was deleted: s".into()).is_shard_deleted());
     assert!(Error::Overloaded("the memory quota is exhausted: 1 GiB".into()).is_memory_quota());
     assert!(Error::InvalidArgument("this write needs log format 2: ro".into()).is_upgrade_needed());
+    let format_3 = "retention needs log format 3; run `headwater upgrade-format`";
+    assert!(Error::InvalidArgument(format_3.into()).is_upgrade_needed());
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The feed of stored data, stored positions, and nodes that have no feed.
+//! The feed of stored data, stored positions, and nodes that have neither a feed nor retention.
 //!
 //! `format-3-removals.tar.gz` has a killed `rw` and `expected.json`. Only its checkpoint has the removals: truncates of
 //! `f/resident` and `f/evicted`, and deletions of `f/deleted` and `f/recreated`. `changes` is the feed of `f/`. Each of the
@@ -7,7 +7,8 @@
 use std::io;
 use std::path::Path;
 
-use headwater_harness::cluster::Node;
+use headwater_client::{Consistency, Options, RetentionPolicy};
+use headwater_harness::cluster::{Node, PATIENCE, connect};
 use headwater_protocol::frame::OPENING_BYTES;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
@@ -65,7 +66,19 @@ async fn a_node_with_a_released_protocol_needs_an_upgrade() {
             }
         });
         node.set("advertise", &address).set(FORMAT_2.0, FORMAT_2.1).start().await;
-        assert_needs_upgrade(dir.path(), &address, &format!("protocol version {version}; upgrade that node"));
+        let remedy = format!("protocol version {version}; upgrade that node");
+        assert_needs_upgrade(dir.path(), &address, &remedy);
+
+        // The client reports this remedy only for a request that it has not sent.
+        let client =
+            connect(Options { nodes: vec![address], deadline: PATIENCE, ..Options::default() }).await;
+        for error in [
+            client.set_retention(&RetentionPolicy::new("p")).await.unwrap_err(),
+            client.remove_retention("p").await.unwrap_err(),
+            client.retention(Consistency::Strong).await.unwrap_err(),
+        ] {
+            assert!(error.is_upgrade_needed() && error.to_string().contains(&remedy), "{error}");
+        }
     }
 }
 
