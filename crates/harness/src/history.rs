@@ -42,6 +42,9 @@ pub use clients::{Client, Connection};
 
 use crate::snapshot::Snapshot;
 
+/// Reads of shards with this prefix are not recorded. Use it with retention, whose truncates are in no history.
+pub const UNRECORDED: &str = "unrecorded/";
+
 /// The recorded calls of one cluster's clients, as wrapped by [`History::client`] and [`History::connection`].
 ///
 /// The checker assumes that only recorded writes create shards. It distinguishes writes of the same data only by their
@@ -357,6 +360,9 @@ impl Recorder {
         mut sees: Sees,
         reflects: Reflects,
     ) {
+        if shard.as_str().starts_with(UNRECORDED) || shard.as_str() == headwater_protocol::retention::SHARD {
+            return;
+        }
         if shard.as_str().starts_with(atomic::PREFIX) {
             return self.saw_shard(began, shard.clone(), asked, sees, reflects);
         }

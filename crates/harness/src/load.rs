@@ -250,12 +250,14 @@ async fn rest(pace: Duration) {
     }
 }
 
+/// Whether an injected fault can cause this error.
+pub fn is_retryable(error: &ClientError) -> bool {
+    let has_no_rw = matches!(error, ClientError::Refused(Error::NotWritable { .. }));
+    error.is_transient() || has_no_rw || error.kind() == ErrorKind::Indeterminate
+}
+
 /// A client whose node is away gives it a moment, so that it does not fill the history with refusals.
 async fn ask_again(error: &ClientError) {
-    let nobody_reigns = matches!(error, ClientError::Refused(Error::NotWritable { .. }));
-    assert!(
-        error.is_transient() || nobody_reigns || error.kind() == ErrorKind::Indeterminate,
-        "unexpected error in a load client: {error}"
-    );
+    assert!(is_retryable(error), "unexpected error in a load client: {error}");
     tokio::time::sleep(Duration::from_millis(5)).await;
 }

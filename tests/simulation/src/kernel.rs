@@ -19,7 +19,7 @@ use std::thread;
 
 use scheduler::{Process, world};
 
-pub(crate) use clock::{host as host_of_this_thread, now, set_readings_free};
+pub(crate) use clock::{has_wrong_clock, host as host_of_this_thread, now, set_readings_free};
 pub(crate) use disk::Faults;
 pub(crate) use links::Link;
 pub(crate) use network::address_of;

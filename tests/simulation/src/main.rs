@@ -28,6 +28,9 @@
 //! - Half of the other seeds evict all but about 64 KiB of entries to history files.
 //! - Seeds from 100 on have an application with an embedded replica, whose reads are part of the history. It is
 //!   killed, frozen and cut off from the RW. Writes must continue, and its local reads must resume after each turn.
+//! - From 2000 on, the seeds that evict also set retention policies, unless they combine `local` with accidents. No entry
+//!   within its limits may be missing, and after recovery every node must have exactly those entries. Ages are checked
+//!   until a wall clock jumps.
 //!
 //! The checks do not excuse the limit of F11 in `docs/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost

@@ -59,6 +59,19 @@ fn embedded_replicas_are_never_stale() {
     }
 }
 
+/// One seed uses etcd, and the other starts in an older log format.
+#[test]
+fn retention_keeps_exactly_the_entries_within_its_limits() {
+    let (is_right, said) = simulate(&["--first", "2000", "--seeds", "2", "--turns", "4", "--accidents", "1"]);
+    println!("{said}");
+    assert!(is_right, "{said}");
+    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    assert!(["promotions", "failovers"].iter().any(|count| report[count] != 0), "no RW changed: {said}");
+    for count in ["seeds_with_retention", "seeds_with_cold_reads"] {
+        assert_eq!(report[count], report["seeds"], "{count}: {said}");
+    }
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {

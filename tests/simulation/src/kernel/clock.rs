@@ -51,6 +51,11 @@ pub(crate) fn set_off_by(host: usize, ns: i64) {
     OFF_BY[host].store(ns, Ordering::Relaxed);
 }
 
+/// Whether the wall clock of any host is off.
+pub(crate) fn has_wrong_clock() -> bool {
+    OFF_BY.iter().any(|ns| ns.load(Ordering::Relaxed) != 0)
+}
+
 /// Sets whether this thread reads the clocks without advancing them.
 pub(crate) fn set_readings_free(are_free: bool) {
     ARE_READINGS_FREE.set(are_free);

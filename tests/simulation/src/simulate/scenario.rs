@@ -7,6 +7,7 @@ mod faults;
 mod format_upgrade;
 mod liveness;
 mod read_leases;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -78,6 +79,8 @@ pub(crate) struct Outcome {
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     /// A lower bound on the bytes that nodes read from history files.
     pub(crate) cold_bytes: u64,
+    /// The entries that retention removed while faults were being injected.
+    pub(crate) retention_removed: u64,
     pub(crate) promotions: u32,
     /// The turns after which another node was the RW, without an operator's command.
     pub(crate) failovers: u32,
@@ -103,6 +106,7 @@ struct Cluster {
     read_leases: ReadLeases,
     lease_reads: LeaseReadTally,
     application: Option<Application>,
+    has_retention: bool,
     /// Their present processes.
     processes: Vec<usize>,
     /// Why each of these has ended, if it says so.
@@ -168,6 +172,7 @@ impl Cluster {
             embedded_reads: BTreeMap::new(),
             write_pause_ms: BTreeMap::new(),
             cold_bytes: 0,
+            retention_removed: 0,
             promotions: 0,
             failovers: 0,
             liveness_checks: 0,
@@ -195,6 +200,7 @@ impl Cluster {
             read_leases,
             lease_reads: LeaseReadTally::default(),
             application: None,
+            has_retention: false,
             processes: vec![0; NODES_MAX],
             errors: vec![Arc::default(); NODES_MAX],
             disks: [Faults::default(); NODES_MAX],
@@ -208,6 +214,7 @@ impl Cluster {
 
     async fn live(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
         let seed = self.outcome.seed;
+        self.has_retention = self.uses_retention(plan);
         if uses_etcd(seed) {
             self.start_etcd();
         }
@@ -240,6 +247,7 @@ impl Cluster {
         }
         self.start_application(&mut load).await?;
         let mut upgrade = self.start_format_upgrade();
+        let retention = self.has_retention.then(|| retention::Workload::start(self.client()));
         let lived = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
@@ -251,7 +259,12 @@ impl Cluster {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
         self.heal().await?;
-        self.verify(&history).await?;
+        let retained = match retention {
+            Some(workload) => workload.finish().await?,
+            None => retention::Model::default(),
+        };
+        self.outcome.retention_removed = retained.removed_during_faults;
+        self.verify(&history, &retained).await?;
         self.check_history_files().await?;
         self.check_format(is_upgraded).await
     }
@@ -329,6 +342,9 @@ impl Cluster {
         }
         if self.outcome.seed >= application::FIRST_SEED {
             set("embedded-read-leases", "on".into());
+        }
+        if self.has_retention {
+            set("retention-every", retention::EVERY.into());
         }
         if self.read_leases.requested[like] {
             set("read-lease", "on".into());
@@ -442,7 +458,7 @@ impl Cluster {
     }
 
     /// Whether everything is there, on all nodes; nobody writes any more.
-    async fn verify(&mut self, history: &Arc<History>) -> Result<(), String> {
+    async fn verify(&mut self, history: &Arc<History>, retained: &retention::Model) -> Result<(), String> {
         let mut all: Vec<Snapshot> = Vec::new();
         for node in &self.nodes {
             let gives = |error| format!("cannot read the contents of {}: {error}", node.address());
@@ -459,7 +475,7 @@ impl Cluster {
         self.outcome
             .wrong
             .extend(history.lost_writes(&all[0]).into_iter().take(5).map(|lost| format!("lost: {lost}")));
-        Ok(())
+        retained.verify(&all[0])
     }
 }
 
