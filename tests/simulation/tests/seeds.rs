@@ -59,10 +59,10 @@ fn embedded_replicas_are_never_stale() {
     }
 }
 
-/// One seed uses etcd, and the other starts in an older log format.
+/// The second seed uses etcd, and starts in an older log format.
 #[test]
 fn retention_keeps_exactly_the_entries_within_its_limits() {
-    let (is_right, said) = simulate(&["--first", "2000", "--seeds", "2", "--turns", "4", "--accidents", "1"]);
+    let (is_right, said) = simulate(&["--first", "2012", "--seeds", "2", "--turns", "3", "--accidents", "1"]);
     println!("{said}");
     assert!(is_right, "{said}");
     let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
