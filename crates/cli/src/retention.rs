@@ -39,8 +39,8 @@ pub(crate) struct SetArgs {
     /// Size of the data that each shard keeps, such as 1GiB
     #[arg(long, group = "limits", value_name = "SIZE", value_parser = headwater_settings::bytes)]
     max_bytes: Option<u64>,
-    /// Time for which an entry is kept, such as 12h, 30d or 6months; 6m is 6 minutes
-    #[arg(long, group = "limits", value_name = "DURATION", value_parser = headwater_settings::duration)]
+    /// Time for which an entry is kept, such as 90min, 12h, 30d or 6months
+    #[arg(long, group = "limits", value_name = "DURATION", value_parser = age)]
     max_age: Option<Duration>,
     /// Keep all entries, even if a policy with a shorter prefix has limits
     #[arg(long, group = "limits", conflicts_with_all = ["max_entries", "max_bytes", "max_age"])]
@@ -56,6 +56,16 @@ pub(crate) struct RemoveArgs {
     prefix: String,
     #[command(flatten)]
     commit: CommitArgs,
+}
+
+/// Elsewhere `6m` is six minutes. Here, a user who meant months would lose entries a second later.
+fn age(text: &str) -> Result<Duration, String> {
+    let age = headwater_settings::duration(text).map_err(|error| error.to_string())?;
+    let has_unit = |unit: &str| text.split(|c: char| !c.is_alphabetic()).any(|found| found == unit);
+    if has_unit("m") && !has_unit("h") && !has_unit("s") {
+        return Err("the unit m is ambiguous; write min or months".into());
+    }
+    Ok(age)
 }
 
 pub(crate) async fn run(

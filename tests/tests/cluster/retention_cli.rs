@@ -48,9 +48,10 @@ async fn policies_are_set_listed_and_removed() {
             "'' (all shards) keeps at most 30 days 10 hours 33 minutes 36 seconds of history",
         ),
         (
-            "a --max-age 1m --max-entries 2_000 --max-bytes 1GiB",
+            "a --max-age 1min --max-entries 2_000 --max-bytes 1GiB",
             "a keeps at most 2,000 entries and 1.0 GiB and 1 minute of history",
         ),
+        ("b --max-age 1h30m", "b keeps at most 1 hour 30 minutes of history"),
         ("a\n\x1b --keep-all", r"$'a\n\x1b' keeps all entries"),
     ] {
         for done in ["set", "unchanged"] {
@@ -89,6 +90,8 @@ async fn invalid_arguments_and_log_format_2_change_nothing() {
         ("set a --max-bytes 0KiB", "above 0"),
         ("set a --max-age 0s", "above 0"),
         ("set a --max-age 30", "with a unit"),
+        ("set a --max-age 6m", "min or months"),
+        ("set a --max-age 1y6m", "min or months"),
         ("set a --max-age 1H30M", "ambiguous"),
         ("set @pg/t --max-entries 1", "reserved"),
         ("remove", "<PREFIX>"),
