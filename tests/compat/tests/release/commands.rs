@@ -92,6 +92,11 @@ async fn commits_and_deletion() {
         "shards --deleted",
         "recreate b text",
         "feed",
+        "retention set r --max-entries 1 --max-bytes 1KiB --max-age 1d",
+        "retention list",
+        "retention set r/a --keep-all",
+        "retention remove r/a",
+        "retention remove missing",
     ] {
         online(dir, rw, args);
     }
