@@ -102,6 +102,21 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
+    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
+    fill(&cluster, 0..10).await;
+    cluster.rw.kill();
+    let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    cluster.rw.set("commit", "flushed:1").set("commit-when-short", "refuse").start().await;
+    let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
+    set(&local, policy("").with_max_age(Duration::from_millis(1))).await;
+    until(&cluster.rw, "the truncates wait for an RO", |status| status.error.is_some()).await;
+    host.set_clock_off_by(-86_400);
+    let status = pass(&cluster.rw).await;
+    assert_eq!((status.removed_entries, status.error), (0, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t3_a_pass_that_hangs_on_a_file_delays_no_write_and_obeys_a_new_policy() {
     let mut cluster = Cluster::start(&[OFTEN, ("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;

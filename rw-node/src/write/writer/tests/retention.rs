@@ -1,6 +1,6 @@
 //! Retention's truncates, against the changes that follow their planning.
 
-use headwater_node::reserved::policies::PolicyChange;
+use headwater_node::reserved::policies::{Policies, PolicyChange};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::retention::RetentionPolicy;
 
@@ -57,4 +57,19 @@ fn a_repeated_change_waits_for_its_own_commit_mode() {
         repeated.reply,
         Reply::Commit(Outcome::Committed { lsn: repeated.after, effects: Vec::new() })
     );
+}
+
+#[test]
+fn undated_entries_age_from_the_first_age_limit() {
+    let test = in_format_3();
+    set(&test, "", 1);
+    let [(first, undated), (_, later)] = ["a", "b"].map(|prefix| {
+        let age = std::time::Duration::from_millis(2);
+        std::thread::sleep(age);
+        let before = headwater_wal::now_ms();
+        test.writer.change_policies(PolicyChange::set(RetentionPolicy::new(prefix).with_max_age(age)), LOCAL);
+        test.make_visible();
+        (before, Policies::load(&test.log).unwrap().0.undated_ms)
+    });
+    assert!(undated >= first && later == undated, "{first} {undated} {later}");
 }
