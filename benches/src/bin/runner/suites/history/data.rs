@@ -108,6 +108,12 @@ impl Store {
         Ok(Store { cluster, data, writer, checkpoints: BTreeMap::new() })
     }
 
+    /// Replaces the writer's connection, which a restart closes.
+    pub(super) async fn reconnect(&mut self) -> Result {
+        self.writer.connection = Connection::Headwater(self.cluster.connect(Reads::Primary).await?);
+        Ok(())
+    }
+
     /// The node that serves the reads.
     pub(super) fn reader(&self) -> &Node {
         self.cluster.ros().next().unwrap_or(self.cluster.rw())

@@ -16,6 +16,7 @@ use crate::engine::{Run, case};
 pub(super) const NO_POLICY: &str = "no policy";
 
 pub(super) async fn measure(run: &mut Run, args: &Args, store: &mut Store) -> Result {
+    store.reconnect().await?;
     let client =
         connect(Options { nodes: vec![store.cluster.rw().address().into()], ..Options::default() }).await;
     let entries = store.writer.count() / store.data.shards;
