@@ -108,8 +108,20 @@ const TARGETS: &[Target] = &[
     at_most(1.0, "cold scan p50 / PostgreSQL").on("cold scans", "Headwater", Ratio(READ_P50, "PostgreSQL")),
     at_most(2.3, "written / log bytes").on("storage", FULL, Per("/written_bytes", "/log_bytes")),
     at_most(2.2, "disk / live bytes").on("storage", FULL, Per("/disk_bytes", "/live_bytes")),
-    at_most(2.2, "disk / live bytes").on("retention", "max-.*", Per("/disk_bytes", "/live_bytes")),
-    at_least(0.8, "writes/s / no policy").on("retention", "max-.*", Ratio(WRITE_RATE, retention::NO_POLICY)),
+    at_most(2.2, "disk / live bytes").on("retention", "max-age", Per("/disk_bytes", "/live_bytes")),
+    at_most(2.2, "disk / live bytes").on("retention", "max-bytes", Per("/disk_bytes", "/live_bytes")),
+    at_most(2.2, "disk / live bytes").on("retention", "max-entries", Per("/disk_bytes", "/live_bytes")),
+    at_least(0.8, "writes/s / no policy").on("retention", "max-age", Ratio(WRITE_RATE, retention::NO_POLICY)),
+    at_least(0.8, "writes/s / no policy").on(
+        "retention",
+        "max-bytes",
+        Ratio(WRITE_RATE, retention::NO_POLICY),
+    ),
+    at_least(0.8, "writes/s / no policy").on(
+        "retention",
+        "max-entries",
+        Ratio(WRITE_RATE, retention::NO_POLICY),
+    ),
 ];
 
 pub(crate) fn main(args: &Args) -> Result {
