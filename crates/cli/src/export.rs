@@ -58,8 +58,10 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         }
         Err(_) => list().await?,
     };
-    let may_have_policies = !names.iter().all(is_exported);
     names.retain(is_exported);
+    if crate::retention::first_limit(&client, names.iter().map(ShardName::as_str)).await.is_some() {
+        out.note("warning: the export omits the retention policies; see `headwater retention list`");
+    }
     if names.is_empty() && !args.prefix.is_empty() {
         out.note("warning: no shard matches --prefix; the export is empty");
     }
@@ -93,12 +95,6 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         out.note(format_args!(
             "warning: the export is not a snapshot, and can hold part of an atomic commit: {why}"
         ));
-    }
-    // The shard remains after its last policy is removed.
-    if may_have_policies
-        && !client.retention(Consistency::Strong).await.is_ok_and(|found| found.policies.is_empty())
-    {
-        out.note("warning: the export omits the retention policies; see `headwater retention list`");
     }
     let (mut shards, mut deleted) = (Vec::new(), Vec::new());
     for Exported { name, is_lost, result, .. } in exported {

@@ -16,6 +16,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::logs::{self, Logs};
 use crate::output::Output;
+use crate::retention::first_limit;
 pub(crate) use report::Report;
 
 /// Shards written concurrently. Each shard's entries are written in order.
@@ -37,7 +38,12 @@ pub(crate) struct ImportArgs {
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ImportArgs) -> Result<Exit, Failure> {
     let logs = if args.plain { logs::read_plain(&args.dir)? } else { logs::read(&args.dir)? };
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
-    let report = import(out, &client, &logs).await;
+    let warn = async {
+        if let Some(limit) = first_limit(&client, logs.logs.iter().map(|log| log.name.as_str())).await {
+            out.note(format_args!("warning: retention applies to the imported entries: {limit}"));
+        }
+    };
+    let ((), report) = tokio::join!(warn, import(out, &client, &logs));
     Ok(out.outcome(report.exit(), &report, || report.people(out)))
 }
 

@@ -79,7 +79,8 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         format!(
             "restored up to LSN {lsn} ({}): {} with {}, {}\n\
              Start it with: rw-node --data-dir {} --cluster {}\n\
-             Add your usual settings. This is a new cluster: give it a new archive, start its ROs with empty data directories, and restart its clients.",
+             Add your usual settings. This is a new cluster: give it a new archive, start its ROs with empty data directories, and restart its clients.\n\
+             Any retention policies are restored too. To keep entries that have since expired, add --retention-every off.",
             time::format(time_ms),
             units::of(shards, "shard", "shards"),
             units::of(entries, "entry", "entries"),

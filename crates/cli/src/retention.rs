@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use headwater_client::{Client, Consistency, ReadFrom, RetentionPolicy};
+use headwater_protocol::retention::EXEMPT;
 use headwater_protocol::text::Name;
 use serde_json::json;
 
@@ -89,6 +90,8 @@ async fn set(out: Output, cluster: &ClusterArgs, args: SetArgs) -> Result<Exit, 
     policy.check().map_err(Failure::Usage)?;
     warn_if_pattern(out, &policy.prefix);
     let client = cluster.client(ReadFrom::Rw).await?.with_commit(args.commit.commit);
+    let before =
+        client.retention(Consistency::Eventual).await.map_err(Failure::of("cannot read the policies"))?;
     let changed = client
         .set_retention(&policy)
         .await
@@ -96,7 +99,9 @@ async fn set(out: Output, cluster: &ClusterArgs, args: SetArgs) -> Result<Exit, 
     let mut json = describe::json(&policy);
     json["changed"] = changed.into();
     let done = if changed { "set" } else { "unchanged" };
-    let exit = out.outcome(Exit::Done, &json, || format!("policy {done}: {}", describe::effect(&policy)));
+    let exit = out.outcome(Exit::Done, &json, || {
+        format!("policy {done}: {}", describe::change(&policy, &before.policies))
+    });
     warn_if_unenforced(out, &client).await;
     Ok(exit)
 }
@@ -135,8 +140,7 @@ async fn remove(out: Output, cluster: &ClusterArgs, args: RemoveArgs) -> Result<
     // The session's reads reflect its removal. That has committed, so a failed read must not fail the command.
     match client.retention(Consistency::Eventual).await {
         Ok(found) => {
-            // In sorted order, the last match is the longest.
-            let inherited = found.policies.iter().rfind(|policy| prefix.starts_with(&policy.prefix));
+            let inherited = longest_match(&found.policies, prefix);
             json["inherited"] = inherited.map(describe::json).into();
             text += &inherited.map_or("; no policy with a shorter prefix applies".into(), |policy| {
                 format!("\nthis policy now applies: {}", describe::effect(policy))
@@ -145,6 +149,21 @@ async fn remove(out: Output, cluster: &ClusterArgs, args: RemoveArgs) -> Result<
         Err(error) => out.note(format_args!("warning: cannot read which policy now applies: {error}")),
     }
     Ok(out.outcome(Exit::Done, &json, || text))
+}
+
+/// The policies are sorted, so it is the last match.
+fn longest_match<'a>(policies: &'a [RetentionPolicy], name: &str) -> Option<&'a RetentionPolicy> {
+    policies.iter().rfind(|policy| name.starts_with(&policy.prefix)).filter(|_| !name.starts_with(EXEMPT))
+}
+
+/// Describes the first policy that limits one of these shards. It serves warnings, so it ignores a failed read, such as
+/// from an earlier release.
+pub(crate) async fn first_limit(client: &Client, shards: impl Iterator<Item = &str>) -> Option<String> {
+    let policies = client.retention(Consistency::Strong).await.ok()?.policies;
+    shards
+        .filter_map(|shard| longest_match(&policies, shard))
+        .find(|policy| !policy.keeps_all())
+        .map(describe::effect)
 }
 
 fn warn_if_pattern(out: Output, prefix: &str) {

@@ -73,6 +73,12 @@ async fn policies_are_set_listed_and_removed() {
     assert_has(&run(rw, "remove a/", 5).1, "no policy has the prefix a/;");
     assert_has(&text(rw, "remove a"), "now applies: each shard under '' (all shards) keeps at most 30 days");
     assert_has(&text(rw, "remove ''"), "no policy with a shorter prefix applies");
+    text(rw, "set b/c --max-entries 5");
+    assert_eq!(
+        text(rw, "set b --keep-all"),
+        "policy set: each shard under b keeps all entries previous policy: at most 1 hour 30 minutes of history \
+         exception: each shard under b/c keeps at most 5 entries"
+    );
     for prefix in ["a/*", "a%", "a,b"] {
         assert_has(&run(rw, &format!("set {prefix} --keep-all"), 0).1, "is matched literally");
     }

@@ -21,6 +21,19 @@ pub(super) fn effect(policy: &RetentionPolicy) -> String {
     format!("each shard under {} keeps {}", prefix(&policy.prefix), limits(policy))
 }
 
+/// The effect of a new policy, the limits that it replaces, and the policies that take precedence over it.
+pub(super) fn change(policy: &RetentionPolicy, before: &[RetentionPolicy]) -> String {
+    let mut text = effect(policy);
+    for other in before.iter().filter(|other| *other != policy && other.prefix.starts_with(&policy.prefix)) {
+        text += &if other.prefix == policy.prefix {
+            format!("\nprevious policy: {}", limits(other))
+        } else {
+            format!("\nexception: {}", effect(other))
+        };
+    }
+    text
+}
+
 pub(super) fn table(out: Output, policies: &[RetentionPolicy]) -> String {
     if policies.is_empty() {
         return "no retention policies".into();

@@ -15,12 +15,12 @@ use super::{connect, contents, headwater, succeed};
 use crate::commits::support::{committed, name};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_export_omits_them_and_warns_only_if_there_are_any() {
+async fn an_export_omits_them_and_warns_only_if_one_limits_its_shards() {
     let cluster = Cluster::start(&[], &[]).await;
     let client = connect(&cluster).await;
     committed(&client, pairs(&["a"])).await;
     let expected = contents(&cluster).await;
-    client.set_retention(&RetentionPolicy::new("b")).await.unwrap();
+    client.set_retention(&RetentionPolicy::new("").with_max_entries(9)).await.unwrap();
     // A snapshot, a fallback from the start, and a fallback that lists the shards again after it lost its watch.
     for (is_snapshot, mut watches) in [(true, 1), (false, 0), (false, 1)] {
         let mut disconnects = !is_snapshot && watches > 0;
@@ -40,7 +40,10 @@ async fn an_export_omits_them_and_warns_only_if_there_are_any() {
         assert!(export.stderr.contains("omits the retention policies"), "{}", export.stderr);
         assert_eq!(export.contents().await, expected);
     }
-    client.remove_retention("b").await.unwrap();
+    assert!(
+        Export::run(cluster.rw.address(), "export . --prefix a").await.stderr.contains("omits the retention")
+    );
+    client.set_retention(&RetentionPolicy::new("a")).await.unwrap();
     let export = Export::run(cluster.rw.address(), "export .").await;
     assert_eq!((&export.report["exported"], &*export.stderr), (&json!(1), ""));
 }
@@ -57,4 +60,18 @@ async fn an_import_skips_those_that_an_earlier_release_exported() {
     assert!(code == 0 && report["verified"] == true && report["ignored"] == 1, "{report}");
     assert!(stderr.contains("warning: skipped @pg/.retention"), "{stderr}");
     assert_eq!(Vec::from_iter(contents(&target).await.into_keys()), [name("a")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_warns_if_one_limits_its_shards() {
+    let cluster = Cluster::start(&[], &[]).await;
+    let (client, dir) = (connect(&cluster).await, cluster.dir.path());
+    committed(&client, pairs(&["@pg/s.t/a", "a", "b"])).await;
+    succeed(&cluster, dir, &["export", "out"]);
+    client.set_retention(&RetentionPolicy::new("").with_max_entries(9)).await.unwrap();
+    for (exempt, warns) in [("a", true), ("b", false)] {
+        client.set_retention(&RetentionPolicy::new(exempt)).await.unwrap();
+        let (code, _, stderr) = headwater(&cluster, dir, &["import", "out"]);
+        assert_eq!((code, stderr.contains("keeps at most 9 entries")), (0, warns), "{stderr}");
+    }
 }
