@@ -163,6 +163,15 @@ groups:
           description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
           runbook: docs/runbooks.md#repair-history-files
 
+      - alert: HeadwaterRetentionClock
+        expr: headwater_problem{problem="retention-clock"} == 1
+        labels: { severity: page }
+        annotations:
+          problem: retention-clock
+          summary: "{{ $labels.instance }}: Retention is about to accept a much later time"
+          description: Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.
+          runbook: docs/runbooks.md#check-the-clock-for-retention
+
       - alert: HeadwaterRetentionUnenforced
         expr: headwater_problem{problem="retention-unenforced"} == 1
         for: 15m

@@ -32,8 +32,8 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) 
     let mut idle = (Lsn::ZERO, 0);
     loop {
         let changed = *changes.borrow_and_update();
-        let has_policies = has_policies(&rw, changed).await;
-        let Some(every) = every.filter(|_| has_policies) else {
+        let policies = load_policies(&rw, changed).await;
+        let Some(every) = every.filter(|_| !policies.all().is_empty()) else {
             changes.changed().await.expect("this task keeps the writer alive");
             continue;
         };
@@ -41,7 +41,7 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) 
         sleep(grace).await;
         let wall_ms = headwater_wal::now_ms();
         let now_ms = clock.read(wall_ms, started.elapsed().as_millis() as u64);
-        let lag_ms = wall_ms - now_ms;
+        let lag_ms = if policies.has_age_limit() { wall_ms - now_ms } else { 0 };
         if std::mem::replace(&mut progress.status.lock().clock_lag_ms, lag_ms) == 0 && lag_ms > 0 {
             warn!(lag_ms, "clock jump or long downtime; retention accepts the new time within an hour");
         }
@@ -62,8 +62,8 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) 
     }
 }
 
-/// Waits until the change at `lsn` has committed, and shows the policies in the status. Returns whether there are any.
-async fn has_policies(rw: &Rw, lsn: Lsn) -> bool {
+/// Waits until the change at `lsn` has committed, and shows the policies in the status.
+async fn load_policies(rw: &Rw, lsn: Lsn) -> Policies {
     rw.commit.visible().reached(lsn.max(rw.wal.recovered())).await;
     rw.commit.log.ready().await;
     let loaded = Policies::load(&rw.commit.log);
@@ -71,7 +71,7 @@ async fn has_policies(rw: &Rw, lsn: Lsn) -> bool {
     rw.retention.status.lock().policies = count as u64;
     if count == 0 {
         rw.retention.status.lock().clock_lag_ms = 0;
-        rw.retention.set_error(loaded.err().map(|error| error.to_string()));
+        rw.retention.set_error(loaded.as_ref().err().map(ToString::to_string));
     }
-    count > 0
+    loaded.unwrap_or_default().0
 }

@@ -132,31 +132,35 @@ impl Pass {
     }
 
     /// Commits the page's truncates, unless the wall clock is set back to before the pass (T5).
-    async fn truncate(&self, rw: &Arc<Rw>) -> ControlFlow<()> {
+    async fn truncate(&mut self, rw: &Arc<Rw>) -> ControlFlow<()> {
         let truncate =
             |plan: &Plan| Some(Operation::Truncate { cut: plan.cut()?, shard: plan.shard.clone() });
         let truncates = Vec::from_iter(self.plans.iter().filter_map(truncate));
         let longest = truncates.iter().map(|truncate| truncate.shard().as_str().len()).max().unwrap_or(0);
         let fitting = (rw.wal.ring().bytes() / RING_ENTRIES_MIN) as usize / (longest + STEP_BYTES);
         for batch in truncates.chunks(fitting.min(COMMIT_SHARDS)) {
-            let (began, mut pause) = (Instant::now(), RETRY_MIN);
+            let (began, mut pause, earlier_error) = (Instant::now(), RETRY_MIN, rw.retention.status().error);
             loop {
                 if headwater_wal::now_ms() < self.now_ms {
                     return ControlFlow::Break(());
                 }
-                let Reply::Error(error) = commit(rw, self.version, batch.to_vec()).await else { break };
+                let reply = commit(rw, self.version, batch.to_vec()).await;
+                // The conflict can be with a repeated policy, which starts no pass of its own.
+                self.has_backlog |= matches!(reply, Reply::Commit(Outcome::Conflict { .. }));
+                let Reply::Error(error) = reply else { break };
                 if began.elapsed() > RETRY_MAX {
                     rw.retention.set_error(Some(format!("cannot commit its truncates: {error}")));
                 }
                 sleep(pause).await;
                 pause = RETRY_MAX.min(pause * 2);
             }
+            rw.retention.set_error(earlier_error);
         }
         ControlFlow::Continue(())
     }
 }
 
-/// Commits in the default mode. It is safe to repeat. After a conflict, the change of the policies starts another pass.
+/// Commits in the default mode. It is safe to repeat.
 async fn commit(rw: &Arc<Rw>, version: Lsn, truncates: Vec<Operation>) -> Reply {
     rw.commit.log.ready().await;
     let counted = rw.clone();

@@ -19,8 +19,10 @@ pub(super) fn line(node: &NodeReport) -> Option<String> {
     );
     if retention.clock_lag_ms > 0 {
         let lag = units::time(Duration::from_millis(retention.clock_lag_ms));
-        text +=
-            &format!("\n    Entries expire {lag} late, for up to an hour after a clock jump or downtime.");
+        text += &format!(
+            "\n    Entries expire {lag} late, for up to an hour after a clock jump or downtime. \
+            If the RW's clock is ahead, correct it now, or they will then expire early."
+        );
     }
     Some(text)
 }

@@ -75,6 +75,11 @@ impl Policies {
         &self.policies
     }
 
+    /// Whether any of them depends on the time.
+    pub fn has_age_limit(&self) -> bool {
+        self.policies.iter().any(|policy| policy.max_age_ms.is_some())
+    }
+
     /// Returns whether anything changed.
     pub fn apply(&mut self, PolicyChange { policy, is_removal }: PolicyChange) -> Result<bool, Error> {
         policy.check().map_err(Error::InvalidArgument)?;

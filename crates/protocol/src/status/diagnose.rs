@@ -99,6 +99,9 @@ impl Findings<'_> {
         {
             self.add(RetentionUnenforced, why);
         }
+        if let Some(why) = report.retention.as_ref().and_then(|retention| retention.why_clock_is_suspect()) {
+            self.add(RetentionClock, why);
+        }
         if report.role == Role::Rw {
             self.quorum(report);
             self.members(report);

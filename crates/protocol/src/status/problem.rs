@@ -67,6 +67,8 @@ problem_kinds! {
         "Restart the node with `fsync` on.";
     Unreachable = 10, "unreachable", Warning, "The node is unreachable",
         "Check that it runs and listens at this address, and check firewalls and credentials.";
+    RetentionClock = 35, "retention-clock", Warning, "Retention is about to accept a much later time",
+        "Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.";
     HistoryFailing = 28, "history-failing", Warning, "History files cannot be written",
         "Check the data directory's free space and permissions; the memory quota fills meanwhile.";
     MemoryLow = 11, "memory-low", Warning, "The memory quota is nearly exhausted",

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 /// A pass that runs for longer counts as stalled.
 const PASS_MAX_MS: u64 = 30 * 60_000;
+const HOUR_MS: u64 = 3_600_000;
+/// A restart of an idle cluster causes a lag too, so a shorter one is not reported as a problem.
+const CLOCK_LAG_MAX_MS: u64 = 24 * HOUR_MS;
 
 /// The state of retention on the RW. The counts start at 0 in each epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -20,7 +23,7 @@ pub struct RetentionStatus {
     pub running_ms: u64,
     /// The number of entries that it has removed.
     pub removed_entries: u64,
-    /// How far its clock is behind the wall clock, while it distrusts a jump. Entries expire this much later.
+    /// How far its clock is behind the wall clock, while it distrusts a jump. It is 0 without an age limit.
     pub clock_lag_ms: u64,
     /// Why it cannot enforce some policy.
     pub error: Option<String>,
@@ -34,5 +37,12 @@ impl RetentionStatus {
         }
         let stalled = || format!("a pass has been running for {} minutes", self.running_ms / 60_000);
         self.error.clone().or_else(|| (self.running_ms > PASS_MAX_MS).then(stalled))
+    }
+
+    /// T5 only delays the effect of a wrong clock, so an operator must learn of it.
+    pub(super) fn why_clock_is_suspect(&self) -> Option<String> {
+        let hours = self.clock_lag_ms / HOUR_MS;
+        (self.clock_lag_ms > CLOCK_LAG_MAX_MS)
+            .then(|| format!("the clock jumped by {hours} hours, or nothing was written for that long before this RW started"))
     }
 }

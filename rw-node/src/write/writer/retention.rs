@@ -32,7 +32,7 @@ impl Writer {
         let (before, version) = state.policies.clone().unwrap_or_default();
         let mut policies =
             if state.policies.is_some() { Policies::decode(&before)? } else { Policies::default() };
-        if policies.all().iter().all(|policy| policy.max_age_ms.is_none()) {
+        if !policies.has_age_limit() {
             policies.undated_ms = now_ms().max(state.appender.wal().time_ms());
         }
         let is_changed = policies.apply(change)?;
@@ -79,7 +79,9 @@ impl Writer {
         }
         if decided.basis == Basis::Record {
             state.policies = Some((json, decided.after));
-            self.policies_changed.send_replace(decided.after);
+            if is_changed {
+                self.policies_changed.send_replace(decided.after);
+            }
         }
         Ok(decided)
     }

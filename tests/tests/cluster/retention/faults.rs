@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use headwater_client::Promotion;
+use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::faulty_host::FaultyHost;
 
 use super::*;
@@ -83,6 +84,21 @@ async fn truncates_that_cannot_commit_are_reported_and_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pass_that_conflicts_with_a_repeated_policy_runs_again() {
+    let flags = [("retention-every", "1h"), ("commit", "flushed:2"), ("commit-when-short", "refuse")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
+    fill(&cluster, 0..10).await;
+    let client = client(&cluster).await.with_commit(headwater_client::CommitMode::Flushed(1));
+    cluster.ros[1].kill();
+    cluster.rw.until("the RO is detached", |status| status.replicas.len() == 1).await;
+    set(&client, policy("").with_max_entries(3)).await;
+    until(&cluster.rw, "the truncates wait for an RO", |status| status.error.is_some()).await;
+    assert_eq!(client.set_retention(&policy("").with_max_entries(3)).await, Ok(false));
+    cluster.ros[1].start().await;
+    until(&cluster.rw, "it removes the entries", |status| status.removed_entries == 28).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
     const DAY: i64 = 86_400;
     let mut cluster = Cluster::start(&[OFTEN], &[]).await;
@@ -90,24 +106,36 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
     set(&client(&cluster).await, policy("").with_max_age(Duration::from_secs(3600))).await;
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
-    host.set_clock_off_by(DAY);
+    host.set_clock_off_by(2 * DAY);
     cluster.rw.start().await;
-    for days in [1, 0, 400, 0] {
+    let is_suspect =
+        async || cluster.rw.report().await.problems().iter().any(|found| found.kind == RetentionClock);
+    for days in [2, 0, 400, 0] {
         host.set_clock_off_by(days * DAY);
         let status = pass(&cluster.rw).await;
         assert_eq!((status.removed_entries, (status.clock_lag_ms as i64 / 1000 + DAY / 2) / DAY), (0, days));
+        assert_eq!(is_suspect().await, days > 0);
     }
     set(&client(&cluster).await, policy("a").with_max_age(Duration::from_millis(1))).await;
     until(&cluster.rw, "entries expire", |status| status.removed_entries == 9).await;
+
+    for prefix in ["", "a"] {
+        set(&client(&cluster).await, policy(prefix).with_max_entries(99)).await;
+    }
+    host.set_clock_off_by(2 * DAY);
+    pass(&cluster.rw).await;
+    assert!(!is_suspect().await, "no policy depends on the time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
-    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
-    fill(&cluster, 0..10).await;
+    let mut cluster = Cluster::start_of_equals(&[OFTEN], &["tcp"]).await;
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
     cluster.rw.set("commit", "flushed:1").set("commit-when-short", "refuse").start().await;
+    fill(&cluster, 0..10).await;
+    cluster.ros[0].kill();
+    cluster.rw.until("the RO is detached", |status| status.replicas.is_empty()).await;
     let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
     set(&local, policy("").with_max_age(Duration::from_millis(1))).await;
     until(&cluster.rw, "the truncates wait for an RO", |status| status.error.is_some()).await;

@@ -46,13 +46,14 @@ fn t3_truncates_yield_to_uncommitted_policies_and_deletions() {
 }
 
 #[test]
-fn a_repeated_change_waits_for_its_own_commit_mode() {
+fn a_repeated_change_waits_for_its_own_commit_mode_and_starts_no_pass() {
     let test = in_format_3();
     let change = || PolicyChange::set(RetentionPolicy::new("a"));
     let first = test.writer.change_policies(change(), LOCAL).after;
     let repeated =
         test.writer.change_policies(change(), CommitCondition { mode: CommitMode::Flushed(1), ..LOCAL });
     assert!(repeated.after > first);
+    assert_eq!(*test.writer.policies_changed.borrow(), first);
     assert_eq!(
         repeated.reply,
         Reply::Commit(Outcome::Committed { lsn: repeated.after, effects: Vec::new() })
