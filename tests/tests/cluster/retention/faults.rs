@@ -133,6 +133,7 @@ async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
     cluster.rw.set("commit", "flushed:1").set("commit-when-short", "refuse").start().await;
+    cluster.all_persisted().await;
     fill(&cluster, 0..10).await;
     cluster.ros[0].kill();
     cluster.rw.until("the RO is detached", |status| status.replicas.is_empty()).await;
