@@ -59,7 +59,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         Err(_) => list().await?,
     };
     names.retain(is_exported);
-    if crate::retention::first_limit(&client, names.iter().map(ShardName::as_str)).await.is_some() {
+    if crate::retention::first_limit(out, &client, names.iter().map(ShardName::as_str)).await.is_some() {
         out.note("warning: the export omits the retention policies; see `headwater retention list`");
     }
     if names.is_empty() && !args.prefix.is_empty() {

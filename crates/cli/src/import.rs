@@ -39,7 +39,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ImportArgs) ->
     let logs = if args.plain { logs::read_plain(&args.dir)? } else { logs::read(&args.dir)? };
     let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
     let warn = async {
-        if let Some(limit) = first_limit(&client, logs.logs.iter().map(|log| log.name.as_str())).await {
+        if let Some(limit) = first_limit(out, &client, logs.logs.iter().map(|log| log.name.as_str())).await {
             out.note(format_args!("warning: retention applies to the imported entries: {limit}"));
         }
     };

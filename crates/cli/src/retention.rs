@@ -156,10 +156,21 @@ fn longest_match<'a>(policies: &'a [RetentionPolicy], name: &str) -> Option<&'a 
     policies.iter().rfind(|policy| name.starts_with(&policy.prefix)).filter(|_| !name.starts_with(EXEMPT))
 }
 
-/// Describes the first policy that limits one of these shards. It serves warnings, so it ignores a failed read, such as
-/// from an earlier release.
-pub(crate) async fn first_limit(client: &Client, shards: impl Iterator<Item = &str>) -> Option<String> {
-    let policies = client.retention(Consistency::Strong).await.ok()?.policies;
+/// Describes the first policy that limits one of these shards. It serves warnings, so a failed read only warns too.
+pub(crate) async fn first_limit(
+    out: Output,
+    client: &Client,
+    shards: impl Iterator<Item = &str>,
+) -> Option<String> {
+    let policies = match client.retention(Consistency::Strong).await {
+        Ok(found) => found.policies,
+        // An earlier release has no policies.
+        Err(error) if error.is_upgrade_needed() => return None,
+        Err(error) => {
+            out.note(format_args!("warning: cannot check the retention policies: {error}"));
+            return None;
+        }
+    };
     shards
         .filter_map(|shard| longest_match(&policies, shard))
         .find(|policy| !policy.keeps_all())

@@ -75,3 +75,16 @@ async fn an_import_warns_if_one_limits_its_shards() {
         assert_eq!((code, stderr.contains("keeps at most 9 entries")), (0, warns), "{stderr}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_that_cannot_read_them_warns_and_succeeds() {
+    let cluster = Cluster::start(&[], &[]).await;
+    committed(&connect(&cluster).await, pairs(&["a"])).await;
+    let export = Export::interleaved(cluster.rw.address(), async |request| match request {
+        Request::Retention { .. } => Action::Refuse(Error::InvalidArgument("unreadable".into())),
+        _ => Action::Forward,
+    })
+    .await;
+    assert!(export.stderr.contains("cannot check the retention policies"), "{}", export.stderr);
+    assert_eq!(export.report["exported"], 1);
+}
