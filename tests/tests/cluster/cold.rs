@@ -13,6 +13,7 @@ use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use bytes::Bytes;
 use headwater_client::Consistency::Strong;
@@ -87,4 +88,29 @@ pub(crate) fn corrupt_first_file(node: &Node) {
     let file = &layers::LayerStore::open(&node.data_dir(), Default::default()).unwrap().layers()[0].path;
     let byte = fs::read(file).unwrap()[100];
     fs::File::options().write(true).open(file).unwrap().write_all_at(&[byte ^ 1], 100).unwrap();
+}
+
+/// The RW's first history file, replaced by a pipe. Opening it blocks, like a disk that hangs.
+pub(crate) struct HungFile {
+    path: PathBuf,
+    original: PathBuf,
+}
+
+impl HungFile {
+    pub(crate) async fn restart_with(cluster: &mut Cluster) -> HungFile {
+        cluster.rw.kill();
+        let (path, original) = (files(&cluster.rw).remove(0), cluster.dir.path().join("file"));
+        fs::rename(&path, &original).unwrap();
+        assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+        cluster.rw.start().await;
+        HungFile { path, original }
+    }
+
+    /// Puts the file back. Blocked opens return while the result is open.
+    pub(crate) fn release(self) -> fs::File {
+        let pipe = self.original.with_file_name("pipe");
+        fs::hard_link(&self.path, &pipe).unwrap();
+        fs::rename(self.original, self.path).unwrap();
+        fs::File::options().read(true).write(true).open(pipe).unwrap()
+    }
 }

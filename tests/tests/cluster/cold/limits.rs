@@ -1,6 +1,5 @@
 //! Eviction with a disk that hangs or rejects files, and with memory that it cannot free.
 
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -34,12 +33,7 @@ async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
     let mut cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
     eventually("entries are evicted", async || (history(&cluster.rw).await.entries > 0).then_some(())).await;
-    // Opening a pipe blocks, like a disk that hangs.
-    cluster.rw.kill();
-    let (file, dir) = (files(&cluster.rw).remove(0), cluster.dir.path());
-    fs::rename(&file, dir.join("file")).unwrap();
-    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
-    cluster.rw.start().await;
+    let hung = HungFile::restart_with(&mut cluster).await;
 
     let (rw, shard) = (direct(&cluster.rw).await, name("a"));
     let cold = |deadline| rw.scan(&shard, seqno(0), 10, Strong, deadline);
@@ -60,9 +54,7 @@ async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
         _ = join_all((0..50).map(|_| cold(PATIENCE))) => panic!("the cold reads did not hang"),
         () = others => {}
     }
-    fs::hard_link(&file, dir.join("pipe")).unwrap();
-    fs::rename(dir.join("file"), &file).unwrap();
-    let _writer = fs::File::options().read(true).write(true).open(dir.join("pipe")).unwrap();
+    let _writer = hung.release();
     assert_entries("a", &cold(PATIENCE).await.unwrap().entries, 0..10);
 }
 

@@ -1,14 +1,12 @@
 //! Feeds with lost, lagging and slow nodes, and with consumers that do not read.
 
-use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::{CommitMode, Promotion};
 use headwater_tests::proxy::Mode;
 
 use super::*;
-use crate::cold::{corrupt_first_file, files};
+use crate::cold::{HungFile, corrupt_first_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
@@ -81,12 +79,7 @@ async fn o4_a_file_that_hangs_or_is_corrupt_stops_only_the_feeds_that_need_it() 
     let mut cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
-    // Opening a pipe blocks, like a disk that hangs.
-    cluster.rw.kill();
-    let (file, dir) = (files(&cluster.rw).remove(0), cluster.dir.path());
-    fs::rename(&file, dir.join("file")).unwrap();
-    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
-    cluster.rw.start().await;
+    let hung = HungFile::restart_with(&mut cluster).await;
 
     let client = client(&cluster).await;
     let mut cold = Vec::from_iter((0..6).map(|_| client.feed("", Beginning, Strong)));
@@ -97,9 +90,7 @@ async fn o4_a_file_that_hangs_or_is_corrupt_stops_only_the_feeds_that_need_it() 
     take(&mut hot, 0).await;
     fill(&cluster, 300..310).await;
     assert_filled(&take(&mut hot, 40).await, 300..310);
-    fs::hard_link(&file, dir.join("pipe")).unwrap();
-    fs::rename(dir.join("file"), &file).unwrap();
-    let _writer = fs::File::options().read(true).write(true).open(dir.join("pipe")).unwrap();
+    let _writer = hung.release();
     for feed in &mut cold {
         assert_filled(&take(feed, 1240).await, 0..310);
     }

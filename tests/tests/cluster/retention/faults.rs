@@ -1,15 +1,12 @@
 //! Retention through failovers and restores, and with full, slow or wrongly set nodes.
 
-use std::fs;
-use std::process::Command;
-
 use headwater_client::Promotion;
 use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::faulty_host::FaultyHost;
 
 use super::*;
 use crate::archive::support::headwater;
-use crate::cold::{corrupt_first_file, files};
+use crate::cold::{HungFile, corrupt_first_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
@@ -150,21 +147,14 @@ async fn t3_a_pass_that_hangs_on_a_file_delays_no_write_and_obeys_a_new_policy()
     let mut cluster = Cluster::start(&[OFTEN, ("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
-    // Opening a pipe blocks, like a disk that hangs.
-    cluster.rw.kill();
-    let (file, dir) = (files(&cluster.rw).remove(0), cluster.dir.path());
-    fs::rename(&file, dir.join("file")).unwrap();
-    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
-    cluster.rw.start().await;
+    let hung = HungFile::restart_with(&mut cluster).await;
 
     let client = client(&cluster).await;
     set(&client, policy("").with_max_entries(290).with_max_age(Duration::from_secs(3600))).await;
     until(&cluster.rw, "the pass hangs", |status| status.running_ms > 100).await;
     fill(&cluster, 300..302).await;
     set(&client, policy("").with_max_entries(300)).await;
-    fs::hard_link(&file, dir.join("pipe")).unwrap();
-    fs::rename(dir.join("file"), &file).unwrap();
-    let _writer = fs::File::options().read(true).write(true).open(dir.join("pipe")).unwrap();
+    let _writer = hung.release();
     pass(&cluster.rw).await;
     assert_serves(&cluster.rw, 2..302).await;
 
