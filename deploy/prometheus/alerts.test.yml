@@ -132,12 +132,15 @@ tests:
       - { series: 'headwater_problem{instance="repairing", problem="history-corrupt"}', values: 0x8 1 1 }
       - { series: 'headwater_problem{instance="lasting", problem="history-failing"}', values: 1x10 }
       - { series: 'headwater_problem{instance="brief", problem="history-failing"}', values: 0x8 1 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="offload-failing"}', values: 1x10 }
+      - { series: 'headwater_problem{instance="brief", problem="offload-failing"}', values: 0x8 1 1 }
       - { series: 'headwater_problem{instance="evicting", problem="memory-low"}', values: 1 1 1 0 1 1 1 0 1 1 1 }
     promql_expr_test:
       - expr: count by (alertname, instance, severity) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="HeadwaterHistoryCorrupt", instance="no-copy", severity="page"}', value: 1 }
+          - { labels: '{alertname="HeadwaterOffloadFailing", instance="lasting", severity="page"}', value: 1 }
           - { labels: '{alertname="HeadwaterHistoryFailing", instance="lasting", severity="ticket"}', value: 1 }
 
   - name: unenforced retention alerts only if it lasts, and a suspect clock pages at once

@@ -153,6 +153,16 @@ groups:
           description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
           runbook: docs/runbooks.md#repair-the-archive
 
+      - alert: HeadwaterOffloadFailing
+        expr: headwater_problem{problem="offload-failing"} == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          problem: offload-failing
+          summary: "{{ $labels.instance }}: Shared storage is failing"
+          description: Fix the reported error. Meanwhile the disk fills, and reads of offloaded entries can fail.
+          runbook: docs/runbooks.md#repair-history-files
+
       - alert: HeadwaterHistoryFailing
         expr: headwater_problem{problem="history-failing"} == 1
         for: 5m

@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 
 use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
-use headwater_layer_copy::{Access, LogPrefix, Repair, Sender};
+use headwater_layer_copy::{Access, LogPrefix, Sender, Upkeep};
 use headwater_node::config::Switch;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
@@ -154,7 +154,7 @@ pub fn run(
     let (rdma, identity_here) = (host.common.rdma.clone(), host.identity.clone());
     let peer = Peer { rw, hello, at_least: Epoch::NONE, rdma, identity: identity_here };
     let access = Access::new(host, beginning.archive.clone());
-    let repair = start_repair(host, &state, beginning.archive.clone())?;
+    let mut upkeep = start_upkeep(host, &state, beginning.archive.clone())?;
     let archive =
         beginning.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
     let read_lease = config.read_lease == Switch::On;
@@ -197,7 +197,8 @@ pub fn run(
     let served = host.serve(server, service, entry_bytes_max, &stop);
     drop(checkpointer);
     let stopped = follower.stop();
-    drop((layers, repair));
+    upkeep.cancel();
+    drop((layers, upkeep));
     // Only now: the follower has closed the read queue, so no read depends on its timer.
     fetcher.abort();
     // A promise whose request has timed out may still be on its way to the disk, where the next role reads it.
@@ -236,18 +237,14 @@ fn progress(state: &State) -> Progress {
     Progress::new(applied, applied.max(whole), on_disk.max(whole))
 }
 
-/// Repairs history files, if the node has a data directory.
-fn start_repair(
-    host: &Host,
-    state: &Arc<State>,
-    archive: Option<Archive>,
-) -> Result<Option<Repair>, OpenError> {
-    let (Some(dir), observed) = (&state.dir, state.clone()) else { return Ok(None) };
+/// Repairs and offloads history files, if the node has a data directory.
+fn start_upkeep(host: &Host, state: &Arc<State>, archive: Option<Archive>) -> Result<Upkeep, OpenError> {
+    let (Some(dir), observed) = (&state.dir, state.clone()) else { return Ok(Upkeep::default()) };
     let log = move || {
         let (applied, on_disk) = observed.place();
         Some(LogPrefix::new(applied.lsn.min(on_disk), observed.identity.lock().clone()?))
     };
-    Ok(Some(Repair::spawn(host, dir, LayerStore::of(&state.log), archive, log)?))
+    Ok(Upkeep::spawn(host, dir, LayerStore::of(&state.log), archive, false, log)?)
 }
 
 /// Writes checkpoints of what is applied, and keeps the log from the older of them on.

@@ -173,7 +173,7 @@ pub fn run(
     let commit = new_commit(config, &wal, &log, &writer, &table_region);
     let members = open_members(host, config, &wal, &commit)?;
     let flusher = start_flusher(&wal, &commit)?;
-    let repair = replication::repair::start(host, &wal, &commit, archive.clone())?;
+    let mut upkeep = replication::repair::start(host, &wal, &commit, archive.clone())?;
     if needs_format {
         host.control().block_on(initial_format::write(&commit));
     }
@@ -251,7 +251,8 @@ pub fn run(
         stop_shm_listener(thread, &socket);
     }
     // After the handover, which a slow read of a history file must not delay.
-    drop((layers, repair));
+    upkeep.cancel();
+    drop((layers, upkeep));
     // The next RW continues the archive, but after a shutdown there may be none.
     if let Some(keeper) = archive.filter(|_| host.stop.is_stopped()) {
         // The handover does not wait for the archive, nor the archive for etcd.

@@ -7,12 +7,16 @@
 //! | --- | --- | --- |
 //! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
 //! | `history-compact` | Rewrites layers without their removed entries, corrects sizes and verifies checksums. | A timer |
-//! | `history-read`, on demand | Reads evicted entries for sessions. | Its queue; it ends when idle |
+//! | `history-read`, on demand | Reads evicted entries for sessions, from the disk or the archive. | Its queue; it ends when idle |
 
 mod compact;
 mod create;
 mod evict;
 mod feed;
+mod file;
+mod offload;
+mod remote;
+mod source;
 mod maintenance;
 mod merge;
 mod policy;
@@ -23,17 +27,14 @@ mod staging;
 mod transfer;
 
 use std::any::Any;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use headwater_layer::Cursor;
-pub use headwater_layer::{LayerName, cover};
+pub use headwater_layer::{LayerName, ReadAt, cover};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::HistoryStatus;
 use headwater_shard_log::feed::Window;
@@ -45,67 +46,23 @@ use tokio::sync::oneshot;
 
 use crate::error::FileError;
 use crate::segment::{remove_if_there, remove_unnamed, sync_dir};
+use file::stub_path;
+pub use file::{Layer, list};
 pub use maintenance::{Maintenance, Progress, Worker};
+pub use offload::{Offloading, Verified};
 pub use policy::Limits;
+pub use readers::lower_priority;
+pub use remote::{Pending, Remote, UNAVAILABLE};
+use source::Reach;
 pub use staging::Staging;
 
 /// The subdirectory of a data directory that holds its layers.
 pub const DIRECTORY: &str = "history";
 
-/// One history file.
-#[derive(Debug)]
-pub struct Layer {
-    /// What it contains.
-    pub name: LayerName,
-    /// Where it is. Compaction can delete the file at any time, after replacing it in its store.
-    pub path: PathBuf,
-    /// Its size; 0 if it stands for a missing file.
-    pub bytes: u64,
-    is_corrupt: AtomicBool,
-    verified: Mutex<Option<Instant>>,
-}
-
-impl Layer {
-    /// The file `name` in `dir`.
-    pub fn at(dir: &Path, name: LayerName) -> Result<Arc<Layer>, FileError> {
-        let path = dir.join(name.to_string());
-        Ok(Layer::new(dir, name, fs::metadata(&path).map_err(FileError::of("inspect", &path))?.len()))
-    }
-
-    fn new(dir: &Path, name: LayerName, bytes: u64) -> Arc<Layer> {
-        let path = dir.join(name.to_string());
-        Arc::new(Layer {
-            name,
-            path,
-            bytes,
-            is_corrupt: AtomicBool::new(bytes == 0),
-            verified: Mutex::default(),
-        })
-    }
-
-    fn missing(dir: &Path, range: Range<Lsn>) -> Arc<Layer> {
-        tracing::error!(dir = %dir.display(), from = %range.start, to = %range.end, "history file missing");
-        Layer::new(dir, LayerName::new(range.clone(), range.end, 0), 0)
-    }
-
-    /// Whether it is known to be corrupt or missing. Its intact parts are still read.
-    pub fn is_corrupt(&self) -> bool {
-        self.is_corrupt.load(Relaxed)
-    }
-
-    /// Checks every byte of the file.
-    pub fn verify(&self) -> io::Result<()> {
-        headwater_layer::verify(&File::open(&self.path)?, &self.name, |_| Ok(()))
-    }
-
-    fn open(&self) -> io::Result<Cursor<Arc<File>>> {
-        Cursor::open(File::open(&self.path)?.into(), &self.name.range())
-    }
-}
-
 /// The layers of one [`ShardLog`].
 ///
-/// - `layers` covers the LSNs from 0 to its end in order, without a gap. Neighbours overlap only if files were copied in.
+/// - `layers` covers the LSNs from 0 to its end in order, without a gap. Neighbours overlap only if files were copied in
+///   or offloaded, and none contains another.
 /// - A file is durable before it is listed, and is deleted only after its replacement is listed (H5).
 #[derive(Default)]
 pub struct LayerStore {
@@ -116,6 +73,10 @@ pub struct LayerStore {
     working: RwLock<()>,
     /// Held by the thread that replaces layers.
     replacing: Mutex<()>,
+    /// Held by the thread that moves the end.
+    extending: Mutex<()>,
+    /// Its link to the archive.
+    pub offloading: Offloading,
     pressure: evict::Pressure,
     readers: readers::Readers,
     compaction_error: Mutex<Option<String>>,
@@ -159,7 +120,8 @@ impl LayerStore {
         let (store, mut status) = (LayerStore::of(log)?, HistoryStatus::default());
         for layer in store.layers().iter() {
             status.files += u64::from(layer.bytes > 0);
-            status.disk_bytes += layer.bytes;
+            status.disk_bytes += layer.bytes + layer.stub_bytes.load(Relaxed);
+            status.offloaded_files += u64::from(layer.is_offloaded());
             status.corrupt_files += u64::from(layer.is_corrupt());
             status.end = layer.name.to;
         }
@@ -167,6 +129,9 @@ impl LayerStore {
         (status.read_bytes, status.written_bytes) =
             (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
         status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
+        let Offloading { bytes, fetched_bytes, error, .. } = &store.offloading;
+        (status.offloaded_bytes, status.fetched_bytes) = (bytes.load(Relaxed), fetched_bytes.load(Relaxed));
+        status.offload_error = error.lock().clone();
         Some(status)
     }
 
@@ -206,8 +171,11 @@ impl LayerStore {
         FileError::of("read", &layer.path)(error)
     }
 
-    fn has(&self, layer: &Arc<Layer>) -> bool {
-        self.layers().iter().any(|listed| Arc::ptr_eq(listed, layer))
+    /// Whether `layer` is still among the current ones.
+    pub fn has(&self, layer: &Arc<Layer>) -> bool {
+        let layers = self.layers();
+        let index = layers.binary_search_by_key(&layer.name, |listed| listed.name);
+        index.is_ok_and(|index| Arc::ptr_eq(&layers[index], layer))
     }
 
     /// Marks what it lacks up to `end` as missing.
@@ -227,7 +195,10 @@ impl LayerStore {
         let layers = self.layers();
         let mut unused = list(&self.dir)?;
         unused.retain(|name| layers.binary_search_by_key(name, |layer| layer.name).is_err());
-        unused.iter().try_for_each(|name| remove_if_there(&self.dir.join(name.to_string())).map(drop))
+        unused.iter().try_for_each(|name| file::remove(&self.dir, *name))?;
+        let files = layers.iter().filter(|layer| !layer.is_offloaded());
+        let mut stubs = files.map(|layer| stub_path(&self.dir, layer.name)).filter(|stub| stub.exists());
+        stubs.try_for_each(|stub| remove_if_there(&stub))
     }
 
     /// Lists `new` in place of the layers within its range, and returns those.
@@ -248,7 +219,7 @@ impl LayerStore {
 
 impl ColdStore for LayerStore {
     fn read(&self, read: &ColdRead) -> ColdEntries {
-        read::execute(self, read)
+        read::execute(self, read, Reach::Archive(0))
     }
 
     fn submit(self: Arc<Self>, read: ColdRead) -> oneshot::Receiver<ColdEntries> {
@@ -269,6 +240,10 @@ impl ColdStore for LayerStore {
         search::advance(self, searches, should_stop)
     }
 
+    fn offloaded_end(&self) -> Lsn {
+        self.layers().iter().rfind(|layer| layer.is_offloaded()).map_or(Lsn::ZERO, |layer| layer.name.to)
+    }
+
     fn observe(&self, used: u64) {
         self.pressure.observe(self.limits, used);
     }
@@ -280,20 +255,4 @@ impl ColdStore for LayerStore {
     fn unevictable(&self) -> u64 {
         self.pressure.unevictable()
     }
-}
-
-/// The layers in `dir`, in order. A missing directory has none.
-pub fn list(dir: &Path) -> Result<Vec<LayerName>, FileError> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(FileError::of("list", dir))?,
-    };
-    let mut names = Vec::new();
-    for entry in entries {
-        names.extend(
-            entry.map_err(FileError::of("list", dir))?.file_name().to_str().and_then(LayerName::parse),
-        );
-    }
-    names.sort_unstable();
-    Ok(names)
 }

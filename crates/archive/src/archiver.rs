@@ -21,6 +21,7 @@ use tracing::{info, warn};
 
 use self::health::{Health, Task};
 use self::layers::Inventory;
+pub(crate) use self::upload::put_file;
 use crate::names::OBJECT_BYTES;
 use crate::{Archive, ArchiveError};
 

@@ -17,7 +17,7 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Restored, ArchiveError> {
-        let (restored, doubts) = self.restore_into(dir, until, progress).await?;
+        let (restored, doubts) = self.restore_into(dir, None, until, progress).await?;
         doubts.iter().for_each(|why| tracing::warn!(why, "the time is ambiguous"));
         Ok(restored)
     }

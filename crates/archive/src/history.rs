@@ -137,7 +137,7 @@ impl Archive {
     pub(crate) fn diverged(&self, dir: EpochDir, followed: &History) -> ArchiveError {
         let why = format!(
             "a restore would follow a different history, up to epoch {}, and ignore the latest log in {dir}; \
-             unless that RW is stale, give the cluster a new archive",
+             unless that RW is stale, give the cluster a new archive, with a copy of any offloaded history files",
             followed.epoch()
         );
         ArchiveError::Place { place: self.name(&self.root), why }

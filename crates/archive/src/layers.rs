@@ -63,7 +63,7 @@ impl Archive {
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(dir);
         let (file, unnamed) = created.map_err(FileError::of("create a file in", dir))?.into_parts();
-        self.download_layer(layer, file, !flushing_is_off()).await?;
+        self.download_layer(layer, file.into(), !flushing_is_off()).await?;
         let path = dir.join(layer.name.to_string());
         unnamed.persist(&path).map_err(FileError::of("rename a file to", &path))?;
         Ok(Layer::at(dir, layer.name)?)
@@ -71,8 +71,13 @@ impl Archive {
 
     /// Verifies a layer in a temporary file, which has no name, so an interrupted command leaves nothing behind.
     pub(crate) async fn verify_layer(&self, layer: &ArchivedLayer) -> Result<(), ArchiveError> {
+        self.verified_copy(layer).await.map(drop)
+    }
+
+    pub(crate) async fn verified_copy(&self, layer: &ArchivedLayer) -> Result<Arc<File>, ArchiveError> {
         let file = tempfile::tempfile().map_err(FileError::of("create a file in", &std::env::temp_dir()))?;
-        self.download_layer(layer, file, false).await
+        let file = Arc::new(file);
+        self.download_layer(layer, file.clone(), false).await.map(|()| file)
     }
 
     pub(crate) fn missing_layers(&self, gap: &Range<Lsn>, remark: &str) -> ArchiveError {
@@ -81,8 +86,12 @@ impl Archive {
 
     /// The layers of every history, sorted.
     pub(crate) async fn all_layers(&self) -> Result<Vec<ArchivedLayer>, ArchiveError> {
+        self.layers_in(&self.epoch_dirs().await?).await
+    }
+
+    pub(crate) async fn layers_in(&self, dirs: &[EpochDir]) -> Result<Vec<ArchivedLayer>, ArchiveError> {
         let mut layers = Vec::new();
-        for dir in self.epoch_dirs().await? {
+        for &dir in dirs {
             let path = self.layers_path(dir);
             let (mut listing, failed) = (self.store.list(Some(&path)), ArchiveError::store("list", &path));
             while let Some(listed) = listing.try_next().await.map_err(&failed)? {
@@ -112,10 +121,10 @@ impl Archive {
     async fn download_layer(
         &self,
         layer: &ArchivedLayer,
-        file: File,
+        file: Arc<File>,
         flush: bool,
     ) -> Result<(), ArchiveError> {
-        let (path, name, file) = (self.layer_path(layer), layer.name, Arc::new(file));
+        let (path, name) = (self.layer_path(layer), layer.name);
         let failed = |source| ArchiveError::Write { object: self.name(&path), source };
         for at in (0..layer.bytes).step_by(OBJECT_BYTES as usize) {
             let bytes = self.get_range(&path, at..layer.bytes.min(at + OBJECT_BYTES)).await?;

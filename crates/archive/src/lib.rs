@@ -28,6 +28,7 @@ mod names;
 mod prune;
 mod read;
 mod restore;
+mod shared;
 mod time_search;
 mod timeouts;
 mod verify;
@@ -50,6 +51,7 @@ pub use crate::history::Log;
 pub use crate::layers::ArchivedLayer;
 pub use crate::prune::PrunePlan;
 pub use crate::restore::{Restored, Until};
+pub use crate::shared::Catalog;
 pub use crate::verify::{RestorableRange, Verification};
 
 /// One cluster's archive.

@@ -7,11 +7,12 @@ use std::error::Error;
 use std::io;
 use std::path::{Component, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use object_store::ObjectStoreScheme;
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use object_store::{ObjectStoreScheme, RetryConfig};
 use tracing::warn;
 use url::Url;
 
@@ -23,7 +24,19 @@ impl Archive {
     /// Opens a directory (a path or a `file://` URL) or `s3://BUCKET/PREFIX`. Credentials and options for a bucket come
     /// from the `AWS_` variables. The archive need not be reachable yet.
     pub fn open(place: &str) -> Result<Archive, ArchiveError> {
-        let opened = if place.contains("://") { open_url(place) } else { open_directory(place.into()) };
+        Archive::open_with(place, RetryConfig::default())
+    }
+
+    /// Like [`Archive::open`], for requests that a client waits for. They are retried only briefly.
+    pub fn open_for_reads(place: &str) -> Result<Archive, ArchiveError> {
+        let retry =
+            RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(5), ..RetryConfig::default() };
+        Archive::open_with(place, retry)
+    }
+
+    fn open_with(place: &str, retry: RetryConfig) -> Result<Archive, ArchiveError> {
+        let opened =
+            if place.contains("://") { open_url(place, retry) } else { open_directory(place.into()) };
         opened.map_err(|why| ArchiveError::Place { place: without_password(place), why: why.to_string() })
     }
 
@@ -57,7 +70,7 @@ fn without_password(place: &str) -> String {
     }
 }
 
-fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
+fn open_url(place: &str, retry: RetryConfig) -> Result<Archive, Box<dyn Error>> {
     let url = Url::parse(place)?;
     if url.query().or(url.fragment()).or(url.password()).is_some() {
         warn!("options and credentials in the archive's URL have no effect; use the AWS_ variables");
@@ -78,7 +91,8 @@ fn open_url(place: &str) -> Result<Archive, Box<dyn Error>> {
     variables.iter().try_for_each(|(name, value)| check_variable(name, value))?;
     let options =
         variables.into_iter().filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)));
-    let builder = AmazonS3Builder::new().with_url(url).with_http_connector(ProgressTimeouts);
+    let builder =
+        AmazonS3Builder::new().with_url(url).with_retry(retry).with_http_connector(ProgressTimeouts);
     let builder = options.fold(builder, |builder, (key, value)| builder.with_config(key, value));
     let store = Arc::new(builder.clone().build()?);
     Ok(Archive { store, checksummed: Some(Arc::new(Checksummed::new(builder))), root, directory: None })

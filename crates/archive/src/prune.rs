@@ -129,6 +129,7 @@ impl Archive {
     /// Unlike a restore, it also fails on a corrupt `history.json`: nothing is deleted on doubtful evidence.
     pub async fn plan_prune(&self, keep_from_ms: u64) -> Result<PrunePlan, ArchiveError> {
         self.check_directory().await?;
+        self.check_hold().await?;
         let contents = self.contents().await?;
         let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
         if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {

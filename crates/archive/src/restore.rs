@@ -1,5 +1,6 @@
 //! Point-in-time restore into the data directory of a new cluster.
 
+mod offload;
 mod staging;
 
 use std::fs;
@@ -15,6 +16,7 @@ use uuid::Uuid;
 use self::staging::Staging;
 use crate::contents::{Checkpoint, Extent};
 use crate::history::warn_skipped;
+use crate::names::EpochDir;
 use crate::{Archive, ArchiveError, ArchivedLayer, Log, coverage};
 
 /// Which state is restored.
@@ -75,6 +77,8 @@ struct Replay {
 struct Layers {
     usable: Vec<ArchivedLayer>,
     corruption: Option<ArchiveError>,
+    /// If the restore offloads: those for which the current attempt has stubs.
+    offloaded: Option<Vec<ArchivedLayer>>,
 }
 
 impl Archive {
@@ -82,7 +86,7 @@ impl Archive {
     ///
     /// Every byte is verified, and from log format 3 on, older entries go to history files instead of memory.
     /// `progress` receives the bytes fetched and their total. If a time is ambiguous, the likeliest point is restored,
-    /// and the reasons are returned too.
+    /// and the reasons are returned too. With `offload_to`, the history files go to that archive instead of `dir`.
     ///
     /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
     /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
@@ -90,6 +94,7 @@ impl Archive {
     pub async fn restore_into(
         &self,
         dir: &Path,
+        offload_to: Option<&Archive>,
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(Restored, Vec<String>), ArchiveError> {
@@ -98,6 +103,9 @@ impl Archive {
         let dir = DataDir::open(dir)?;
         if dir.has_log()? {
             return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
+        }
+        if let Some(target) = offload_to {
+            target.check_unused(|other| other.node == dir.node()).await?;
         }
         let (lsn, doubts) = match until {
             Until::End => (Lsn::new(u64::MAX), Vec::new()),
@@ -110,7 +118,8 @@ impl Archive {
             contents.checkpoints_of(&log.history).filter(|checkpoint| checkpoint.whole <= target.lsn);
         let candidates = Vec::from_iter(candidates.map(Some).chain([None]));
         let mut why = ArchiveError::Nothing;
-        let mut layers = Layers { usable: contents.layers_of(&log.history), corruption: None };
+        let mut layers =
+            Layers { usable: contents.layers_of(&log.history), corruption: None, offloaded: None };
         let had_layers = !layers.usable.is_empty()
             || contents.checkpoints_of(&log.history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
         for begin in candidates {
@@ -126,6 +135,7 @@ impl Archive {
             }
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
             let (staging, rest) = (Staging::new(&dir, whole)?, replay_bytes(begin, &extents));
+            layers.offloaded = offload_to.map(|_| Vec::new());
             let advance = |fetched, total| progress(fetched, total + rest);
             let fetched = match self
                 .restore_layers(&staging, &mut layers, layers_end, target.lsn.min(end), advance)
@@ -166,6 +176,11 @@ impl Archive {
             if replay.last.lsn < staging.store.horizon() {
                 return Err(ArchiveError::TooShort { end: replay.last.lsn });
             }
+            if let Some((target, offloaded)) = offload_to.zip(layers.offloaded) {
+                let own = EpochDir { epoch: replay.last.epoch, node: dir.node() };
+                self.copy_layers(&offloaded, target, own, |done, total| progress(rest + done, rest + total))
+                    .await?;
+            }
             return Ok((
                 bootstrap_cluster(&dir, log.clone(), &staging, &replay, had_layers, is_cut_short)?,
                 doubts,
@@ -192,7 +207,11 @@ impl Archive {
             let total = fetched + chosen.iter().map(|layer| layer.bytes).sum::<u64>();
             for layer in chosen {
                 progress(fetched, total);
-                let file = match self.fetch_layer(&layer, &staging.path).await {
+                let file = match layers.offloaded {
+                    Some(_) => self.verify_layer(&layer).await.map(|()| None),
+                    None => self.fetch_layer(&layer, &staging.path).await.map(Some),
+                };
+                let file = match file {
                     Err(error) if error.is_corruption() || error.is_not_found() => {
                         warn!(%error, "skipping an unreadable history file in the archive");
                         layers.usable.retain(|other| *other != layer);
@@ -203,10 +222,15 @@ impl Archive {
                     }
                     file => file?,
                 };
-                staging.store.extend(&file)?;
-                // The file is still there if only a part of it was copied.
-                let _ = fs::remove_file(&file.path);
                 fetched += layer.bytes;
+                if let Some(file) = file {
+                    staging.store.extend(&file)?;
+                    // The file is still there if only a part of it was copied.
+                    let _ = fs::remove_file(&file.path);
+                } else {
+                    staging.store.extend_offloaded(&[layer.name])?;
+                    layers.offloaded.get_or_insert_default().push(layer);
+                }
             }
         }
         Ok(Ok(fetched))

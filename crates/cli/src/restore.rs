@@ -30,6 +30,9 @@ pub(crate) struct RestoreArgs {
     /// Restore the changes up to this time, such as 2026-12-31T23:59:59+01:00; UTC if it has no offset
     #[arg(long, value_name = "TIME", requires = "to", value_parser = time::parse)]
     time: Option<Time>,
+    /// Copy the history files to this new, empty archive instead of DIR, for a cluster with shared storage
+    #[arg(long, value_name = "ARCHIVE", requires = "to")]
+    offload_to: Option<String>,
 }
 
 pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure> {
@@ -48,9 +51,11 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         }
         (None, None) => Until::End,
     };
+    let offload_to = args.offload_to.as_deref().map(Archive::open).transpose()?;
     let progress = out.progress("restore", 0);
-    let (restored, doubts) =
-        archive.restore_into(&to, until, |done, total| progress.set_of(done, total)).await?;
+    let (restored, doubts) = archive
+        .restore_into(&to, offload_to.as_ref(), until, |done, total| progress.set_of(done, total))
+        .await?;
     drop(progress);
     let Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes } =
         restored;
@@ -76,10 +81,11 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         ));
     }
     Ok(out.outcome(Exit::Done, &json, || {
+        let shared = args.offload_to.as_ref().map(|to| format!(" --archive {} --offload-above 10GiB", shell_word(to)));
         format!(
             "restored up to LSN {lsn} ({}): {} with {}, {}\n\
-             Start it with: rw-node --data-dir {} --cluster {}\n\
-             Add your usual settings. This is a new cluster: give it a new archive, start its ROs with empty data directories, and restart its clients.\n\
+             Start it with: rw-node --data-dir {} --cluster {}{}\n\
+             Add your usual settings. This is a new cluster: give it {} new archive, start its ROs with empty data directories, and restart its clients.\n\
              Any retention policies are restored too. To keep entries that have since expired, add --retention-every off.",
             time::format(time_ms),
             units::of(shards, "shard", "shards"),
@@ -87,6 +93,8 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
             units::bytes(data_bytes),
             shell_word(&to.to_string_lossy()),
             shell_word(&cluster),
+shared.as_deref().unwrap_or_default(),
+if shared.is_some() { "that" } else { "a" },
         )
     }))
 }

@@ -309,12 +309,16 @@ mod tests {
         assert!(!text_of([rw.clone()]).contains("history files"));
         let history = json!({
             "files": 1, "disk_bytes": 2, "entries": 3, "data_bytes": 4, "read_bytes": 5, "written_bytes": 6,
+            "offloaded_files": 9, "offloaded_bytes": 10, "fetched_bytes": 11,
         });
         rw.history = serde_json::from_value(history).unwrap();
         let archive = rw.archive.as_mut().unwrap();
         (archive.history_files, archive.history_bytes) = (7, 8);
         let text = Vec::from_iter(text_of([rw]).split_whitespace()).join(" ");
-        assert!(text.contains("rw 1 2 B 3 4 B 5 B 6 B (archive) 7 8 B - - - -"), "{text}");
+        assert!(
+            text.contains("rw 1 2 B 3 4 B 5 B 6 B rw (offloaded) 9 10 B - - 11 B - (archive) 7 8 B - - - -"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -61,6 +61,10 @@ fn check_dir(out: Output, dir: &Path) -> Result<Exit, Failure> {
             if !history.damage.is_empty() {
                 return Ok(history::report_damage(out, &history.damage));
             }
+            if history.offloaded > 0 {
+                let files = units::of(history.offloaded, "offloaded history file", "offloaded history files");
+                out.note(format_args!("not checked: {files}; use `headwater archive verify`"));
+            }
             out.emit(&report_json(&report, &history), || report_people(out, &report, &history))?;
             Ok(Exit::Done)
         }
@@ -115,6 +119,7 @@ fn report_json(report: &Report, history: &history::Checked) -> Value {
         "torn": torn,
         "history_files": history.files,
         "history_bytes": history.bytes,
+        "offloaded_files": history.offloaded,
     })
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_archive::{Archive, ArchivedLayer};
 use headwater_node::Host;
@@ -12,7 +12,7 @@ use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_security::Identity;
 use headwater_wal::FileError;
-use headwater_wal::layers::{LayerName, Staging};
+use headwater_wal::layers::{LayerName, Staging, cover};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -25,6 +25,8 @@ const PART_BYTES: u64 = 1 << 20;
 const CANCEL_POLL: Duration = Duration::from_millis(20);
 /// How long listing the archive may delay the sources after it.
 const LISTING_MAX: Duration = Duration::from_secs(10);
+/// With shared storage, a download that has taken this long checks whether the archive now has the rest.
+const RELIST: Duration = Duration::from_secs(30);
 
 /// Why layers were not fetched. The complete ones stay, so a retry resumes.
 #[derive(Debug, Error)]
@@ -115,10 +117,31 @@ impl<'a> Fetcher<'a> {
     /// Makes `staging` cover `range`, with only layers that are valid for the log.
     pub fn fetch(&mut self, staging: &Staging, range: Range<Lsn>) -> Result<(), FetchError> {
         staging.prepare(&self.job.lineage)?;
-        let mut at = range.start;
+        staging.set_stubs(&[])?;
+        self.fill_gaps(staging, range, Duration::MAX)
+    }
+
+    /// Like [`Fetcher::fetch`], but with stubs for the layers that the archive has (A4).
+    pub fn link(&mut self, staging: &Staging, range: Range<Lsn>) -> Result<(), FetchError> {
+        staging.prepare(&self.job.lineage)?;
+        while !staging.gaps(range.clone())?.is_empty() {
+            match self.job.shared_layers(range.start) {
+                Err(error @ FetchError::Unavailable(_)) => {
+                    warn!(%error, "cannot use the archive as shared storage; copying history files")
+                }
+                layers => staging.set_stubs(&cover(layers?, range.clone()).0)?,
+            }
+            self.fill_gaps(staging, range.clone(), RELIST)?;
+        }
+        Ok(())
+    }
+
+    /// Starts no download after the time `limit`.
+    fn fill_gaps(&mut self, staging: &Staging, range: Range<Lsn>, limit: Duration) -> Result<(), FetchError> {
+        let (mut at, began) = (range.start, Instant::now());
         for gap in staging.gaps(range)? {
             at = at.max(gap.start);
-            while at < gap.end {
+            while at < gap.end && began.elapsed() < limit {
                 at = self.fetch_one(staging, at)?.to;
             }
         }
@@ -149,6 +172,19 @@ impl<'a> Fetcher<'a> {
 }
 
 impl Job<'_> {
+    /// The archived layers from `start` on that a prune keeps. They are unverified, so none may overlap, and thereby
+    /// replace, the node's own files (A1).
+    fn shared_layers(&self, start: Lsn) -> Result<Vec<LayerName>, FetchError> {
+        let archive = self.access.archive.as_ref().ok_or_else(|| unavailable("no archive is set"))?;
+        let listed = self.wait(async { timeout(RELIST, archive.catalog()).await })?;
+        let catalog = listed.map_err(|_| unavailable("listing timed out"))?.map_err(unavailable)?;
+        if !catalog.follows(&self.lineage.history) {
+            return Err(unavailable("it is empty, or belongs to another log"));
+        }
+        let [current, _] = catalog.split(&self.lineage.history, |name| name.from >= start);
+        Ok(current)
+    }
+
     fn try_node(
         &self,
         address: &str,

@@ -5,20 +5,24 @@
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
 //! | `history-send`, per receiver | Sends layers ([`Sender`]). | The socket |
-//! | `history-repair` | Replaces corrupt and missing layers ([`Repair`]). | A timer |
+//! | `history-repair` | Replaces corrupt and missing layers ([`Upkeep`]). | A timer |
+//! | `history-offload`, with shared storage | Replaces layers with stubs of the archive's. | A timer |
+//! | `history-archive`, with shared storage | Sends the requests for offloaded layers. | Its sockets |
 
 mod connection;
 mod fetch;
 mod repair;
 mod send;
+mod offload;
+mod upkeep;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_wal::LogIdentity;
 
 pub use fetch::{Access, FetchError, Fetcher, Source};
-pub use repair::Repair;
 pub use send::Sender;
+pub use upkeep::Upkeep;
 
 /// This node's log, up to some LSN.
 #[derive(Clone, Debug)]

@@ -1,71 +1,26 @@
 //! Replaces corrupt and missing layers with those of other members, or else of the archive (H7).
 
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use headwater_archive::Archive;
 use headwater_node::{Host, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
+use headwater_wal::DataDir;
 use headwater_wal::layers::{Layer, LayerStore, Staging};
-use headwater_wal::{DataDir, FileError};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::fetch::unavailable;
+use crate::upkeep::Log;
 use crate::{Access, FetchError, Fetcher, LogPrefix, Source};
 
-const STACK_BYTES: usize = 1 << 20;
 /// The pause between two checks, which need no I/O. It doubles after each attempt that repairs nothing.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The repair thread of one role. Once this is dropped, it writes no file, so the log may be recovered or quarantined.
-pub struct Repair {
-    stop: Stop,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Repair {
-    /// Starts the thread if there is a store. `log` returns what this node has committed, applied and flushed.
-    pub fn spawn(
-        host: &Host,
-        dir: &Arc<DataDir>,
-        store: Option<Arc<LayerStore>>,
-        archive: Option<Archive>,
-        log: impl Fn() -> Option<LogPrefix> + Send + 'static,
-    ) -> Result<Repair, FileError> {
-        let stop = Stop::default();
-        let Some(store) = store else { return Ok(Repair { stop, thread: None }) };
-        let worker = Worker {
-            access: Access::new(host, archive),
-            address: host.address.clone(),
-            dir: dir.clone(),
-            staging: Staging::at(store.dir().with_extension("repair")),
-            store,
-            log: Box::new(log),
-            stop: stop.clone(),
-        };
-        let thread = thread::Builder::new().name("history-repair".into()).stack_size(STACK_BYTES);
-        let thread =
-            thread.spawn(move || worker.run()).map_err(FileError::of("start a thread for", dir.path()))?;
-        Ok(Repair { stop, thread: Some(thread) })
-    }
-}
-
-impl Drop for Repair {
-    fn drop(&mut self) {
-        self.stop.stop();
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-            if thread.join().is_err() {
-                error!("a history thread panicked");
-            }
-        }
-    }
-}
-
-struct Worker {
+pub(crate) struct Worker {
     access: Access,
     /// This node's advertised address.
     address: String,
@@ -73,12 +28,25 @@ struct Worker {
     store: Arc<LayerStore>,
     /// Keeps the fetched layers between attempts, for example until the log reaches their horizons.
     staging: Staging,
-    log: Box<dyn Fn() -> Option<LogPrefix> + Send>,
+    log: Log,
     stop: Stop,
 }
 
 impl Worker {
-    fn run(&self) {
+    pub(crate) fn new(
+        host: &Host,
+        dir: &Arc<DataDir>,
+        store: Arc<LayerStore>,
+        archive: Option<Archive>,
+        log: Log,
+        stop: Stop,
+    ) -> Worker {
+        let (access, staging) =
+            (Access::new(host, archive), Staging::at(store.dir().with_extension("repair")));
+        Worker { access, address: host.address.clone(), dir: dir.clone(), store, staging, log, stop }
+    }
+
+    pub(crate) fn run(&self) {
         let (mut pause, mut may_have_files) = (PAUSE_MIN, true);
         while !self.stop.is_stopped() {
             if self.next_corrupt(Lsn::ZERO).is_some() {
@@ -95,7 +63,12 @@ impl Worker {
     }
 
     fn next_corrupt(&self, after: Lsn) -> Option<Arc<Layer>> {
-        self.store.layers().iter().find(|layer| layer.name.to > after && layer.is_corrupt()).cloned()
+        // A5: all of a long history can be missing from the archive or from the directory.
+        let has_room = self.store.has_room();
+        let is_due = |layer: &&Arc<Layer>| {
+            layer.name.to > after && layer.is_corrupt() && (has_room || layer.bytes > 0)
+        };
+        self.store.layers().iter().find(is_due).cloned()
     }
 
     /// Tries each corrupt layer once. Returns whether any was repaired.

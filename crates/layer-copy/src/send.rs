@@ -92,7 +92,7 @@ impl Sender {
                 Ok(_) => return refuse(wire, "the history file is ahead of the node's log".into()),
                 Err(error) => return refuse(wire, error.to_string()),
             };
-            send(wire, &Response::Layer { name: layer.name.to_string(), bytes: file.metadata()?.len() })?;
+            send(wire, &Response::Layer { name: layer.name.to_string(), bytes: file.size()? })?;
             self.store.send(&layer, &file, |part| check_stop().and_then(|()| wire.write_all(part)))?;
         }
     }

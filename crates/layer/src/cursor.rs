@@ -38,7 +38,7 @@ impl ReadAt for File {
     }
 }
 
-impl<R: ReadAt> ReadAt for Arc<R> {
+impl<R: ReadAt + ?Sized> ReadAt for Arc<R> {
     fn size(&self) -> io::Result<u64> {
         R::size(self)
     }
@@ -58,17 +58,17 @@ impl ReadAt for Bytes {
     }
 }
 
-/// Checks every byte against the checksum in `name`. Calls `progress` after each part, and stops at its error.
+/// Checks every byte against the checksum in `name`. Passes each part to `progress`, and stops at its error.
 pub fn verify(
     source: &impl ReadAt,
     name: &LayerName,
-    mut progress: impl FnMut(Range<u64>) -> io::Result<()>,
+    mut progress: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let (size, mut hash) = (source.size()?, Xxh3Default::new());
     for at in (0..size).step_by(VERIFIED_BYTES as usize) {
-        let part = at..size.min(at + VERIFIED_BYTES);
-        hash.update(&source.read_range(part.clone())?);
-        progress(part)?;
+        let part = source.read_range(at..size.min(at + VERIFIED_BYTES))?;
+        hash.update(&part);
+        progress(&part)?;
     }
     if hash.digest() == name.checksum { Ok(()) } else { Err(corrupt("checksum mismatch")) }
 }
@@ -94,6 +94,8 @@ pub enum Found {
 pub struct Cursor<R> {
     source: R,
     size: u64,
+    /// From the first leaf to the end of the trailer.
+    pub(crate) index: Range<u64>,
     encoded_root: Bytes,
     root: Root,
     leaf: Leaf,
@@ -112,10 +114,11 @@ impl<R: ReadAt> Cursor<R> {
         if extent.offset.checked_add(extent.bytes) != Some(trailer) {
             return Err(corrupt("its index is misplaced"));
         }
-        let (encoded_root, root, leaf, decoded) = Default::default();
-        let mut cursor = Cursor { source, size, encoded_root, root, leaf, decoded };
+        let (index, encoded_root, root, leaf, decoded) = Default::default();
+        let mut cursor = Cursor { source, size, index, encoded_root, root, leaf, decoded };
         cursor.encoded_root = cursor.read(extent)?;
         cursor.root = Root::new(cursor.encoded_root.clone())?;
+        cursor.index = cursor.root.next.unwrap_or(extent).offset..trailer + TRAILER_BYTES;
         Ok(cursor)
     }
 

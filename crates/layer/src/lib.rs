@@ -12,6 +12,7 @@ mod columns;
 mod cursor;
 mod index;
 mod name;
+mod stub;
 mod writer;
 
 use std::{fmt, io};
@@ -19,6 +20,7 @@ use std::{fmt, io};
 pub use cursor::{Cursor, Found, ReadAt, verify};
 pub use index::Run;
 pub use name::{LayerName, cover};
+pub use stub::{Stubbed, write_stub};
 pub use writer::Writer;
 
 fn corrupt(why: impl fmt::Display) -> io::Error {

@@ -19,7 +19,7 @@ use crate::prefix_watch::{changed, subscribe};
 use crate::read::loading;
 use crate::{Handled, Origin, Prefix, Reply, pace};
 pub(crate) use pool::Pool;
-use pool::Share;
+use pool::{Share, Tier};
 
 /// The memory of the changes in one batch, or in a window that the session thread reads, unless one commit has more.
 const BATCH_BYTES_MAX: u64 = 256 << 10;
@@ -164,6 +164,11 @@ async fn read(
     }
     log.ready().await;
     let (effort, mut charge) = (reader.effort(), account.charge());
+    let tier = match effort {
+        _ if reader.may_need_archive() => Tier::Archive,
+        Effort::Disk => Tier::Disk,
+        _ => Tier::Memory,
+    };
     let read = move |memory_max, mut share: Option<Share>, progress: &dyn Fn() -> io::Result<()>| {
         let mut meter = |bytes| progress().and_then(|()| charge.raise_to(bytes).map_err(io::Error::other));
         let Some(sorted) = reader.read(effort, memory_max, &mut meter)? else { return Ok((reader, None)) };
@@ -180,7 +185,7 @@ async fn read(
         _ => WINDOW_BYTES_MAX,
     };
     let pool = account.feeds().clone();
-    let read = pool.run(effort == Effort::Disk, move |progress| {
+    let read = pool.run(tier, move |progress| {
         let share = account.feeds().share(wanted, account.room());
         read(share.bytes(), Some(share), progress)
     });

@@ -10,9 +10,9 @@ use std::time::Duration;
 use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
 use headwater_node::memory::Quota;
-use headwater_settings::{Given, de, number, switch};
+use headwater_settings::{Given, bytes, de, is_off, number, switch};
 use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Program;
 
@@ -27,6 +27,8 @@ pub(crate) struct Config {
     pub(crate) ro: headwater_ro_node::Config,
     pub(crate) memory_quota: Quota,
     pub(crate) evict_above: Quota,
+    #[serde(serialize_with = "show_size_or_off", deserialize_with = "size_or_off")]
+    pub(crate) offload_above: Option<u64>,
     #[serde(deserialize_with = "session_threads")]
     pub(crate) session_threads: Option<NonZero<usize>>,
     #[serde(deserialize_with = "rdma_tos")]
@@ -63,6 +65,17 @@ fn etcd_file<'de, D: Deserializer<'de>>(input: D) -> Result<Option<PathBuf>, D::
         .map_or(Ok(None), |path| de::file(serde_json::Value::from(path)).map_err(Error::custom))
 }
 
+fn size_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+    // A size first: 0 keeps no file, which is the opposite of off.
+    de::parsed(input, |text| {
+        bytes(text).map(Some).or_else(|error| if is_off(text) { Ok(None) } else { Err(error) })
+    })
+}
+
+fn show_size_or_off<S: Serializer>(size: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    size.map_or(Quota::Off, Quota::Bytes).serialize(serializer)
+}
+
 fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
     let tos = de::optional(input, |text| {
         if text.trim().eq_ignore_ascii_case("auto") {
@@ -95,7 +108,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 12] = [
+    const SETTINGS: [Setting; 13] = [
         Setting(
             "session_threads",
             "N|auto",
@@ -120,6 +133,14 @@ impl Config {
              A size must be at least 64KiB, and counts up to 3/4 of what they leave. A lower one shortens \
              checkpoints and restarts, and sends more scans to the disk. off writes no more history files, \
              so memory_quota limits the history. Eviction needs a data directory and log format 3.",
+        ),
+        Setting(
+            "offload_above",
+            "SIZE|off",
+            "Disk space for history files; above it, the oldest are deleted once the archive has them, and read from \
+             there\n\n\
+             The archive then holds their only copy. A new RO copies no archived history file. 0 keeps none on the \
+             disk. off downloads the offloaded files again. A size needs archive and a data directory.",
         ),
         Setting(
             "memory_quota",
@@ -213,6 +234,7 @@ impl Config {
             ro: Default::default(),
             memory_quota: Quota::Auto,
             evict_above: Quota::Auto,
+            offload_above: None,
             session_threads: None,
             rdma_tos: None,
             direct_io: DirectIo::On,
@@ -259,6 +281,11 @@ impl Config {
         }
         if let Some(why) = self.rdma_tos.and(self.why_no_rdma()) {
             return Err(ConfigError(format!("rdma_tos: has no effect, because {why}")));
+        }
+        if self.offload_above.is_some()
+            && (self.common.archive().is_none() || self.common.data_dir().is_none())
+        {
+            return Err(ConfigError("offload_above: needs `archive` and a data directory".into()));
         }
         self.rw.validate()
     }

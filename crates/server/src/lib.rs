@@ -142,6 +142,15 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     };
     host.remove_ready_file()?;
     if let Some(dir) = &dir {
+        // Recovery reports a directory that cannot be listed.
+        let is_shared =
+            || LayerStore::open(dir.path(), Default::default()).is_ok_and(|store| store.is_shared());
+        if config.common.archive().is_none() && is_shared() {
+            return Err(ConfigError(
+                "archive: must stay set, because this node has offloaded history files to it; to stop using it, first run \
+                 the node with offload_above off until it has none".into(),
+            ).into());
+        }
         data_dir_watch::spawn(&host, dir);
     }
     let coordination = Coordination::of(&config, &host, dir.as_ref())?;

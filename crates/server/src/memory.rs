@@ -21,11 +21,12 @@ pub(crate) fn budget(config: &Config, limits: &Limits) -> Memory {
     Memory::new(plan)
 }
 
-/// When the node evicts entries.
+/// When the node evicts entries and offloads files.
 pub(crate) fn eviction(config: &Config, memory: &Memory) -> layers::Limits {
-    match config.evict_above {
+    let limits = match config.evict_above {
         Quota::Off => layers::Limits::default(),
         Quota::Bytes(bytes) => layers::Limits::new(memory.plan().quota, Some(bytes)),
         _ => layers::Limits::new(memory.plan().quota, None),
-    }
+    };
+    limits.offloading(config.offload_above)
 }

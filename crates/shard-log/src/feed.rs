@@ -102,6 +102,14 @@ impl Reader {
         if self.effort == Effort::Short && shards > SHORT_SHARDS { Effort::Long } else { self.effort }
     }
 
+    /// Whether the next read starts among entries that may be only in the archive.
+    pub fn may_need_archive(&self) -> bool {
+        let first = self.cold.as_ref().map_or(0, |cold| cold.start().get());
+        let after = self.cursor.lsn.get().max(first.saturating_sub(1));
+        self.effort == Effort::Disk
+            && self.log.store().is_some_and(|store| after < store.offloaded_end().get())
+    }
+
     /// Reads the next changes, with about `memory_max` unless one commit needs more. `None` means that it takes more than
     /// `effort`. The log must be consistent and in format 3. Discard the reader after an error.
     pub fn read(&mut self, effort: Effort, memory_max: u64, meter: Meter<'_>) -> io::Result<Option<Sorted>> {

@@ -106,6 +106,9 @@ pub trait ColdStore: Any + Send + Sync {
     /// removed or is unreadable, or once `should_stop`. An error holds up only those that need its file.
     fn search(&self, searches: &mut [Search], should_stop: &dyn Fn(&[Search]) -> bool) -> io::Result<()>;
 
+    /// The LSN after which no read waits for the archive.
+    fn offloaded_end(&self) -> Lsn;
+
     /// Reports the log's memory usage after changes. It does not block.
     fn observe(&self, used: u64);
 

@@ -1,9 +1,9 @@
-//! Starts the repair of the RW's history files (H7).
+//! Starts the repair and offloading of the RW's history files.
 
 use std::sync::Arc;
 
 use headwater_archive::Archive;
-use headwater_layer_copy::{LogPrefix, Repair};
+use headwater_layer_copy::{LogPrefix, Upkeep};
 use headwater_node::Host;
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{OpenError, Wal};
@@ -15,12 +15,12 @@ pub(crate) fn start(
     wal: &Wal,
     commit: &Arc<Commit>,
     archive: Option<Archive>,
-) -> Result<Repair, OpenError> {
+) -> Result<Upkeep, OpenError> {
     // A promotion may have interrupted a rebuild. If this fails, the files only take space.
     let _ = wal.dir().staging().discard();
     let (shown, identity) = (commit.clone(), wal.identity());
     // Whatever the RW has committed is on its disk.
     let log =
         move || shown.is_confirmed().then(|| LogPrefix::new(shown.published_as_shown(), identity.clone()));
-    Ok(Repair::spawn(host, wal.dir(), LayerStore::of(&commit.log), archive, log)?)
+    Ok(Upkeep::spawn(host, wal.dir(), LayerStore::of(&commit.log), archive, true, log)?)
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::ShardName;
@@ -12,7 +11,8 @@ use headwater_shard_log::{Cold, Removal, ShardLog};
 
 use super::maintenance::TICK;
 use super::policy::{self, Usage};
-use super::{Layer, Worker};
+use super::source::Reach;
+use super::{Layer, UNAVAILABLE, Worker};
 use crate::error::FileError;
 
 /// About the size of an entry in a layer, without its data.
@@ -76,17 +76,27 @@ impl Worker {
         }
     }
 
-    /// Surveys the layers, and rewrites those for which it pays. Returns the number of new ones, and the survey's duration.
+    /// Surveys the layers, and rewrites those for which it pays. Returns the number of new or postponed ones, and the
+    /// survey's duration.
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
         let began = Instant::now();
-        let (layers, usages) = self.survey()?;
+        let mut reach = Reach::SEQUENTIAL;
+        let (layers, usages) = self.survey(&mut reach)?;
         let (mut groups, took) = (policy::compactions(&usages), began.elapsed());
         // On a full disk, the smallest outputs make room for the others.
         groups
             .sort_by_key(|group| usages[group.clone()].iter().flatten().map(|usage| usage.live).sum::<u64>());
         for group in &groups {
+            let needs_archive = layers[group.clone()].iter().any(|layer| layer.is_offloaded());
+            if needs_archive && (reach == Reach::Disk || !self.wait_for_room()) {
+                reach = Reach::Disk;
+                continue;
+            }
             let _exclusive = (self.store.working.read(), self.store.replacing.lock());
             let (layers, usages) = (&layers[group.clone()], usages[group.clone()].iter().flatten());
+            if !layers.iter().all(|layer| self.store.has(layer)) {
+                continue;
+            }
             let sources =
                 layers.iter().zip(usages).filter(|(_, usage)| usage.live > 0).map(|(layer, _)| layer.clone());
             let range = layers[0].name.from..layers[layers.len() - 1].name.to;
@@ -95,12 +105,29 @@ impl Worker {
                 let (lowest, inexact) = lowest(&self.log, shard);
                 self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
             };
-            self.store.merge(range, &Vec::from_iter(sources), lowest)?.publish(self.durable_horizon()?)?;
+            match self.store.merge(range, &Vec::from_iter(sources), lowest) {
+                // The status reports the archive's errors separately.
+                Err(error) if error.source.kind() == UNAVAILABLE => reach = Reach::Disk,
+                draft => draft?.publish(self.durable_horizon()?)?,
+            }
         }
-        Ok((groups.len(), took))
+        Ok((groups.len() + usize::from(reach == Reach::Disk), took))
     }
 
-    fn survey(&self) -> Result<Survey, FileError> {
+    /// Waits a while for earlier outputs to be offloaded (A5).
+    fn wait_for_room(&self) -> bool {
+        let until = Instant::now() + RETRY;
+        while !self.store.has_room() && Instant::now() < until && self.sleep(TICK) {}
+        self.store.has_room()
+    }
+
+    /// A3: only the RW rewrites an offloaded layer, and only if the result will supersede it in the archive.
+    fn may_rewrite(&self, layer: &Layer) -> bool {
+        let is_older = || (self.progress)().is_some_and(|progress| layer.name.horizon < progress.newest);
+        !layer.is_offloaded() || (self.store.rewrites_archive() && is_older())
+    }
+
+    fn survey(&self, reach: &mut Reach) -> Result<Survey, FileError> {
         let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), BTreeMap::new());
         self.log.for_each_shard(|name, shard| {
             if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact()) {
@@ -114,10 +141,17 @@ impl Worker {
         drop(working);
         for layer in &layers {
             self.check_stop()?;
-            let usage =
-                self.survey_layer(layer, &mut recounts).map_err(|error| self.store.failed(layer, error));
+            let usage = self
+                .survey_layer(layer, *reach, &mut recounts)
+                .inspect_err(|error| *reach = reach.after(error))
+                .map_err(|error| self.store.failed(layer, error));
             usages.push(match usage {
-                Ok(usage) if !layer.is_corrupt() => Some(usage),
+                Ok(usage) if !layer.is_corrupt() => Some(usage).filter(|_| self.may_rewrite(layer)),
+                // It was offloaded meanwhile, or is unreadable for now. Either way the survey is repeated.
+                Err(_) if !self.store.has(layer) || (layer.is_offloaded() && !layer.is_corrupt()) => {
+                    *reach = Reach::Disk;
+                    None
+                }
                 Err(error) if !layer.is_corrupt() => return Err(error),
                 // A corrupt layer is dropped once all its entries are removed.
                 usage => usage
@@ -134,8 +168,13 @@ impl Worker {
         Ok((layers, usages))
     }
 
-    fn survey_layer(&self, layer: &Layer, recounts: &mut BTreeMap<ShardName, Recount>) -> io::Result<Usage> {
-        let (mut cursor, mut usage) = (layer.open()?, Usage::default());
+    fn survey_layer(
+        &self,
+        layer: &Layer,
+        reach: Reach,
+        recounts: &mut BTreeMap<ShardName, Recount>,
+    ) -> io::Result<Usage> {
+        let (mut cursor, mut usage) = (self.store.cursor(layer, reach)?, Usage::default());
         while cursor.advance()? {
             let (lowest, inexact) = lowest(&self.log, &cursor.run().shard);
             if let Some(removal) = inexact.filter(|removal| cursor.run().seqnos.contains(&removal.last.get()))
@@ -183,7 +222,7 @@ impl Worker {
     fn scrub(&self) -> Option<u64> {
         let is_due = |layer: &&Arc<Layer>| {
             let interval = if layer.is_corrupt() { RETRY } else { SCRUB_INTERVAL };
-            layer.verified.lock().is_none_or(|at| at.elapsed() > interval)
+            !layer.is_offloaded() && layer.verified.lock().is_none_or(|at| at.elapsed() > interval)
         };
         let layers = self.store.layers();
         // The order changes with the log, so that frequent restarts leave no layer out.
@@ -192,9 +231,9 @@ impl Worker {
             .iter()
             .filter(is_due)
             .min_by_key(|layer| (*layer.verified.lock(), layer.name.checksum ^ salt))?;
-        let progress = |_| self.check_stop().map_err(|error| error.source);
+        let progress = |_: &[u8]| self.check_stop().map_err(|error| error.source);
         match File::open(&layer.path).and_then(|file| headwater_layer::verify(&file, &layer.name, progress)) {
-            Ok(()) => layer.is_corrupt.store(false, Relaxed),
+            Ok(()) => layer.set_valid(),
             Err(error) => drop(self.store.failed(layer, error)),
         }
         *layer.verified.lock() = Some(Instant::now());

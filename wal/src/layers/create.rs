@@ -115,7 +115,7 @@ impl LayerStore {
             Layer::new(&self.dir, name, fs::metadata(file).map_err(FileError::of("inspect", file))?.len());
         fs::rename(file, &layer.path).map_err(FileError::of("rename a file to", &layer.path))?;
         if let Err(error) = flush_all(&dir) {
-            if self.layers().iter().all(|listed| listed.name != name) {
+            if self.layers().iter().all(|listed| listed.path != layer.path) {
                 // Otherwise each retry would leave a file until the next start.
                 let _ = fs::rename(&layer.path, file);
             }
@@ -124,10 +124,11 @@ impl LayerStore {
         *layer.verified.lock() = Some(Instant::now());
         self.written_bytes.fetch_add(layer.bytes, Relaxed);
         tracing::debug!(file = %name, bytes = layer.bytes, "history file written");
-        let replaced: Vec<Arc<Layer>> = self.insert(layer);
+        layer.awaits_upload.store(self.rewrites_archive() && name.to <= self.end(), Relaxed);
+        let replaced: Vec<Arc<Layer>> = self.insert(layer.clone());
         replaced
             .iter()
-            .filter(|old| old.name != name)
+            .filter(|old| old.path != layer.path)
             .try_for_each(|old| remove_if_there(&old.path).map(drop))
     }
 }

@@ -52,7 +52,7 @@ impl Pressure {
     }
 
     pub(super) fn relieve(&self, limits: Limits, used: u64) -> Relief {
-        if limits == Limits::default() || used < self.unevictable() + limits.batch_min() {
+        if limits.offloading(None) == Limits::default() || used < self.unevictable() + limits.batch_min() {
             return Relief::None;
         }
         self.is_urgent.store(true, Relaxed);
@@ -84,6 +84,7 @@ impl Worker {
     /// Writes the entries up to `end`, which must be applied and not before the format record, and evicts them. Returns
     /// whether there was anything to do.
     pub fn evict_to(&self, end: Lsn) -> Result<bool, FileError> {
+        let _extending = self.store.extending.lock();
         let range = self.store.end()..end;
         if !range.is_empty() {
             self.write(range.clone())?;

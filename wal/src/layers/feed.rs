@@ -1,11 +1,9 @@
 //! Fills a feed's window from layers. A prefix is one range of rows in each.
 
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use headwater_layer::Cursor;
 use headwater_protocol::feed::{ChangeKind, FeedChange};
 use headwater_protocol::{Entry, EntryMeta, Lsn, ShardName};
 use headwater_shard_log::ShardLog;
@@ -13,6 +11,7 @@ use headwater_shard_log::feed::Window;
 
 use super::compact::lowest;
 use super::read::LARGE_BYTES;
+use super::source::{Cursor, Reach};
 use super::{Layer, LayerStore};
 
 /// A window ends after this many layers, so that other feeds get their turn.
@@ -40,7 +39,7 @@ pub(super) fn collect(
         else {
             break;
         };
-        let read = match layer.open() {
+        let read = match store.cursor(&layer, Reach::SEQUENTIAL) {
             // Compaction has replaced it. Once it is open, it stays readable.
             Err(_) if !store.has(&layer) => continue,
             opened => opened.and_then(|mut cursor| {
@@ -73,7 +72,7 @@ fn failed(store: &LayerStore, layer: &Arc<Layer>, error: io::Error) -> io::Error
 fn read_prefix(
     store: &LayerStore,
     log: &ShardLog,
-    cursor: &mut Cursor<Arc<File>>,
+    cursor: &mut Cursor,
     prefix: &str,
     done: Lsn,
     window: &mut Window<'_>,
@@ -88,7 +87,7 @@ fn read_prefix(
             let shard = ShardName::from_bytes(&run.shard)
                 .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
             store.read_bytes.fetch_add(run.data_bytes, Relaxed);
-            let _turn = is_large.then(|| store.readers.large.lock());
+            let _turn = store.readers.turn(cursor);
             for (Entry { seqno, data }, meta) in cursor.entries()? {
                 if seqno.get() >= lowest
                     && meta.get().is_some_and(|meta| meta.lsn > done && window.wants(meta))
@@ -107,10 +106,16 @@ fn read_prefix(
 fn search(store: &LayerStore, mut done: Lsn, window: &mut Window<'_>) -> io::Result<Lsn> {
     let layers = store.layers();
     let mut candidates = &layers[layers.partition_point(|layer| layer.name.to <= done)..];
+    let mut reach = Reach::Archive(0);
     while !candidates.is_empty() {
-        let (earlier, later) = candidates.split_at(candidates.len() / 2);
+        // The disk's layers come first, so that a recent time needs no request to the archive.
+        let local = candidates.iter().rposition(|layer| layer.is_offloaded()).map(|index| index + 1);
+        let pivot = local.filter(|index| *index < candidates.len()).unwrap_or(candidates.len() / 2);
+        let (earlier, later) = candidates.split_at(pivot);
+        let mut sample =
+            |layer| sample(store, layer, reach).inspect_err(|error| reach = reach.after(error)).ok()?;
         window.reserve(0)?;
-        match later.iter().enumerate().find_map(|(index, layer)| Some((index, sample(store, layer)?))) {
+        match later.iter().enumerate().find_map(|(index, layer)| Some((index, sample(layer)?))) {
             Some((index, meta)) if meta.time_ms < window.after().since_ms => {
                 (done, candidates) = (done.max(meta.lsn), &later[index + 1..]);
             }
@@ -120,10 +125,12 @@ fn search(store: &LayerStore, mut done: Lsn, window: &mut Window<'_>) -> io::Res
     Ok(done)
 }
 
-/// The metadata of one entry. An unreadable layer has none, and fails the feed only if that needs it.
-fn sample(store: &LayerStore, layer: &Layer) -> Option<EntryMeta> {
-    let mut cursor = layer.open().ok()?;
-    cursor.advance().ok()?.then_some(())?;
-    let _turn = (cursor.run().data_bytes > LARGE_BYTES).then(|| store.readers.large.lock());
-    cursor.entries().ok()?.pop()?.1.get()
+/// The metadata of one entry. An unreadable layer fails the feed only if that needs it.
+fn sample(store: &LayerStore, layer: &Arc<Layer>, reach: Reach) -> io::Result<Option<EntryMeta>> {
+    let mut cursor = store.cursor(layer, reach)?;
+    if !cursor.advance()? {
+        return Ok(None);
+    }
+    let _turn = store.readers.turn(&cursor);
+    Ok(cursor.entries()?.pop().and_then(|(_, meta)| meta.get()))
 }

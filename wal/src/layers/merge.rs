@@ -8,6 +8,8 @@ use std::sync::Arc;
 use headwater_protocol::Lsn;
 
 use super::create::Draft;
+use super::remote::AHEAD_BYTES;
+use super::source::Reach;
 use super::{Layer, LayerStore, cover};
 use crate::durable::flush_all;
 use crate::error::FileError;
@@ -70,7 +72,9 @@ impl LayerStore {
     ) -> Result<Draft<'_>, FileError> {
         let (mut draft, mut cursors) = (Draft::new(self, range.clone())?, Vec::new());
         for layer in sources {
-            let first = layer.open().and_then(|mut cursor| Ok(cursor.advance()?.then_some((layer, cursor))));
+            let first = self
+                .cursor(layer, Reach::Archive(AHEAD_BYTES / sources.len() as u64))
+                .and_then(|mut cursor| Ok(cursor.advance()?.then_some((layer, cursor))));
             cursors.extend(first.map_err(|error| self.failed(layer, error))?);
         }
         let is_in_range = |lsn| lsn <= range.end && (lsn > range.start || range.start == Lsn::ZERO);

@@ -17,6 +17,7 @@ const MERGED_MAX: usize = 32;
 pub struct Limits {
     quota: u64,
     evict_above: Option<u64>,
+    pub(super) offload_above: Option<u64>,
 }
 
 impl Default for Limits {
@@ -28,7 +29,13 @@ impl Default for Limits {
 impl Limits {
     /// Keeps the state within `quota`, and the entries below the heads within `evict_above`.
     pub fn new(quota: u64, evict_above: Option<u64>) -> Limits {
-        Limits { quota, evict_above }
+        Limits { quota, evict_above, offload_above: None }
+    }
+
+    /// Also keeps the layers on the disk within `offload_above`, as far as the archive has them.
+    #[must_use]
+    pub fn offloading(self, offload_above: Option<u64>) -> Limits {
+        Limits { offload_above, ..self }
     }
 
     /// Less evictable memory is not worth a file.

@@ -2,36 +2,35 @@
 //!
 //! No index spans the layers. A shard's marks bound an entry's LSN, and a search among the layers of those LSNs finds it.
 
-use std::fs::File;
 use std::io;
-use std::num::NonZero;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use headwater_layer::{Cursor, Found};
+use headwater_layer::Found;
 use headwater_protocol::{Entry, PackedMeta};
 use headwater_shard_log::{ColdEntries, ColdRead, LargeEntry, entries_memory};
-use rustix::fs::{Advice, fadvise};
 
-use super::{Layer, LayerStore};
+use super::source::{Cursor, Reach};
+use super::{Layer, LayerStore, UNAVAILABLE};
 
 /// A larger run is one entry that has its row group to itself.
 pub(super) const LARGE_BYTES: u64 = 64 << 10;
 /// A read that has an entry ends after opening this many layers, so that other reads get their turn.
 const OPENED_MAX: u32 = 64;
-/// The runs whose row groups the disk reads at the same time. Each can keep a file open.
+/// The runs whose row groups are read at the same time. Each can keep a file open.
 const PREFETCHED_MAX: usize = 8;
 
 /// A layer's index, and a run in it.
-type Position = (usize, Cursor<Arc<File>>);
+type Position = (usize, Cursor);
 
-pub(super) fn execute(store: &LayerStore, read: &ColdRead) -> ColdEntries {
+pub(super) fn execute(store: &LayerStore, read: &ColdRead, reach: Reach) -> ColdEntries {
     loop {
         // Listed after the read was planned, so they include the layers of all its entries (H2).
         let (layers, mut entries) = (store.layers(), Vec::new());
-        let mut search = Search { store, layers: &layers, read, open: None, opened: 0, is_outdated: false };
+        let mut search =
+            Search { store, layers: &layers, read, reach, open: None, opened: 0, is_outdated: false };
         match search.collect(&mut entries) {
             Err(_) if entries.is_empty() && search.is_outdated => {}
             Err(error) if entries.is_empty() => return Err(error),
@@ -40,10 +39,15 @@ pub(super) fn execute(store: &LayerStore, read: &ColdRead) -> ColdEntries {
     }
 }
 
+pub(super) fn is_unavailable<T>(result: &io::Result<T>) -> bool {
+    result.as_ref().is_err_and(|error| error.kind() == UNAVAILABLE)
+}
+
 struct Search<'a> {
     store: &'a LayerStore,
     layers: &'a [Arc<Layer>],
     read: &'a ColdRead,
+    reach: Reach,
     /// The layer that was probed last.
     open: Option<Position>,
     opened: u32,
@@ -60,9 +64,9 @@ impl Search<'_> {
             if runs.is_empty() {
                 return Ok(());
             }
+            let was_offloaded = runs.iter().any(|(index, _)| self.layers[*index].is_offloaded());
             for (index, mut cursor) in runs {
-                // Decoding takes twice an entry's size, so large ones take turns.
-                let large = (cursor.run().data_bytes > LARGE_BYTES).then(|| self.store.readers.large.lock());
+                let large = self.store.readers.turn(&cursor);
                 let mut run = cursor.entries().map_err(|error| self.failed(index, error))?;
                 run.retain(|(entry, _)| left.contains(&entry.seqno.get()));
                 if is_descending {
@@ -79,10 +83,14 @@ impl Search<'_> {
                     }
                 }
             }
+            // One round of requests at a time, so that a scan of a slow archive can end before its deadline.
+            if was_offloaded {
+                return Ok(());
+            }
         }
     }
 
-    /// Finds the next runs of `left` in the indexes, and has the kernel start to read them. Fails only for the first.
+    /// Finds the next runs of `left` in the indexes, and starts to read them. Fails only for the first.
     fn prefetch(&mut self, mut left: Range<u64>, mut memory: u64) -> io::Result<Vec<Position>> {
         let (mut runs, is_descending) = (Vec::new(), self.read.is_descending);
         while !left.is_empty()
@@ -96,12 +104,13 @@ impl Search<'_> {
                 _ => break,
             }
             let (index, cursor) = self.open.clone().expect("the entry's layer is open");
-            let (run, (file, offset, bytes)) = (cursor.run(), cursor.place());
+            let (run, (source, offset, bytes)) = (cursor.run(), cursor.place());
             if run.data_bytes > self.read.entry_bytes_max.max(LARGE_BYTES) {
                 return if runs.is_empty() { Err(LargeEntry::error(run.data_bytes)) } else { Ok(runs) };
             }
-            // After a failure, the bytes are read when they are needed.
-            let _ = fadvise(file, offset, NonZero::new(bytes), Advice::WillNeed);
+            if let Err(error) = source.prefetch(offset, bytes).map_err(|error| self.failed(index, error)) {
+                return if runs.is_empty() { Err(error) } else { Ok(runs) };
+            }
             left = if is_descending { left.start..run.seqnos.start } else { run.seqnos.end..left.end };
             memory += entries_memory(run.seqnos.end - run.seqnos.start, run.data_bytes);
             runs.push((index, cursor));
@@ -131,7 +140,15 @@ impl Search<'_> {
                     }
                     Ok(_) => {}
                     // It matters only if no other layer has the entry.
-                    Err(error) => result = Err(self.failed(index, error)),
+                    Err(error) => {
+                        let error = self.failed(index, error);
+                        // The archive may have the entry, whatever else is corrupt.
+                        result = if error.kind() == UNAVAILABLE && !is_unavailable(&result) {
+                            Err(error)
+                        } else {
+                            result.and(Err(error))
+                        };
+                    }
                 }
             }
         }
@@ -139,6 +156,7 @@ impl Search<'_> {
     }
 
     fn failed(&mut self, index: usize, error: io::Error) -> io::Error {
+        self.reach = self.reach.after(&error);
         self.is_outdated |= !self.store.has(&self.layers[index]);
         io::Error::new(error.kind(), self.store.failed(&self.layers[index], error))
     }
@@ -146,7 +164,8 @@ impl Search<'_> {
     fn probe(&mut self, index: usize, seqno: u64) -> io::Result<Found> {
         let open = self.open.take().filter(|(open, _)| *open == index);
         self.opened += u32::from(open.is_none());
-        let mut cursor = open.map_or_else(|| self.layers[index].open(), |(_, cursor)| Ok(cursor))?;
+        let mut cursor = open
+            .map_or_else(|| self.store.cursor(&self.layers[index], self.reach), |(_, cursor)| Ok(cursor))?;
         let found = cursor.seek(self.read.shard.as_str().as_bytes(), seqno)?;
         self.open = Some((index, cursor));
         Ok(found)

@@ -1,15 +1,12 @@
 //! Advances retention's searches. They go through the layers together, so that each is opened once.
 
-use std::fs::File;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use headwater_layer::Cursor;
 use headwater_protocol::Lsn;
 use headwater_shard_log::retention::Search;
 
-use super::read::LARGE_BYTES;
+use super::source::{Cursor, Reach};
 use super::{Layer, LayerStore};
 
 /// Stepping over this many runs costs about as much as a seek.
@@ -20,7 +17,7 @@ pub(super) fn advance(
     searches: &mut [Search],
     should_stop: &dyn Fn(&[Search]) -> bool,
 ) -> io::Result<()> {
-    let (mut done, mut result) = (Lsn::ZERO, Ok(()));
+    let (mut done, mut result, mut reach) = (Lsn::ZERO, Ok(()), Reach::SEQUENTIAL);
     while let Some(first) = searches
         .iter()
         .filter(|search| is_pending(search, done))
@@ -29,10 +26,13 @@ pub(super) fn advance(
         && let Some(layer) = store.layer_after(done.max(Lsn::new(first.saturating_sub(1))))
         && !should_stop(searches)
     {
-        match advance_in(store, &layer, searches) {
+        match advance_in(store, &layer, searches, reach) {
             // Compaction has replaced it.
             Err(_) if !store.has(&layer) => continue,
-            Err(error) => result = result.and(Err(io::Error::new(error.kind(), store.failed(&layer, error)))),
+            Err(error) => {
+                reach = reach.after(&error);
+                result = result.and(Err(io::Error::new(error.kind(), store.failed(&layer, error))));
+            }
             Ok(()) => {}
         }
         done = layer.name.to;
@@ -46,8 +46,8 @@ fn is_pending(search: &Search, lsn: Lsn) -> bool {
     !search.left.is_empty() && (*search.lsns.end() > lsn || lsn == Lsn::ZERO)
 }
 
-fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search]) -> io::Result<()> {
-    let mut cursor = layer.open()?;
+fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search], reach: Reach) -> io::Result<()> {
+    let mut cursor = store.cursor(layer, reach)?;
     for search in searches
         .iter_mut()
         .filter(|search| is_pending(search, layer.name.from) && *search.lsns.start() <= layer.name.to)
@@ -58,7 +58,7 @@ fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search]) -> io:
             let run = cursor.run();
             if !search.pass_run(&run.seqnos, run.data_bytes) {
                 store.read_bytes.fetch_add(run.data_bytes, Relaxed);
-                let _turn = (run.data_bytes > LARGE_BYTES).then(|| store.readers.large.lock());
+                let _turn = store.readers.turn(&cursor);
                 cursor.entries()?.iter().for_each(|(entry, meta)| search.visit(entry, *meta));
             }
         }
@@ -67,7 +67,7 @@ fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search]) -> io:
 }
 
 /// Moves forward to the run with an entry. False if the layer lacks it.
-fn find(cursor: &mut Cursor<Arc<File>>, shard: &[u8], seqno: u64) -> io::Result<bool> {
+fn find(cursor: &mut Cursor, shard: &[u8], seqno: u64) -> io::Result<bool> {
     let mut steps = if cursor.run().seqnos.is_empty() { STEPS_MAX } else { 0 };
     while (&*cursor.run().shard, cursor.run().seqnos.end) <= (shard, seqno) {
         if steps == STEPS_MAX {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
 
-use super::{Layer, LayerName, cover, list};
+use super::offload::create_stub;
+use super::{Layer, LayerName, cover, file, list, stub_path};
 use crate::durable::{flush_all, flush_data};
 use crate::error::FileError;
 use crate::reserve::check_free;
@@ -19,7 +20,7 @@ const LINEAGE_FILE: &str = "lineage";
 
 /// A directory of fetched layers, which one thread uses at a time.
 ///
-/// - Every layer in it is complete, verified, and valid for the log in its file `lineage`.
+/// - Every layer in it is a stub or a verified file, and valid for the log in its file `lineage`.
 #[derive(Debug)]
 pub struct Staging {
     dir: PathBuf,
@@ -105,10 +106,23 @@ impl Staging {
         added
     }
 
+    /// Makes its stubs those of `names`, which are in order, and deletes the files that they make redundant.
+    pub fn set_stubs(&self, names: &[LayerName]) -> Result<(), FileError> {
+        for name in list(&self.dir)? {
+            if names.binary_search(&name).is_ok() || cover(names.iter().copied(), name.range()).1.is_empty() {
+                remove_if_there(&self.dir.join(name.to_string()))?;
+            }
+            if names.binary_search(&name).is_err() && stub_path(&self.dir, name).exists() {
+                remove_if_there(&stub_path(&self.dir, name))?;
+            }
+        }
+        names.iter().try_for_each(|name| create_stub(&self.dir, *name))
+    }
+
     /// Deletes the layers that `keep` rejects.
     pub fn retain(&self, keep: impl Fn(&LayerName) -> bool) -> Result<(), FileError> {
         let mut unwanted = list(&self.dir)?.into_iter().filter(|name| !keep(name));
-        unwanted.try_for_each(|name| remove_if_there(&self.dir.join(name.to_string())))
+        unwanted.try_for_each(|name| file::remove(&self.dir, name))
     }
 
     /// Deletes the directory, if it exists.

@@ -1,6 +1,6 @@
 //! The store's side of copying layers to and from other nodes.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ impl LayerStore {
     }
 
     /// Opens that layer, unless it is known to be corrupt. The file stays readable if compaction replaces it.
-    pub fn open_after(&self, after: Lsn) -> io::Result<(Arc<Layer>, File)> {
+    pub fn open_after(&self, after: Lsn) -> io::Result<(Arc<Layer>, Arc<dyn ReadAt>)> {
         loop {
             let layer =
                 self.layer_after(after).ok_or_else(|| io::Error::other("no history file has that LSN"))?;
             if layer.is_corrupt() {
                 return Err(io::Error::other("the history file is corrupt or missing"));
             }
-            match File::open(&layer.path) {
+            match self.contents(&layer).and_then(|file| file.size().map(|_| file)) {
                 Ok(file) => return Ok((layer, file)),
                 Err(error) if self.has(&layer) => return Err(io::Error::other(self.failed(&layer, error))),
                 Err(_) => {}
@@ -38,11 +38,11 @@ impl LayerStore {
     pub fn send(
         &self,
         layer: &Arc<Layer>,
-        file: &File,
+        file: &impl ReadAt,
         mut write: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         // Wrapped, so that an error of the receiver never counts as corruption.
-        let part = |range| write(&file.read_range(range)?).map_err(io::Error::other);
+        let part = |part: &[u8]| write(part).map_err(io::Error::other);
         headwater_layer::verify(file, &layer.name, part)
             .map_err(|error| io::Error::other(self.failed(layer, error)))
     }
@@ -55,7 +55,7 @@ impl LayerStore {
         let LayerName { from, to, .. } = layer.name;
         let overlaps = |other: &&Arc<Layer>| other.name.from < to && from < other.name.to;
         let is_alone = self.has(layer) && self.layers().iter().filter(overlaps).count() == 1;
-        if layer.bytes > 0 || at <= from || to <= at || !is_alone {
+        if layer.bytes > 0 || layer.is_offloaded() || at <= from || to <= at || !is_alone {
             return Ok(layer.clone());
         }
         // After a restart, an empty file would supersede the parts.
@@ -70,10 +70,15 @@ impl LayerStore {
 
     /// [Extends](LayerStore::extend) the store to at least `end`. May be repeated after an error.
     pub(crate) fn adopt(&self, staging: &Staging, end: Lsn) -> Result<(), FileError> {
-        for layer in staging.layers(self.end()..end)? {
-            self.require(layer.name.from);
-            self.extend(&layer)?;
-            remove_if_there(&layer.path)?;
+        let layers = staging.layers(self.end()..end)?;
+        for run in layers.chunk_by(|a, b| a.is_offloaded() && b.is_offloaded() && b.name.from <= a.name.to) {
+            self.require(run[0].name.from);
+            if run[0].is_offloaded() {
+                self.extend_offloaded(&Vec::from_iter(run.iter().map(|layer| layer.name)))?;
+            } else {
+                self.extend(&run[0])?;
+                remove_if_there(&run[0].path)?;
+            }
         }
         Ok(())
     }
@@ -83,7 +88,7 @@ impl LayerStore {
     pub(crate) fn adopt_at_start(self: Arc<Self>, staging: &Staging, end: Lsn) -> Result<(), FileError> {
         self.adopt(staging, end).or_else(|_| {
             for layer in staging.layers(self.end()..end)? {
-                let path = self.dir.join(layer.name.to_string());
+                let path = self.dir.join(layer.path.file_name().unwrap_or_default());
                 fs::rename(&layer.path, &path).map_err(FileError::of("rename a file to", &path))?;
             }
             sync_dir(&self.dir)

@@ -37,7 +37,7 @@ impl Archiver {
         let local = self.store.layers();
         contents.layers.retain(|copy| {
             let index = local.binary_search_by_key(&copy.name, |layer| layer.name);
-            !index.is_ok_and(|index| !local[index].is_corrupt() && local[index].bytes != copy.bytes)
+            !index.is_ok_and(|index| local[index].is_valid_file() && local[index].bytes != copy.bytes)
         });
         contents
     }
@@ -52,9 +52,11 @@ impl Archiver {
         let error = coverage::first_gap(&inventory.layers, end, Lsn::new(u64::MAX))
             .map(|gap| self.archive.missing_layers(&gap, "this node has no valid copy to upload"));
         self.report(Task::Layers, error.as_ref());
-        let valid = Vec::from_iter(local.iter().filter(|layer| !layer.is_corrupt()));
+        let valid = Vec::from_iter(local.iter().filter(|layer| layer.is_valid_file()));
         let sizes = Vec::from_iter(valid.iter().map(|layer| (layer.name, layer.bytes)));
-        for index in coverage::replacements(&inventory.layers, &sizes) {
+        let mut wanted = coverage::replacements(&inventory.layers, &sizes);
+        wanted.extend((0..valid.len()).filter(|index| valid[*index].awaits_upload()));
+        for index in wanted {
             self.upload_layer(inventory, valid[index]).await?;
             // These uploads are optional, and can take hours.
             self.archive_new_checkpoint(inventory).await?;
@@ -91,7 +93,7 @@ impl Archiver {
             let (_, gaps) = cover(inventory.layers.iter().map(|layer| layer.name), Lsn::ZERO..end);
             let mut wanted = self.store.layers().to_vec();
             wanted.retain(|layer| {
-                !layer.is_corrupt() && gaps.iter().any(|gap| coverage::overlaps(&layer.name, gap))
+                layer.is_valid_file() && gaps.iter().any(|gap| coverage::overlaps(&layer.name, gap))
             });
             if wanted.is_empty() {
                 return Ok(());
@@ -111,9 +113,8 @@ impl Archiver {
             headwater_layer::verify(&file, &name, |_| Ok(()))?;
             Ok((file.metadata()?.len(), Arc::new(file)))
         });
-        let is_listed = || self.store.layers().iter().any(|listed| Arc::ptr_eq(listed, layer));
         let (bytes, file) = match verified.await.map_err(|error| self.store.failed(layer, error)) {
-            Err(_) if layer.is_corrupt() || !is_listed() => return Ok(()),
+            Err(_) if layer.is_corrupt() || !self.store.has(layer) => return Ok(()),
             verified => verified?,
         };
         let copy = ArchivedLayer { name, bytes, dir: EpochDir::of(self.epoch()) };
@@ -122,6 +123,10 @@ impl Archiver {
         debug!(file = %name, bytes, "history file archived");
         // A first upload can take hours, for which an earlier failure must not stay in the status.
         self.report(Task::Checkpoints, None);
+        layer.set_uploaded();
+        if inventory.layers.contains(&copy) {
+            return Ok(());
+        }
         inventory.layers.push(copy);
         let (files, total) = &mut self.health.lock().layers;
         (*files, *total) = (*files + 1, *total + bytes);

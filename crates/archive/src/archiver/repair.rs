@@ -27,6 +27,10 @@ impl Archiver {
         };
         self.check_owner(&contents, log.as_ref())?;
         self.check_branch(&contents, log.as_ref());
+        if self.store.is_shared() && self.health.lock().divergence.is_some() {
+            // A2: a prune follows the other branch, which does not need the same layers.
+            self.put(&self.archive.hold_path(), format!("{}\n", EpochDir::of(self.epoch())).into()).await?;
+        }
         if is_corrupt || contents.of(self.epoch()).is_none_or(|objects| objects.history.is_none()) {
             self.upload_history().await?;
         }

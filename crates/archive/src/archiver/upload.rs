@@ -127,7 +127,7 @@ impl Archiver {
     }
 }
 
-pub(super) async fn put_file(
+pub(crate) async fn put_file(
     store: Arc<dyn ObjectStore>,
     path: &Path,
     opened: &Arc<File>,

@@ -80,7 +80,7 @@ async fn restored(cluster: &Cluster, rw: usize) -> Result<Snapshot, String> {
     }
     let mut node = cluster.standalone("restored");
     let restored = match Archive::open(&cluster.archive().display().to_string()) {
-        Ok(archive) => archive.restore_into(&node.data_dir(), Until::End, |_, _| {}).await,
+        Ok(archive) => archive.restore_into(&node.data_dir(), None, Until::End, |_, _| {}).await,
         Err(error) => Err(error),
     };
     restored.map_err(|error| format!("cannot restore the archive: {error}"))?;

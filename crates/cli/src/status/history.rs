@@ -20,12 +20,19 @@ pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
             units::bytes(history.written_bytes),
         ])
     });
+    let offloaded = nodes.iter().filter_map(|node| {
+        let history = node.history.as_ref().filter(|history| history.offloaded_files > 0)?;
+        let (name, files) =
+            (format!("{} (offloaded)", Name(&node.name)), units::count(history.offloaded_files));
+        let [bytes, read] = [history.offloaded_bytes, history.fetched_bytes].map(units::bytes);
+        Some([&name, &files, &bytes, "-", "-", &read, "-"].map(String::from))
+    });
     let archived = nodes.iter().filter_map(|node| {
         let archive = node.archive.as_ref().filter(|archive| archive.history_files > 0)?;
         let (files, bytes) = (units::count(archive.history_files), units::bytes(archive.history_bytes));
         Some(["(archive)", &files, &bytes, "-", "-", "-", "-"].map(String::from))
     });
-    let mut rows = local.chain(archived).peekable();
+    let mut rows = local.chain(offloaded).chain(archived).peekable();
     rows.peek()?;
     let header = ["node", "history files", "size", "evicted entries", "evicted data", "read", "written"];
     let mut table = out.table(header, &header[1..]).optional(&["written", "read", "evicted entries"]);

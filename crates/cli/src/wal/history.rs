@@ -18,6 +18,8 @@ use crate::output::Output;
 pub(super) struct Checked {
     pub(super) files: u64,
     pub(super) bytes: u64,
+    /// The files that only the archive has. They are not verified.
+    pub(super) offloaded: u64,
     pub(super) damage: Vec<Damage>,
 }
 
@@ -40,7 +42,10 @@ pub(super) fn check(data_dir: &Path) -> Result<Checked, FileError> {
         for name in &chosen {
             let result = verified.remove(name).map_or_else(|| verify(&dir, *name), Ok)?;
             match verified.entry(*name).or_insert(result).clone() {
-                Ok(bytes) => (checked.files, checked.bytes) = (checked.files + 1, checked.bytes + bytes),
+                Ok(None) => checked.offloaded += 1,
+                Ok(Some(bytes)) => {
+                    (checked.files, checked.bytes) = (checked.files + 1, checked.bytes + bytes)
+                }
                 Err(what) => {
                     checked.damage.push(Damage { file: dir.join(name.to_string()), from: name.from, what })
                 }
@@ -59,11 +64,12 @@ pub(super) fn check(data_dir: &Path) -> Result<Checked, FileError> {
     }
 }
 
-/// The file's size, or what is wrong with it.
-fn verify(dir: &Path, name: LayerName) -> Result<Result<u64, String>, FileError> {
-    let read =
-        |layer: &Layer| layer.verify().map(|()| layer.bytes).map_err(FileError::of("read", &layer.path));
-    match Layer::at(dir, name).and_then(|layer| read(&layer)) {
+/// The file's size unless it is offloaded, or what is wrong with it.
+fn verify(dir: &Path, name: LayerName) -> Result<Result<Option<u64>, String>, FileError> {
+    let read = |layer: &Layer| {
+        layer.verify().map(|()| Some(layer.bytes)).map_err(FileError::of("read", &layer.path))
+    };
+    match Layer::at(dir, name).and_then(|layer| if layer.is_offloaded() { Ok(None) } else { read(&layer) }) {
         Err(FileError { source, .. })
             if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) =>
         {

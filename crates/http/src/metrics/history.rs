@@ -12,6 +12,12 @@ impl Text {
             ("headwater_history_corrupt_files", "Corrupt or missing history files.", history.corrupt_files),
             ("headwater_history_entries", "Visible entries that are evicted from memory.", history.entries),
             ("headwater_history_data_bytes", "Data size of the evicted entries.", history.data_bytes),
+            (
+                "headwater_history_offloaded_files",
+                "History files that are read from the archive.",
+                history.offloaded_files,
+            ),
+            ("headwater_history_offloaded_bytes", "Size of the offloaded files.", history.offloaded_bytes),
         ] {
             self.gauge(name, help, value as f64);
         }
@@ -19,5 +25,7 @@ impl Text {
         self.counter("headwater_history_read_bytes_total", help, history.read_bytes);
         let help = "Bytes written to history files.";
         self.counter("headwater_history_written_bytes_total", help, history.written_bytes);
+        let help = "Bytes downloaded to read or verify offloaded files.";
+        self.counter("headwater_history_fetched_bytes_total", help, history.fetched_bytes);
     }
 }

@@ -19,10 +19,17 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 /// What a window gets even if others have the feeds' half of the memory, as long as much more is free.
 const SHARE_BYTES_MIN: u64 = 1 << 20;
 
+/// The slowest storage that a read needs.
+pub(super) enum Tier {
+    Memory,
+    Disk,
+    Archive,
+}
+
 #[derive(Default)]
 pub(crate) struct Pool {
-    /// For memory and for the disk, so that a slow disk delays only the feeds that need it.
-    queues: [Arc<Queue>; 2],
+    /// One per tier, so that a slow one delays only the feeds that need it.
+    queues: [Arc<Queue>; 3],
     /// The number of shares, and their total.
     shares: Mutex<(u64, u64)>,
 }
@@ -80,10 +87,10 @@ impl Pool {
     /// Runs `work` on its own thread. The function that it receives reports progress, and fails once this is dropped.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        needs_disk: bool,
+        tier: Tier,
         work: impl FnOnce(&dyn Fn() -> io::Result<()>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (queue, mut task) = (self.queues[usize::from(needs_disk)].clone(), JoinSet::new());
+        let (queue, mut task) = (self.queues[tier as usize].clone(), JoinSet::new());
         // A task, because a session does not poll its streams while its client does not read.
         task.spawn(async move {
             let permit =

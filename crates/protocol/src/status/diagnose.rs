@@ -166,6 +166,9 @@ impl Findings<'_> {
         if let Some(error) = &history.error {
             self.add(HistoryFailing, error);
         }
+        if let Some(error) = &history.offload_error {
+            self.add(OffloadFailing, error);
+        }
     }
 
     fn quorum(&mut self, rw: &NodeReport) {

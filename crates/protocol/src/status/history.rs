@@ -9,9 +9,9 @@ use crate::Lsn;
 #[serde(default)]
 #[non_exhaustive]
 pub struct HistoryStatus {
-    /// The number of history files.
+    /// The number of history files on the disk.
     pub files: u64,
-    /// Their total size.
+    /// Their total size, with the stubs of offloaded files.
     pub disk_bytes: u64,
     /// The LSN up to which they have all entries.
     pub end: Lsn,
@@ -27,4 +27,12 @@ pub struct HistoryStatus {
     pub corrupt_files: u64,
     /// Why the node cannot write or compact history files.
     pub error: Option<String>,
+    /// The history files that the node reads from the archive.
+    pub offloaded_files: u64,
+    /// Their total size, as of the last listing of the archive.
+    pub offloaded_bytes: u64,
+    /// The bytes that were downloaded to read or verify them, since the state was loaded.
+    pub fetched_bytes: u64,
+    /// Why the node cannot offload files, read offloaded ones, or bring them back.
+    pub offload_error: Option<String>,
 }

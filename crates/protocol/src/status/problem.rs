@@ -71,6 +71,8 @@ problem_kinds! {
         "Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.";
     HistoryFailing = 28, "history-failing", Warning, "History files cannot be written",
         "Check the data directory's free space and permissions; the memory quota fills meanwhile.";
+    OffloadFailing = 36, "offload-failing", Warning, "Shared storage is failing",
+        "Fix the reported error. Meanwhile the disk fills, and reads of offloaded entries can fail.";
     MemoryLow = 11, "memory-low", Warning, "The memory quota is nearly exhausted",
         "If it lasts, check that eviction keeps up. Then truncate or delete shards, or add memory.";
     ArchiveFailing = 12, "archive-failing", Warning, "Archiving fails",

@@ -71,6 +71,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &[" 128 mib  => 128.0 MiB", "128Mi => 128.0 MiB", "toml:134_217_728 => 128.0 MiB"],
         &["big", "toml:-1"],
     ),
+    ("offload_above", &["Off => off", "toml:false => off"], &["auto", "80%"]),
     ("segment_bytes ring_bytes", &[], &["100MB"]),
     (
         "memory_quota evict_above",

@@ -46,7 +46,10 @@ impl Rebuilder<'_> {
         // Now, because an adoption must be able to complete on a full disk.
         self.store(folder)?.create_dir()?;
         let staging = kept.dir.staging();
-        fetcher.fetch(&staging, at..end)?;
+        match self.store(folder)?.offload_above() {
+            Some(_) => fetcher.link(&staging, at..end)?,
+            None => fetcher.fetch(&staging, at..end)?,
+        }
         // The adoption rewrites a file that overlaps the previous one. Promises would wait if it lacked the space.
         for layer in staging.layers(at..end)? {
             if std::mem::replace(&mut at, layer.name.to) > layer.name.from {

@@ -53,6 +53,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/memory/exhausted": true, "/upstream/connected": false }), &[ReplicaTooSmall]),
         ("ro", json!({ "/history": null }), &[]),
         ("ro", json!({ "/history/corrupt_files": 1 }), &[HistoryCorrupt]),
+        ("ro", json!({ "/history/offload_error": "e" }), &[OffloadFailing]),
         ("rw", json!({ "/history/error": "e", "/memory/used_bytes": 91 }), &[HistoryFailing, MemoryLow]),
         ("rw", json!({ "/retention": { "paused": true } }), &[]),
         ("rw", json!({ "/retention": { "policies": 1, "paused": true } }), &[RetentionUnenforced]),

@@ -1,0 +1,105 @@
+//! Reads the archive's layers for threads that may block.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::Instant;
+
+use headwater_archive::{Archive, Catalog};
+use headwater_wal::layers::{LayerName, Pending, Remote, UNAVAILABLE};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+/// Every call fails at once when its runtime shuts down, so a hung archive never delays the end of a role (A6).
+pub(super) struct Client {
+    pub(super) archive: Archive,
+    runtime: Handle,
+    /// The last listing, and when it began.
+    catalog: Mutex<(Option<Instant>, Arc<Catalog>)>,
+    /// Held during a listing. It has the end and the error of the last one that failed.
+    listing: Mutex<Option<(Instant, String)>>,
+    /// A layer whose read has failed.
+    suspect: Arc<Mutex<Option<LayerName>>>,
+    fetched_bytes: Arc<AtomicU64>,
+}
+
+pub(super) fn not_found() -> io::Error {
+    io::Error::new(ErrorKind::NotFound, "the archive lacks this offloaded file")
+}
+
+impl Client {
+    pub(super) fn new(archive: Archive, runtime: Handle, fetched_bytes: Arc<AtomicU64>) -> Client {
+        let (catalog, listing, suspect) = Default::default();
+        Client { archive, runtime, catalog, listing, suspect, fetched_bytes }
+    }
+
+    /// A listing that began no earlier than `since`. Concurrent callers share one, and its failure.
+    pub(super) fn list(&self, since: Instant) -> io::Result<Arc<Catalog>> {
+        let (called, mut failure) = (Instant::now(), self.listing.lock());
+        let (began, catalog) = self.catalog.lock().clone();
+        if began > Some(since) {
+            return Ok(catalog);
+        }
+        if let Some((_, why)) = failure.clone().filter(|(ended, _)| *ended > called) {
+            return Err(io::Error::new(UNAVAILABLE, why));
+        }
+        let (archive, began) = (self.archive.clone(), Instant::now());
+        let listed =
+            self.start(
+                async move { archive.catalog().await.map_err(|error| io::Error::new(UNAVAILABLE, error)) },
+            )();
+        let catalog =
+            Arc::new(listed.inspect_err(|error| *failure = Some((Instant::now(), error.to_string())))?);
+        *self.catalog.lock() = (Some(began), catalog.clone());
+        Ok(catalog)
+    }
+
+    /// Whether a read has failed since the last successful [probe](Client::probe).
+    pub(super) fn has_failed(&self) -> bool {
+        self.suspect.lock().is_some()
+    }
+
+    /// Reads one byte of the layer whose read has failed, or else of `other`. A listing needs other permissions.
+    pub(super) fn probe(&self, other: Option<LayerName>) -> io::Result<()> {
+        let Some(name) = self.suspect.lock().take().or(other) else { return Ok(()) };
+        self.request(&name, 0..1)().err().filter(|error| error.kind() == UNAVAILABLE).map_or(Ok(()), Err)
+    }
+
+    fn start<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = io::Result<T>> + Send + 'static,
+    ) -> Box<dyn FnOnce() -> io::Result<T> + Send> {
+        let ((sender, receiver), mut task) = (mpsc::sync_channel(1), JoinSet::new());
+        task.spawn_on(async move { drop(sender.send(work.await)) }, &self.runtime);
+        Box::new(move || {
+            let _cancels_when_dropped = task;
+            receiver.recv().unwrap_or_else(|_| Err(io::Error::new(UNAVAILABLE, "the role is ending")))
+        })
+    }
+}
+
+impl Remote for Client {
+    fn locate(&self, name: &LayerName, since: Instant) -> io::Result<u64> {
+        let size = |catalog: &Catalog| catalog.find(name).map(|layer| layer.bytes).ok_or_else(not_found);
+        let known = size(&self.catalog.lock().1);
+        known.or_else(|_| size(&*self.list(since)?))
+    }
+
+    fn request(&self, name: &LayerName, range: Range<u64>) -> Pending {
+        let Some(layer) = self.catalog.lock().1.find(name).cloned() else {
+            return Box::new(|| Err(not_found()));
+        };
+        let (archive, suspect, fetched) =
+            (self.archive.clone(), self.suspect.clone(), self.fetched_bytes.clone());
+        self.start(async move {
+            let bytes = archive
+                .read_layer(&layer, range)
+                .await
+                .inspect_err(|_| *suspect.lock() = Some(layer.name))?;
+            fetched.fetch_add(bytes.len() as u64, Relaxed);
+            Ok(bytes)
+        })
+    }
+}

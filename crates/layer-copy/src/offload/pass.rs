@@ -1,0 +1,182 @@
+//! Compares a node's layers with one listing of the archive, and replaces them with stubs or stubs with files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use headwater_archive::Catalog;
+use headwater_wal::FileError;
+use headwater_wal::layers::{Layer, LayerName, LayerStore, Staging, UNAVAILABLE};
+use tracing::{debug, info};
+
+use super::client::{Client, not_found};
+use super::plan::{self, State};
+use crate::LogPrefix;
+
+/// A pass starts no more work after this time, because its listing gets old.
+const PASS_MAX: Duration = Duration::from_secs(30);
+const PART_BYTES: u64 = 1 << 20;
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// What lasts from one pass to the next.
+pub(super) struct Passes {
+    pub(super) store: Arc<LayerStore>,
+    pub(super) client: Arc<Client>,
+    /// How long the last listing took.
+    pub(super) listing_took: Duration,
+    /// The archive's corrupt layers, and when each was found. After `retry`, one may have been uploaded again.
+    corrupt: BTreeMap<LayerName, Instant>,
+    retry: Duration,
+    /// The offloaded layers that the last listing lacked.
+    missing: BTreeSet<LayerName>,
+}
+
+impl Passes {
+    pub(super) fn new(store: Arc<LayerStore>, client: Arc<Client>, retry: Duration) -> Passes {
+        let (listing_took, corrupt, missing) = Default::default();
+        Passes { store, client, listing_took, corrupt, retry, missing }
+    }
+
+    /// `log` is what this node has committed, applied and flushed.
+    pub(super) fn run(&mut self, log: &LogPrefix) -> Outcome {
+        // Before the listing, so that it shows every offloaded or uploaded one.
+        let layers =
+            Vec::from_iter(self.store.layers().iter().map(|layer| (layer.clone(), layer.awaits_upload())));
+        let began = Instant::now();
+        let catalog = self.client.list(began)?;
+        self.listing_took = began.elapsed();
+        self.corrupt.retain(|name, found| found.elapsed() < self.retry && catalog.find(name).is_some());
+        let stubs = || layers.iter().map(|(layer, _)| layer).filter(|layer| layer.is_offloaded());
+        let (listed, absent): (Vec<_>, Vec<_>) =
+            stubs().partition(|layer| catalog.find(&layer.name).is_some());
+        // They were not corrupt, so a whole history that reappears need not be verified again.
+        listed.iter().filter(|layer| self.missing.contains(&layer.name)).for_each(|layer| layer.set_valid());
+        let result = self.replace(&layers, &catalog, log).and_then(|()| self.recall(&catalog, log));
+        self.missing.clear();
+        for layer in absent.into_iter().filter(|layer| self.store.has(layer)) {
+            self.missing.insert(layer.name);
+            drop(self.store.failed(layer, not_found()));
+        }
+        self.store.offloading.bytes.store(self.offloaded_bytes(&catalog), Relaxed);
+        result?;
+        self.client.probe(listed.first().map(|layer| layer.name))?;
+        self.check(&catalog, log)
+    }
+
+    fn replace(&mut self, layers: &[(Arc<Layer>, bool)], catalog: &Catalog, log: &LogPrefix) -> Outcome {
+        let (history, began) = (&log.lineage.history, Instant::now());
+        // A2: a prune of any other archive disregards this node. An earlier one of this cluster may be deleted.
+        if !catalog.is_current(history) {
+            return Ok(());
+        }
+        // H3: a layer lacks what was removed before its horizon.
+        let [current, superseded] =
+            catalog.split(history, |name| name.horizon <= log.end && !self.corrupt.contains_key(name));
+        let limit = self.store.offload_above();
+        let states = Vec::from_iter(layers.iter().map(|(layer, awaits_upload)| {
+            let is_stale = layer.is_corrupt()
+                || catalog.find(&layer.name).is_none()
+                || superseded.binary_search(&layer.name).is_ok();
+            let state = match layer.bytes {
+                _ if layer.is_offloaded() && !is_stale => State::Offloaded,
+                0 if layer.is_offloaded() || limit.is_some() => State::Stale,
+                bytes if *awaits_upload => State::AwaitsUpload(bytes),
+                bytes => State::Local(bytes),
+            };
+            (layer.name, state)
+        }));
+        for (index, names) in
+            plan::replacements(&states, &current, limit).take_while(|_| began.elapsed() < PASS_MAX)
+        {
+            self.offload(&layers[index].0, &names)?;
+        }
+        Ok(())
+    }
+
+    fn offload(&mut self, layer: &Arc<Layer>, names: &[LayerName]) -> Outcome {
+        let mut verified = Vec::new();
+        for name in names {
+            if !self.store.has(layer) || self.corrupt.contains_key(name) {
+                return Ok(());
+            }
+            match self.store.verify_archived(*name) {
+                Ok(copy) => verified.push(copy),
+                Err(error) if error.kind() == UNAVAILABLE => return Err(error.into()),
+                // A prune has deleted it since the listing.
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+                Err(_) => {
+                    self.corrupt.insert(*name, Instant::now());
+                    return Ok(());
+                }
+            }
+        }
+        self.store.offload(layer, &verified)?;
+        debug!(file = %layer.name, "history file offloaded");
+        Ok(())
+    }
+
+    /// Once offloading is off, brings the offloaded layers back, provided that all of them fit (A5).
+    fn recall(&self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
+        let (staging, began) = (Staging::at(self.store.dir().with_extension("recall")), Instant::now());
+        staging.discard()?;
+        if self.store.offload_above().is_some() {
+            return Ok(());
+        }
+        for layer in self.store.layers().iter().rev().take_while(|_| began.elapsed() < PASS_MAX) {
+            let Some(copy) =
+                catalog.find(&layer.name).filter(|_| layer.is_offloaded() && !layer.is_corrupt())
+            else {
+                continue;
+            };
+            staging.prepare(&log.lineage)?;
+            let left = self.offloaded_bytes(catalog);
+            staging.check_room(left).map_err(|error| {
+                format!("offload_above is off, but the {left} bytes of offloaded history files do not fit: {error}")
+            })?;
+            let contents = self.store.contents(layer)?;
+            let parts = (0..copy.bytes).step_by(PART_BYTES as usize).map(|at| {
+                let part = contents.read_range(at..copy.bytes.min(at + PART_BYTES));
+                part.map(Vec::from).map_err(|error| self.store.failed(layer, error))
+            });
+            if !staging.add::<FileError>(layer.name, parts)? {
+                return Err(self.store.failed(layer, ErrorKind::InvalidData.into()).into());
+            }
+            self.store.repair(layer, &[Layer::at(staging.dir(), layer.name)?], &|| false)?;
+            if left == copy.bytes {
+                info!("the offloaded history files are back on the disk");
+            }
+        }
+        Ok(staging.discard()?)
+    }
+
+    fn offloaded_bytes(&self, catalog: &Catalog) -> u64 {
+        let layers = self.store.layers();
+        let stubs = layers.iter().filter(|layer| layer.is_offloaded());
+        stubs.filter_map(|layer| catalog.find(&layer.name)).map(|copy| copy.bytes).sum()
+    }
+
+    /// What an operator has to correct.
+    fn check(&self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
+        let why = if !self.missing.is_empty() {
+            format!(
+                "the archive lacks {} of this node's offloaded history files; if `archive` has changed, change it back, \
+                 or copy the previous archive into it",
+                self.missing.len()
+            )
+        } else if let Some(copy) = self.corrupt.keys().find_map(|name| catalog.find(name)) {
+            format!("{} is corrupt in the archive", self.client.archive.layer_name(copy))
+        } else if self.store.offload_above().is_some() && !catalog.is_current(&log.lineage.history) {
+            format!(
+                "the archive's latest epoch is not this node's epoch {}; all nodes need the archive to which the RW writes",
+                log.lineage.history.epoch()
+            )
+        } else {
+            return Ok(());
+        };
+        Err(why.into())
+    }
+}

@@ -1,0 +1,78 @@
+//! Runs repair and offloading for as long as a role lasts.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use headwater_archive::Archive;
+use headwater_node::{Host, Stop};
+use headwater_wal::layers::LayerStore;
+use headwater_wal::{DataDir, FileError};
+use tokio::runtime::Runtime;
+use tracing::error;
+
+use crate::{LogPrefix, offload, repair};
+
+const STACK_BYTES: usize = 1 << 20;
+
+/// Returns what this node has committed, applied and flushed.
+pub(crate) type Log = Arc<dyn Fn() -> Option<LogPrefix> + Send + Sync>;
+
+/// The threads of one role. Once this is dropped, they write no file, so the log may be recovered or quarantined.
+#[derive(Default)]
+pub struct Upkeep {
+    stop: Stop,
+    threads: Vec<JoinHandle<()>>,
+    requests: Option<Runtime>,
+}
+
+impl Upkeep {
+    /// Starts the threads if there is a store. `log` returns what this node has committed, applied and flushed.
+    pub fn spawn(
+        host: &Host,
+        dir: &Arc<DataDir>,
+        store: Option<Arc<LayerStore>>,
+        archive: Option<Archive>,
+        is_rw: bool,
+        log: impl Fn() -> Option<LogPrefix> + Send + Sync + 'static,
+    ) -> Result<Upkeep, FileError> {
+        let (mut upkeep, log): (_, Log) = (Upkeep::default(), Arc::new(log));
+        let Some(store) = store else { return Ok(upkeep) };
+        let start = || {
+            if let Some(place) = host.common.archive().filter(|_| store.is_shared()) {
+                let (requests, run) = offload::attach(host, place, store.clone(), is_rw, log.clone())?;
+                upkeep.requests = Some(requests);
+                upkeep.start("history-offload", run)?;
+            }
+            let worker = repair::Worker::new(host, dir, store, archive, log, upkeep.stop.clone());
+            upkeep.start("history-repair", move |_| worker.run()).map(|()| upkeep)
+        };
+        start().map_err(FileError::of("start a thread for", dir.path()))
+    }
+
+    /// Fails all reads of the archive, so that no thread of the role still waits for it (A6).
+    pub fn cancel(&mut self) {
+        self.stop.stop();
+        if let Some(requests) = self.requests.take() {
+            requests.shutdown_background();
+        }
+    }
+
+    fn start(&mut self, name: &str, run: impl FnOnce(Stop) + Send + 'static) -> io::Result<()> {
+        let (stop, builder) =
+            (self.stop.clone(), thread::Builder::new().name(name.into()).stack_size(STACK_BYTES));
+        builder.spawn(move || run(stop)).map(|thread| self.threads.push(thread))
+    }
+}
+
+impl Drop for Upkeep {
+    fn drop(&mut self) {
+        self.cancel();
+        for thread in self.threads.drain(..) {
+            thread.thread().unpark();
+            if thread.join().is_err() {
+                error!("a history thread panicked");
+            }
+        }
+    }
+}
