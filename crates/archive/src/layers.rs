@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 
-use futures_util::TryStreamExt;
+use futures_util::{TryFutureExt, TryStreamExt};
 use headwater_protocol::{History, Lsn};
 use headwater_wal::layers::{DIRECTORY, Layer, LayerName};
 use headwater_wal::{FileError, flushing_is_off};
@@ -94,7 +94,7 @@ impl Archive {
         for &dir in dirs {
             let path = self.layers_path(dir);
             let (mut listing, failed) = (self.store.list(Some(&path)), ArchiveError::store("list", &path));
-            while let Some(listed) = listing.try_next().await.map_err(&failed)? {
+            while let Some(listed) = self.unless_hung(listing.try_next().map_err(&failed)).await? {
                 layers.extend(self.layer_of(dir, &listed));
                 tokio::task::consume_budget().await;
             }

@@ -252,6 +252,8 @@ impl Archive {
 
     /// Deletes the objects in `plan`. An interrupted run can be repeated.
     pub async fn prune(&self, plan: &PrunePlan) -> Result<(), ArchiveError> {
+        // Planning can take hours.
+        self.check_hold().await?;
         // These go first, so that the store finds their directories empty and removes them.
         for file in &plan.partial {
             match fs::remove_file(file) {

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::{History, Lsn};
@@ -14,6 +15,7 @@ use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
 /// While this object exists, nodes of another branch of the log may rely on the archive's layers (A2).
 const HOLD: &str = "hold";
+const DIRECTORY_STEP_MAX: Duration = Duration::from_secs(30);
 
 /// A listing of an archive's layers, of every history.
 #[derive(Default, Debug)]
@@ -28,6 +30,12 @@ impl Catalog {
     pub fn find(&self, name: &LayerName) -> Option<&ArchivedLayer> {
         let end = self.layers.partition_point(|layer| layer.name <= *name);
         self.layers[..end].last().filter(|layer| layer.name == *name)
+    }
+
+    /// Whether a copy of the layer counts for `history`. A promotion can discard the epoch that uploaded it.
+    pub fn has_in(&self, name: &LayerName, history: &History) -> bool {
+        let copies = &self.layers[self.layers.partition_point(|layer| layer.name < *name)..];
+        copies.iter().take_while(|layer| layer.name == *name).any(|layer| layer.is_in(history))
     }
 
     /// Whether a prune follows `history`. A restored cluster shares epochs with the original, but not its last one.
@@ -58,14 +66,14 @@ impl Catalog {
 impl Archive {
     /// Lists the layers.
     pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
-        self.check_directory().await?;
-        let dirs = self.epoch_dirs().await?;
+        self.unless_hung(self.check_directory()).await?;
+        let dirs = self.unless_hung(self.epoch_dirs()).await?;
         Ok(Catalog { layers: self.layers_in(&dirs).await?, dirs })
     }
 
     /// Reads a part of a layer, with the errors of a [`Remote`](headwater_wal::layers::Remote).
     pub async fn read_layer(&self, layer: &ArchivedLayer, range: Range<u64>) -> io::Result<Bytes> {
-        let read = self.get_range(&self.layer_path(layer), range).await;
+        let read = self.unless_hung(self.get_range(&self.layer_path(layer), range)).await;
         read.map_err(|error| {
             io::Error::new(if error.is_not_found() { ErrorKind::NotFound } else { UNAVAILABLE }, error)
         })
@@ -74,6 +82,17 @@ impl Archive {
     /// A layer's key or path, for messages.
     pub fn layer_name(&self, layer: &ArchivedLayer) -> String {
         self.name(&self.layer_path(layer))
+    }
+
+    /// Bounds one step on a directory, whose mount can hang. A bucket's client has its own timeouts.
+    pub(crate) async fn unless_hung<T>(
+        &self,
+        step: impl Future<Output = Result<T, ArchiveError>>,
+    ) -> Result<T, ArchiveError> {
+        let limit = if self.directory.is_some() { DIRECTORY_STEP_MAX } else { Duration::MAX };
+        let hung =
+            |_| ArchiveError::Place { place: self.name(&self.root), why: "timed out reading it".into() };
+        tokio::time::timeout(limit, step).await.map_err(hung)?
     }
 
     pub(crate) fn hold_path(&self) -> Path {

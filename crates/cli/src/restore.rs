@@ -93,8 +93,8 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
             units::bytes(data_bytes),
             shell_word(&to.to_string_lossy()),
             shell_word(&cluster),
-shared.as_deref().unwrap_or_default(),
-if shared.is_some() { "that" } else { "a" },
+            shared.as_deref().unwrap_or_default(),
+            if shared.is_some() { "that" } else { "a" },
         )
     }))
 }

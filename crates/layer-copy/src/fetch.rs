@@ -124,10 +124,13 @@ impl<'a> Fetcher<'a> {
     /// Like [`Fetcher::fetch`], but with stubs for the layers that the archive has (A4).
     pub fn link(&mut self, staging: &Staging, range: Range<Lsn>) -> Result<(), FetchError> {
         staging.prepare(&self.job.lineage)?;
+        let mut listing_max = LISTING_MAX;
         while !staging.gaps(range.clone())?.is_empty() {
-            match self.job.shared_layers(range.start) {
+            match self.job.shared_layers(range.start, listing_max) {
                 Err(error @ FetchError::Unavailable(_)) => {
-                    warn!(%error, "cannot use the archive as shared storage; copying history files")
+                    warn!(%error, "cannot use the archive as shared storage; copying history files");
+                    // The archive may just be large.
+                    listing_max = (listing_max * 3).min(LISTING_MAX * 30);
                 }
                 layers => staging.set_stubs(&cover(layers?, range.clone()).0)?,
             }
@@ -174,9 +177,9 @@ impl<'a> Fetcher<'a> {
 impl Job<'_> {
     /// The archived layers from `start` on that a prune keeps. They are unverified, so none may overlap, and thereby
     /// replace, the node's own files (A1).
-    fn shared_layers(&self, start: Lsn) -> Result<Vec<LayerName>, FetchError> {
+    fn shared_layers(&self, start: Lsn, listing_max: Duration) -> Result<Vec<LayerName>, FetchError> {
         let archive = self.access.archive.as_ref().ok_or_else(|| unavailable("no archive is set"))?;
-        let listed = self.wait(async { timeout(RELIST, archive.catalog()).await })?;
+        let listed = self.wait(async { timeout(listing_max, archive.catalog()).await })?;
         let catalog = listed.map_err(|_| unavailable("listing timed out"))?.map_err(unavailable)?;
         if !catalog.follows(&self.lineage.history) {
             return Err(unavailable("it is empty, or belongs to another log"));

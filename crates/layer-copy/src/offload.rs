@@ -61,16 +61,16 @@ pub(crate) fn attach(
 fn run(mut passes: Passes, log: &Log, pause_max: Duration, stop: &Stop) {
     let store = passes.store.clone();
     let (mut ended, mut pause, mut failures, mut seen) =
-        (Instant::now(), Duration::ZERO, 0, (store.layers(), 0));
+        (Instant::now(), Duration::ZERO, 0, Default::default());
     while !stop.is_stopped() && store.is_shared() {
-        let layers = store.layers();
-        let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
-        if !Arc::ptr_eq(&layers, &seen.0) || corrupt > seen.1 || (passes.client.has_failed() && failures == 0)
+        let has_changed = std::mem::replace(&mut seen, workload(&store)) != seen;
+        if has_changed
+            || passes.client.check_stall().is_err()
+            || (passes.client.has_failed() && failures == 0)
         {
             // A large archive is listed less often.
             pause = pause.min((passes.listing_took * 4).max(if failures == 0 { TICK } else { PAUSE_MIN }));
         }
-        seen = (layers, corrupt);
         let Some(log) = log().filter(|_| ended.elapsed() >= pause) else {
             thread::park_timeout(TICK);
             continue;
@@ -85,6 +85,14 @@ fn run(mut passes: Passes, log: &Log, pause_max: Duration, stop: &Stop) {
         report(&store, error.filter(|_| failures >= FAILURES_MIN));
     }
     *store.offloading.error.lock() = None;
+}
+
+/// Changes when a pass may have more to do: the excess bytes, the corrupt layers, and a digest of the stubs.
+fn workload(store: &LayerStore) -> (u64, usize, u64) {
+    let layers = store.layers();
+    let stubs =
+        layers.iter().filter(|layer| layer.is_offloaded()).fold(0, |sum, stub| sum ^ stub.name.checksum);
+    (store.excess_bytes(), layers.iter().filter(|layer| layer.is_corrupt()).count(), stubs)
 }
 
 fn report(store: &LayerStore, error: Option<String>) {

@@ -19,6 +19,8 @@ use crate::{Access, FetchError, Fetcher, LogPrefix, Source};
 /// The pause between two checks, which need no I/O. It doubles after each attempt that repairs nothing.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// An attempt gives up on offloaded layers after this many failures, because all of them can be missing.
+const FAILURES_MAX: u32 = 2;
 
 pub(crate) struct Worker {
     access: Access,
@@ -47,10 +49,10 @@ impl Worker {
     }
 
     pub(crate) fn run(&self) {
-        let (mut pause, mut may_have_files) = (PAUSE_MIN, true);
+        let (mut pause, mut may_have_files, mut resume_at) = (PAUSE_MIN, true, Lsn::ZERO);
         while !self.stop.is_stopped() {
-            if self.next_corrupt(Lsn::ZERO).is_some() {
-                pause = if self.attempt() { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+            if self.next_corrupt(Lsn::ZERO, Lsn::ZERO).is_some() {
+                pause = if self.attempt(&mut resume_at) { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
                 may_have_files = true;
             } else if may_have_files {
                 (pause, may_have_files) = (PAUSE_MIN, self.staging.discard().is_err());
@@ -62,26 +64,43 @@ impl Worker {
         }
     }
 
-    fn next_corrupt(&self, after: Lsn) -> Option<Arc<Layer>> {
+    fn next_corrupt(&self, after: Lsn, stubs_after: Lsn) -> Option<Arc<Layer>> {
         // A5: all of a long history can be missing from the archive or from the directory.
         let has_room = self.store.has_room();
         let is_due = |layer: &&Arc<Layer>| {
-            layer.name.to > after && layer.is_corrupt() && (has_room || layer.bytes > 0)
+            layer.name.to > after
+                && (!layer.is_offloaded() || layer.name.to > stubs_after)
+                && layer.is_corrupt()
+                && (has_room || layer.bytes > 0)
         };
         self.store.layers().iter().find(is_due).cloned()
     }
 
-    /// Tries each corrupt layer once. Returns whether any was repaired.
-    fn attempt(&self) -> bool {
+    /// Tries each corrupt file once, and the offloaded layers after `resume_at`. Returns whether any was repaired.
+    fn attempt(&self, resume_at: &mut Lsn) -> bool {
         let Some(LogPrefix { lineage, .. }) = (self.log)() else { return false };
         let (members, is_stopped) = (self.dir.members().unwrap_or_default(), || self.stop.is_stopped());
         let nodes =
             members.others(self.dir.node(), &self.address).map(|member| Source::Node(member.address.clone()));
-        let mut fetcher =
-            Fetcher::new(&self.access, lineage.clone(), nodes.chain([Source::Archive]), &is_stopped);
-        let (mut at, mut has_repaired, mut failure) = (Lsn::ZERO, false, None);
-        while let Some(layer) = self.next_corrupt(at).filter(|_| !is_stopped()) {
-            match self.repair(&mut fetcher, &lineage, &layer) {
+        let nodes = Vec::from_iter(nodes);
+        // For an offloaded layer, the offloading thread has already tried the archive.
+        let mut fetchers = [Some(Source::Archive), None].map(|archive| {
+            Fetcher::new(&self.access, lineage.clone(), nodes.iter().cloned().chain(archive), &is_stopped)
+        });
+        let (mut at, mut has_repaired, mut failure, mut failures) = (Lsn::ZERO, false, None, 0);
+        let mut stubs_after = std::mem::take(resume_at);
+        while let Some(layer) = self.next_corrupt(at, stubs_after).filter(|_| !is_stopped()) {
+            if layer.is_offloaded() && failures == FAILURES_MAX {
+                // A5: what was fetched for them must not pile up.
+                let _ = self.staging.discard();
+                (*resume_at, stubs_after) = (at, Lsn::new(u64::MAX));
+                continue;
+            }
+            let fetcher = &mut fetchers[usize::from(layer.is_offloaded())];
+            match self
+                .repair(fetcher, &lineage, &layer)
+                .inspect_err(|_| failures += u32::from(layer.is_offloaded()))
+            {
                 Ok(end) => (at, has_repaired) = (end, true),
                 Err(error @ FetchError::Unavailable(_)) => {
                     (at, failure) = (layer.name.to, failure.or(Some(error)))

@@ -8,6 +8,7 @@ mod monitoring;
 mod reads;
 pub(crate) mod repair;
 mod replicas;
+mod shared;
 
 use std::fs;
 use std::ops::Range;

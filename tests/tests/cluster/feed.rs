@@ -15,7 +15,7 @@ use crate::cold::{SHARDS, TINY, data, fill, history};
 use crate::commits::support::{client, committed, name, options, seqno};
 
 /// A client that reads only from this node.
-async fn on(node: &Node) -> Client {
+pub(crate) async fn on(node: &Node) -> Client {
     connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(node.address()) }).await
 }
 
@@ -39,7 +39,7 @@ async fn take(feed: &mut Feed, count: usize) -> Vec<(FeedChange, FeedPosition)> 
     }
 }
 
-async fn read(client: &Client, prefix: &str, start: FeedStart) -> Vec<(FeedChange, FeedPosition)> {
+pub(crate) async fn read(client: &Client, prefix: &str, start: FeedStart) -> Vec<(FeedChange, FeedPosition)> {
     take(&mut client.feed(prefix, start, Strong), 0).await
 }
 
@@ -56,7 +56,7 @@ async fn failure(feed: &mut Feed) -> ClientError {
 
 /// Checks that the changes are those of a [`fill`].
 #[track_caller]
-fn assert_filled(changes: &[(FeedChange, FeedPosition)], seqnos: std::ops::Range<u64>) {
+pub(crate) fn assert_filled(changes: &[(FeedChange, FeedPosition)], seqnos: std::ops::Range<u64>) {
     let keys = Vec::from_iter(changes.iter().map(|(change, _)| (change.shard.as_str(), change.seqno.get())));
     assert_eq!(keys, Vec::from_iter(seqnos.flat_map(|seqno| SHARDS.map(|shard| (shard, seqno)))));
     assert!(changes.iter().all(|(change, _)| change.data == data(change.shard.as_str(), change.seqno.get())));

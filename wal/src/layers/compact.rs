@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::{Cold, Removal, ShardLog};
 
 use super::maintenance::TICK;
@@ -25,8 +25,13 @@ const RETRY: Duration = Duration::from_secs(10);
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const SCRUB_BYTES_PER_TICK: u64 = 4 << 20;
 
-/// The layers, and the usage of each that can be rewritten.
-type Survey = (Vec<Arc<Layer>>, Vec<Option<Usage>>);
+struct Survey {
+    layers: Vec<Arc<Layer>>,
+    /// The usage of each layer that can be rewritten.
+    usages: Vec<Option<Usage>>,
+    /// Why an offloaded layer, and possibly later ones, could not be surveyed.
+    skipped: Option<FileError>,
+}
 
 /// Sums the sizes of a shard's evicted entries. Those below `next` are counted.
 struct Recount {
@@ -80,16 +85,16 @@ impl Worker {
     /// survey's duration.
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
         let began = Instant::now();
-        let mut reach = Reach::SEQUENTIAL;
-        let (layers, usages) = self.survey(&mut reach)?;
+        let Survey { layers, usages, skipped } = self.survey()?;
+        let mut is_postponed = skipped.is_some();
         let (mut groups, took) = (policy::compactions(&usages), began.elapsed());
         // On a full disk, the smallest outputs make room for the others.
         groups
             .sort_by_key(|group| usages[group.clone()].iter().flatten().map(|usage| usage.live).sum::<u64>());
         for group in &groups {
             let needs_archive = layers[group.clone()].iter().any(|layer| layer.is_offloaded());
-            if needs_archive && (reach == Reach::Disk || !self.wait_for_room()) {
-                reach = Reach::Disk;
+            if needs_archive && (is_postponed || !self.wait_for_room()) {
+                is_postponed = true;
                 continue;
             }
             let _exclusive = (self.store.working.read(), self.store.replacing.lock());
@@ -107,11 +112,12 @@ impl Worker {
             };
             match self.store.merge(range, &Vec::from_iter(sources), lowest) {
                 // The status reports the archive's errors separately.
-                Err(error) if error.source.kind() == UNAVAILABLE => reach = Reach::Disk,
+                Err(error) if error.source.kind() == UNAVAILABLE => is_postponed = true,
                 draft => draft?.publish(self.durable_horizon()?)?,
             }
         }
-        Ok((groups.len() + usize::from(reach == Reach::Disk), took))
+        let error = skipped.filter(|error| error.source.kind() != UNAVAILABLE);
+        error.map_or(Ok((groups.len() + usize::from(is_postponed), took)), Err)
     }
 
     /// Waits a while for earlier outputs to be offloaded (A5).
@@ -127,7 +133,7 @@ impl Worker {
         !layer.is_offloaded() || (self.store.rewrites_archive() && is_older())
     }
 
-    fn survey(&self, reach: &mut Reach) -> Result<Survey, FileError> {
+    fn survey(&self) -> Result<Survey, FileError> {
         let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), BTreeMap::new());
         self.log.for_each_shard(|name, shard| {
             if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact()) {
@@ -137,19 +143,24 @@ impl Worker {
                 );
             }
         });
-        let (layers, mut usages) = (self.store.layers().to_vec(), Vec::new());
+        let (end, mut done, mut skipped) = (self.store.end(), Lsn::ZERO, None);
+        let (mut layers, mut usages) = (Vec::new(), Vec::new());
         drop(working);
-        for layer in &layers {
+        while let Some(layer) = &self.store.layer_after(done).filter(|_| done < end) {
             self.check_stop()?;
+            let reach = if skipped.is_some() { Reach::Disk } else { Reach::SEQUENTIAL };
             let usage = self
-                .survey_layer(layer, *reach, &mut recounts)
-                .inspect_err(|error| *reach = reach.after(error))
+                .survey_layer(layer, reach, &mut recounts)
                 .map_err(|error| self.store.failed(layer, error));
+            if !self.store.has(layer) {
+                continue;
+            }
+            done = layer.name.to;
+            layers.push(layer.clone());
             usages.push(match usage {
                 Ok(usage) if !layer.is_corrupt() => Some(usage).filter(|_| self.may_rewrite(layer)),
-                // It was offloaded meanwhile, or is unreadable for now. Either way the survey is repeated.
-                Err(_) if !self.store.has(layer) || (layer.is_offloaded() && !layer.is_corrupt()) => {
-                    *reach = Reach::Disk;
+                Err(error) if layer.is_offloaded() && !layer.is_corrupt() => {
+                    skipped.get_or_insert(error);
                     None
                 }
                 Err(error) if !layer.is_corrupt() => return Err(error),
@@ -165,7 +176,7 @@ impl Worker {
                 self.log.correct_size(&name, &cold, data_bytes);
             }
         }
-        Ok((layers, usages))
+        Ok(Survey { layers, usages, skipped })
     }
 
     fn survey_layer(

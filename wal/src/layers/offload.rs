@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use parking_lot::Mutex;
@@ -32,7 +34,7 @@ pub struct Offloading {
 }
 
 impl Offloading {
-    /// Has offloaded layers read from `remote`. `uploads` says that this node archives its layers.
+    /// Makes the store read offloaded layers from `remote`. `uploads` says that this node archives its layers.
     pub fn attach(&self, remote: Arc<dyn Remote>, uploads: bool) {
         *self.remote.lock() = Some(remote);
         self.uploads.store(uploads, Relaxed);
@@ -63,84 +65,159 @@ impl LayerStore {
         self.offload_above().is_some() || self.layers().iter().any(|layer| layer.is_offloaded())
     }
 
+    /// How far the local layers exceed their limit.
+    pub fn excess_bytes(&self) -> u64 {
+        let local: u64 = self.layers().iter().map(|layer| layer.bytes).sum();
+        local.saturating_sub(self.offload_above().unwrap_or(u64::MAX))
+    }
+
     /// Whether an offloaded layer may be replaced with a local one now. All of them would not fit on the disk (A5).
     pub fn has_room(&self) -> bool {
-        let local: u64 = self.layers().iter().map(|layer| layer.bytes).sum();
-        self.offload_above().is_none_or(|limit| local.saturating_sub(limit) < EXCESS_BYTES_MAX)
+        self.excess_bytes() < EXCESS_BYTES_MAX
     }
 
     /// Whether it compacts offloaded layers, and uploads what it rewrites. The other nodes follow the archive (A3).
-    pub(super) fn rewrites_archive(&self) -> bool {
+    pub fn rewrites_archive(&self) -> bool {
         self.offload_above().is_some() && self.offloading.uploads.load(Relaxed)
     }
 
-    /// Downloads an archived layer and checks it, unless the store already relies on it.
+    /// Downloads an archived layer and checks it, unless the store has done that for one of its stubs.
     pub fn verify_archived(&self, name: LayerName) -> io::Result<Verified> {
-        if !self
-            .layers()
-            .iter()
-            .any(|layer| layer.name == name && layer.is_offloaded() && !layer.is_corrupt())
-        {
-            headwater_layer::verify(&self.contents(&Layer::offloaded(&self.dir, name, 0))?, &name, |_| {
-                Ok(())
-            })?;
+        let is_verified =
+            |layer: &Layer| layer.is_offloaded() && !layer.is_corrupt() && layer.verified.lock().is_some();
+        if !self.layers().iter().any(|layer| layer.name == name && is_verified(layer)) {
+            let contents = self.contents(&Layer::offloaded(&self.dir, name, 0))?;
+            headwater_layer::verify(&contents, &name, |_| Ok(()))?;
         }
         Ok(Verified(name))
+    }
+
+    /// Whether [`LayerStore::offload`] would now replace `old` with stubs of `names`.
+    pub fn can_offload(&self, old: &Arc<Layer>, names: &[LayerName]) -> bool {
+        self.has(old) && Splice::plan(&self.layers(), Some(old), &self.stubs(names)).is_safe()
     }
 
     /// Replaces `old` with stubs of layers that cover its range, and deletes the files that this makes redundant.
     ///
     /// The caller ensures that the state has applied their horizons, and that recovery reaches those (H3, H5).
     pub fn offload(&self, old: &Arc<Layer>, archived: &[Verified]) -> Result<(), FileError> {
-        let stubs =
-            Vec::from_iter(archived.iter().map(|Verified(name)| Layer::offloaded(&self.dir, *name, 0)));
+        let names = Vec::from_iter(archived.iter().map(|Verified(name)| *name));
         let exclusive = (self.working.read(), self.replacing.lock());
-        let extending = stubs.iter().any(|stub| stub.name.to > self.end()).then(|| self.extending.lock());
-        if !self.has(old) {
+        let extending = names.iter().any(|name| name.to > self.end()).then(|| self.extending.lock());
+        if !self.can_offload(old, &names) {
             return Ok(());
         }
-        self.create_dir()?;
-        // H5: the stubs are durable before any file is deleted.
-        stubs.iter().try_for_each(|stub| create_stub(&self.dir, stub.name))?;
-        sync_dir(&self.dir)?;
-        let before = self.list_stubs(Some(old), &stubs);
-        let after = self.layers();
-        let is_used = |layer: &Layer| {
-            let index = after.binary_search_by_key(&layer.name, |layer| layer.name);
-            index.is_ok_and(|index| after[index].is_offloaded() == layer.is_offloaded())
-        };
-        let mut unused = before.iter().chain(&stubs).filter(|layer| !is_used(layer));
-        unused.try_for_each(|layer| remove_if_there(&layer.path))?;
+        let stubs = self.add_stubs(Some(old), &names)?;
         drop((extending, exclusive));
         // Last, so that offloading works on a full disk.
-        stubs.iter().try_for_each(|stub| match self.fill_stub(stub, Reach::SEQUENTIAL) {
-            Err(error) if self.has(stub) => Err(FileError::of("write", &stub.path)(error)),
-            _ => Ok(()),
+        stubs.iter().try_for_each(|stub| {
+            *stub.verified.lock() = Some(Instant::now());
+            match self.fill_stub(stub, Reach::SEQUENTIAL) {
+                Err(error) if self.has(stub) => Err(FileError::of("write", &stub.path)(error)),
+                _ => Ok(()),
+            }
         })
     }
 
     /// Extends the store with stubs of `names`, as for [`LayerStore::extend`]. One flush serves any number (A4).
     pub fn extend_offloaded(&self, names: &[LayerName]) -> Result<(), FileError> {
-        self.create_dir()?;
-        names.iter().try_for_each(|name| create_stub(&self.dir, *name))?;
-        sync_dir(&self.dir)?;
-        self.list_stubs(
-            None,
-            &Vec::from_iter(names.iter().map(|name| Layer::offloaded(&self.dir, *name, 0))),
-        );
-        Ok(())
+        self.add_stubs(None, names).map(drop)
     }
 
-    /// Lists what a restart would choose with `stubs` in place of `old`. Returns the previous list.
-    fn list_stubs(&self, old: Option<&Arc<Layer>>, stubs: &[Arc<Layer>]) -> Arc<[Arc<Layer>]> {
-        let mut layers = self.layers.lock();
-        let kept = layers.iter().filter(|layer| old.is_none_or(|old| !Arc::ptr_eq(old, layer)));
-        let mut all = BTreeMap::new();
-        all.extend(stubs.iter().chain(kept).map(|layer| (layer.name, layer)));
-        let end = stubs.iter().chain(layers.last()).map(|layer| layer.name.to).max().unwrap_or_default();
-        let (names, gaps) = cover(all.keys().copied(), Lsn::ZERO..end);
+    /// Returns the new layers.
+    fn add_stubs(&self, old: Option<&Arc<Layer>>, names: &[LayerName]) -> Result<Vec<Arc<Layer>>, FileError> {
+        self.create_dir()?;
+        // H5: the stubs are durable before any file is deleted.
+        names.iter().try_for_each(|name| create_stub(&self.dir, *name))?;
+        sync_dir(&self.dir)?;
+        let (mut stubs, mut layers) = (self.stubs(names), self.layers.lock());
+        let Splice { window, chosen, unused } = Splice::plan(&layers, old, &stubs);
+        *layers = [&layers[..window.start], &chosen, &layers[window.end..]].concat().into();
+        drop(layers);
+        unused.iter().try_for_each(|layer| remove_if_there(&layer.path))?;
+        stubs.retain(|stub| self.has(stub));
+        Ok(stubs)
+    }
+
+    fn stubs(&self, names: &[LayerName]) -> Vec<Arc<Layer>> {
+        names.iter().map(|name| Layer::offloaded(&self.dir, *name, 0)).collect()
+    }
+}
+
+/// A change to the list of layers: `chosen` takes the place of those in `window`.
+struct Splice {
+    window: Range<usize>,
+    chosen: Vec<Arc<Layer>>,
+    /// The files and stubs to delete.
+    unused: Vec<Arc<Layer>>,
+}
+
+impl Splice {
+    /// Chooses what a restart would, with `stubs` in place of `old`. They must leave no gap.
+    fn plan(layers: &[Arc<Layer>], old: Option<&Arc<Layer>>, stubs: &[Arc<Layer>]) -> Splice {
+        let changed = || stubs.iter().chain(old).map(|layer| layer.name);
+        let from = changed().map(|name| name.from).min().unwrap_or_default();
+        let to = changed().map(|name| name.to).max().unwrap_or_default();
+        let window = layers.partition_point(|layer| layer.name.to <= from)
+            ..layers.partition_point(|layer| layer.name.from <= to);
+        let (all, mut by_name) = (stubs.iter().chain(&layers[window.clone()]), BTreeMap::new());
+        // A listed layer takes precedence over a new stub of its name.
+        let kept = all.clone().filter(|layer| old.is_none_or(|old| !Arc::ptr_eq(old, layer)));
+        by_name.extend(kept.map(|layer| (layer.name, layer)));
+        let end_before = |index: usize| layers[..index].last().map_or(Lsn::ZERO, |layer| layer.name.to);
+        let (names, gaps) =
+            cover(by_name.keys().copied(), end_before(window.start)..end_before(window.end).max(to));
         assert!(gaps.is_empty(), "the layers have a gap");
-        let listed = names.iter().map(|name| all[name].clone()).collect();
-        std::mem::replace(&mut *layers, listed)
+        let is_used = |layer: &Layer| {
+            names.binary_search(&layer.name).is_ok() && by_name[&layer.name].path == layer.path
+        };
+        let unused = all.filter(|layer| !is_used(layer)).cloned().collect();
+        Splice { window, chosen: names.iter().map(|name| by_name[name].clone()).collect(), unused }
+    }
+
+    /// A1: false if it deletes a valid file, and leaves a part of its range to a corrupt or missing layer.
+    fn is_safe(&self) -> bool {
+        let valid = || self.chosen.iter().filter(|layer| !layer.is_corrupt()).map(|layer| layer.name);
+        self.unused.iter().filter(|layer| layer.is_valid_file()).all(|file| {
+            self.chosen.iter().filter(|layer| layer.is_corrupt()).all(|corrupt| {
+                cover(valid(), file.name.from.max(corrupt.name.from)..file.name.to.min(corrupt.name.to))
+                    .1
+                    .is_empty()
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layers::Limits;
+
+    fn name(from: u64, to: u64) -> LayerName {
+        LayerName::new(Lsn::new(from)..Lsn::new(to), Lsn::new(to), 0)
+    }
+
+    #[test]
+    fn a1_a_missing_layer_makes_no_file_redundant() {
+        let (store, dir) = (LayerStore::default(), Path::new(""));
+        let layers = [
+            Layer::new(dir, name(0, 10), 1),
+            Layer::new(dir, name(10, 20), 1),
+            Layer::offloaded(dir, name(15, 30), 0),
+        ];
+        *store.layers.lock() = layers.clone().into();
+        assert!(store.can_offload(&layers[0], &[name(0, 15)]));
+        layers[2].is_corrupt.store(true, Relaxed);
+        assert_eq!([14, 15, 20].map(|to| store.can_offload(&layers[0], &[name(0, to)])), [true, false, true]);
+    }
+
+    #[test]
+    fn a5_only_a_store_far_above_its_limit_lacks_room() {
+        let has_room = |limit| {
+            let store = LayerStore::empty(Path::new(""), Limits::default().offloading(limit));
+            store.insert(Layer::new(store.dir(), name(0, 10), 200 << 20));
+            store.has_room()
+        };
+        assert_eq!([None, Some(73 << 20), Some(72 << 20)].map(has_room), [true, true, false]);
     }
 }

@@ -27,7 +27,8 @@ impl Archiver {
         };
         self.check_owner(&contents, log.as_ref())?;
         self.check_branch(&contents, log.as_ref());
-        if self.store.is_shared() && self.health.lock().divergence.is_some() {
+        let has_diverged = self.health.lock().divergence.is_some();
+        if has_diverged && self.store.is_shared() && log.is_some_and(|log| !self.is_continued_by(&log)) {
             // A2: a prune follows the other branch, which does not need the same layers.
             self.put(&self.archive.hold_path(), format!("{}\n", EpochDir::of(self.epoch())).into()).await?;
         }
@@ -100,6 +101,12 @@ impl Archiver {
         if let (None, Some(error)) = (previous, error) {
             warn!(error, "the archive has diverged from this RW's log");
         }
+    }
+
+    /// Whether a later RW has all that this one has committed, as after an ordinary failover.
+    fn is_continued_by(&self, Log { history, .. }: &Log) -> bool {
+        history.0.contains(self.epoch())
+            && history.end_of_epoch_at(self.epoch().start) >= Some(self.wal.published())
     }
 
     fn check_owner(&self, contents: &Contents, newest: Option<&Log>) -> Result<(), ArchiveError> {

@@ -24,6 +24,12 @@ impl Archive {
         progress: impl Fn(u64, u64),
     ) -> Result<(), ArchiveError> {
         target.check_unused(|other| *other == dir).await?;
+        // Their names do not tell which cluster they come from.
+        let is_wanted = |copy: &ArchivedLayer| layers.iter().any(|layer| layer.name == copy.name);
+        if !target.all_layers().await?.iter().all(is_wanted) {
+            let why = "it has the history files of a different restore; empty it, or choose another".into();
+            return Err(ArchiveError::Place { place: target.name(&target.root), why });
+        }
         let (mut done, total, scratch) = (0, layers.iter().map(|layer| layer.bytes).sum(), temp_dir());
         for layer in layers {
             progress(done, total);

@@ -4,13 +4,16 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use headwater_archive::{Archive, Catalog};
 use headwater_wal::layers::{LayerName, Pending, Remote, UNAVAILABLE};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
+
+/// A request that fails after this long shows that the archive hangs.
+const STALL_MIN: Duration = Duration::from_secs(5);
 
 /// Every call fails at once when its runtime shuts down, so a hung archive never delays the end of a role (A6).
 pub(super) struct Client {
@@ -22,6 +25,8 @@ pub(super) struct Client {
     listing: Mutex<Option<(Instant, String)>>,
     /// A layer whose read has failed.
     suspect: Arc<Mutex<Option<LayerName>>>,
+    /// The error of a request that hung. Until a probe gets a response, reads fail with it instead of each waiting in turn.
+    stall: Arc<Mutex<Option<String>>>,
     fetched_bytes: Arc<AtomicU64>,
 }
 
@@ -31,8 +36,8 @@ pub(super) fn not_found() -> io::Error {
 
 impl Client {
     pub(super) fn new(archive: Archive, runtime: Handle, fetched_bytes: Arc<AtomicU64>) -> Client {
-        let (catalog, listing, suspect) = Default::default();
-        Client { archive, runtime, catalog, listing, suspect, fetched_bytes }
+        let (catalog, listing, suspect, stall) = Default::default();
+        Client { archive, runtime, catalog, listing, suspect, stall, fetched_bytes }
     }
 
     /// A listing that began no earlier than `since`. Concurrent callers share one, and its failure.
@@ -63,8 +68,17 @@ impl Client {
 
     /// Reads one byte of the layer whose read has failed, or else of `other`. A listing needs other permissions.
     pub(super) fn probe(&self, other: Option<LayerName>) -> io::Result<()> {
-        let Some(name) = self.suspect.lock().take().or(other) else { return Ok(()) };
-        self.request(&name, 0..1)().err().filter(|error| error.kind() == UNAVAILABLE).map_or(Ok(()), Err)
+        let (name, began) = (self.suspect.lock().take().or(other), Instant::now());
+        let error = name.and_then(|name| self.request(&name, 0..1)().err());
+        if error.is_none() || began.elapsed() < STALL_MIN {
+            *self.stall.lock() = None;
+        }
+        error.filter(|error| error.kind() == UNAVAILABLE).map_or(Ok(()), Err)
+    }
+
+    /// Fails while the archive is known to hang.
+    pub(super) fn check_stall(&self) -> io::Result<()> {
+        self.stall.lock().clone().map_or(Ok(()), |why| Err(io::Error::new(UNAVAILABLE, why)))
     }
 
     fn start<T: Send + 'static>(
@@ -72,7 +86,15 @@ impl Client {
         work: impl Future<Output = io::Result<T>> + Send + 'static,
     ) -> Box<dyn FnOnce() -> io::Result<T> + Send> {
         let ((sender, receiver), mut task) = (mpsc::sync_channel(1), JoinSet::new());
-        task.spawn_on(async move { drop(sender.send(work.await)) }, &self.runtime);
+        let (stall, began) = (self.stall.clone(), Instant::now());
+        let run = async move {
+            let result = work.await;
+            if let Some(error) = result.as_ref().err().filter(|_| began.elapsed() > STALL_MIN) {
+                *stall.lock() = Some(error.to_string());
+            }
+            drop(sender.send(result));
+        };
+        task.spawn_on(run, &self.runtime);
         Box::new(move || {
             let _cancels_when_dropped = task;
             receiver.recv().unwrap_or_else(|_| Err(io::Error::new(UNAVAILABLE, "the role is ending")))
@@ -82,6 +104,7 @@ impl Client {
 
 impl Remote for Client {
     fn locate(&self, name: &LayerName, since: Instant) -> io::Result<u64> {
+        self.check_stall()?;
         let size = |catalog: &Catalog| catalog.find(name).map(|layer| layer.bytes).ok_or_else(not_found);
         let known = size(&self.catalog.lock().1);
         known.or_else(|_| size(&*self.list(since)?))

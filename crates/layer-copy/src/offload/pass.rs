@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use headwater_archive::Catalog;
+use headwater_protocol::Lsn;
 use headwater_wal::FileError;
 use headwater_wal::layers::{Layer, LayerName, LayerStore, Staging, UNAVAILABLE};
 use tracing::{debug, info};
@@ -55,7 +56,11 @@ impl Passes {
             stubs().partition(|layer| catalog.find(&layer.name).is_some());
         // They were not corrupt, so a whole history that reappears need not be verified again.
         listed.iter().filter(|layer| self.missing.contains(&layer.name)).for_each(|layer| layer.set_valid());
-        let result = self.replace(&layers, &catalog, log).and_then(|()| self.recall(&catalog, log));
+        let probed = self.client.probe(listed.first().map(|layer| layer.name));
+        // A2: without any of the offloaded layers, it is probably the wrong archive, and gets no later ones.
+        let end =
+            absent.last().filter(|_| listed.is_empty()).map_or(Lsn::new(u64::MAX), |layer| layer.name.to);
+        let result = self.replace(&layers, &catalog, log, end).and_then(|()| self.recall(&catalog, log));
         self.missing.clear();
         for layer in absent.into_iter().filter(|layer| self.store.has(layer)) {
             self.missing.insert(layer.name);
@@ -63,14 +68,22 @@ impl Passes {
         }
         self.store.offloading.bytes.store(self.offloaded_bytes(&catalog), Relaxed);
         result?;
-        self.client.probe(listed.first().map(|layer| layer.name))?;
+        probed?;
         self.check(&catalog, log)
     }
 
-    fn replace(&mut self, layers: &[(Arc<Layer>, bool)], catalog: &Catalog, log: &LogPrefix) -> Outcome {
+    /// Offloads layers up to `end`, and moves stubs to the layers that a prune keeps.
+    fn replace(
+        &mut self,
+        layers: &[(Arc<Layer>, bool)],
+        catalog: &Catalog,
+        log: &LogPrefix,
+        end: Lsn,
+    ) -> Outcome {
         let (history, began) = (&log.lineage.history, Instant::now());
         // A2: a prune of any other archive disregards this node. An earlier one of this cluster may be deleted.
-        if !catalog.is_current(history) {
+        // Until this node has a record of the last epoch, its promotion would discard that epoch and its uploads.
+        if !catalog.is_current(history) || history.current().is_none_or(|epoch| log.end <= epoch.start) {
             return Ok(());
         }
         // H3: a layer lacks what was removed before its horizon.
@@ -79,12 +92,12 @@ impl Passes {
         let limit = self.store.offload_above();
         let states = Vec::from_iter(layers.iter().map(|(layer, awaits_upload)| {
             let is_stale = layer.is_corrupt()
-                || catalog.find(&layer.name).is_none()
+                || !catalog.has_in(&layer.name, history)
                 || superseded.binary_search(&layer.name).is_ok();
             let state = match layer.bytes {
                 _ if layer.is_offloaded() && !is_stale => State::Offloaded,
                 0 if layer.is_offloaded() || limit.is_some() => State::Stale,
-                bytes if *awaits_upload => State::AwaitsUpload(bytes),
+                bytes if *awaits_upload || layer.name.to > end => State::Pinned(bytes),
                 bytes => State::Local(bytes),
             };
             (layer.name, state)
@@ -100,7 +113,7 @@ impl Passes {
     fn offload(&mut self, layer: &Arc<Layer>, names: &[LayerName]) -> Outcome {
         let mut verified = Vec::new();
         for name in names {
-            if !self.store.has(layer) || self.corrupt.contains_key(name) {
+            if !self.store.can_offload(layer, names) || self.corrupt.contains_key(name) {
                 return Ok(());
             }
             match self.store.verify_archived(*name) {
@@ -119,21 +132,26 @@ impl Passes {
         Ok(())
     }
 
-    /// Once offloading is off, brings the offloaded layers back, provided that all of them fit (A5).
+    /// Once offloading is off, brings the offloaded layers back, provided that all of them fit (A5). While it is on, the
+    /// RW brings back those of a discarded epoch, to upload them again (A2).
     fn recall(&self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
         let (staging, began) = (Staging::at(self.store.dir().with_extension("recall")), Instant::now());
         staging.discard()?;
-        if self.store.offload_above().is_some() {
-            return Ok(());
-        }
+        let is_off = self.store.offload_above().is_none();
+        let is_orphan = |layer: &Layer| {
+            self.store.rewrites_archive()
+                && !catalog.has_in(&layer.name, &log.lineage.history)
+                && self.store.has_room()
+        };
         for layer in self.store.layers().iter().rev().take_while(|_| began.elapsed() < PASS_MAX) {
-            let Some(copy) =
-                catalog.find(&layer.name).filter(|_| layer.is_offloaded() && !layer.is_corrupt())
+            let Some(copy) = catalog
+                .find(&layer.name)
+                .filter(|_| layer.is_offloaded() && !layer.is_corrupt() && (is_off || is_orphan(layer)))
             else {
                 continue;
             };
             staging.prepare(&log.lineage)?;
-            let left = self.offloaded_bytes(catalog);
+            let left = if is_off { self.offloaded_bytes(catalog) } else { 0 };
             staging.check_room(left).map_err(|error| {
                 format!("offload_above is off, but the {left} bytes of offloaded history files do not fit: {error}")
             })?;

@@ -7,9 +7,9 @@ use headwater_wal::layers::{LayerName, cover};
 pub(super) enum State {
     /// A file of this size.
     Local(u64),
-    /// The same, but the archive has only the files that it replaces.
-    AwaitsUpload(u64),
-    /// A stub that is in order.
+    /// The same, but it must stay.
+    Pinned(u64),
+    /// A valid stub.
     Offloaded,
     /// A stub whose object is superseded, missing or corrupt, or a file that is missing.
     Stale,
@@ -24,7 +24,7 @@ pub(super) fn replacements<'a>(
 ) -> impl Iterator<Item = (usize, Vec<LayerName>)> + 'a {
     let (mut newer, mut excess) = (0, Vec::new());
     for (index, (_, state)) in layers.iter().enumerate().rev() {
-        if let State::Local(bytes) | State::AwaitsUpload(bytes) = *state {
+        if let State::Local(bytes) | State::Pinned(bytes) = *state {
             newer += bytes;
             if *state == State::Local(bytes) && limit.is_some_and(|limit| newer > limit) {
                 excess.push(index);
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn a1_only_the_oldest_files_that_the_archive_covers_are_offloaded() {
-        let states = [Offloaded, Local(5), Stale, AwaitsUpload(5), Local(5), Local(5), Local(5)];
+        let states = [Offloaded, Local(5), Stale, Pinned(5), Local(5), Local(5), Local(5)];
         let layers = Vec::from_iter((0..).step_by(10).map(|from| name(from, from + 10)).zip(states));
         let archived = [name(0, 15), name(15, 45), name(46, 70)];
         let plan = |limit| {

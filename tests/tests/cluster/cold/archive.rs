@@ -19,18 +19,26 @@ use crate::archive::support::{delete, flip_bit, headwater, objects, rfc3339};
 const CHECKPOINTS: (&str, &str) = ("checkpoint-bytes", "200KiB");
 
 /// An archive, and the commands on it.
-struct Backup {
+pub(super) struct Backup {
     dir: TempDir,
-    place: String,
+    pub(super) place: String,
     variables: Vec<(&'static str, String)>,
 }
 
 impl Backup {
-    fn new() -> Backup {
+    pub(super) fn new() -> Backup {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("archive").display().to_string();
         fs::create_dir(&place).unwrap();
         Backup { dir, place, variables: Vec::new() }
+    }
+
+    pub(super) fn in_bucket(server: &S3) -> Backup {
+        Backup {
+            place: "s3://bucket/main".into(),
+            variables: S3::variables(server.address()).into(),
+            ..Backup::new()
+        }
     }
 
     fn flags(&self) -> [(&'static str, &str); 4] {
@@ -42,22 +50,22 @@ impl Backup {
         self.flags().into_iter().fold(node, |node, (flag, value)| node.set(flag, value)).start().await;
     }
 
-    async fn run(&self, args: &[&str], code: i32) -> Value {
+    pub(super) async fn run(&self, args: &[&str], code: i32) -> Value {
         let (exit, output) = headwater(&self.variables, &[args, &[&self.place]].concat()).await;
         assert_eq!(exit, code, "{args:?}: {output}");
         output
     }
 
-    async fn prune(&self, code: i32) -> Value {
+    pub(super) async fn prune(&self, code: i32) -> Value {
         self.run(&["archive", "prune", "--keep", "0s"], code).await
     }
 
-    async fn verify(&self, code: i32) -> Value {
+    pub(super) async fn verify(&self, code: i32) -> Value {
         self.run(&["archive", "verify"], code).await
     }
 
     /// Waits for a checkpoint after `lsn` that needs history files, and for the whole log.
-    async fn checkpoint_after(&self, rw: &Node, lsn: Lsn) {
+    pub(super) async fn checkpoint_after(&self, rw: &Node, lsn: Lsn) {
         archived(rw).await;
         eventually("a checkpoint is archived", async || {
             let newest = &headwater(&self.variables, &["restore", &self.place]).await.1["checkpoints"][0];
@@ -67,14 +75,14 @@ impl Backup {
     }
 
     /// The archived history files, by epoch and name.
-    fn files(&self) -> Vec<PathBuf> {
+    pub(super) fn files(&self) -> Vec<PathBuf> {
         let files = |dir: PathBuf| {
             layers::list(&dir).unwrap().into_iter().map(move |name| dir.join(name.to_string()))
         };
         objects(self.place.as_ref(), layers::DIRECTORY).into_iter().flat_map(files).collect()
     }
 
-    async fn assert_restores(&self, until: &[&str], seqnos: Range<u64>) {
+    pub(super) async fn assert_restores(&self, until: &[&str], seqnos: Range<u64>) {
         let dir = tempfile::tempdir().unwrap();
         let mut node = Node::rw(dir.path(), "restored");
         // What a killed restore leaves.
@@ -108,16 +116,16 @@ fn resident_entries(node: &Node) -> u64 {
     headwater_wal::checkpoint::inspect(path).unwrap().1.entries
 }
 
-fn name_of(file: &Path) -> LayerName {
+pub(super) fn name_of(file: &Path) -> LayerName {
     LayerName::parse(file.file_name().unwrap().to_str().unwrap()).unwrap()
 }
 
-fn size(files: &[PathBuf]) -> u64 {
+pub(super) fn size(files: &[PathBuf]) -> u64 {
     files.iter().flat_map(fs::metadata).map(|file| file.len()).sum()
 }
 
 /// Waits until the log is archived, and returns its end.
-async fn archived(rw: &Node) -> Lsn {
+pub(super) async fn archived(rw: &Node) -> Lsn {
     let end = direct(rw).await.head(&name("d"), Strong, PATIENCE).await.unwrap().reflects.lsn;
     rw.until("the log is archived", |status| status.positions.archived >= Some(end)).await;
     end
@@ -293,11 +301,7 @@ async fn the_log_reaches_a_bucket_while_history_uploads_hang_and_those_resume() 
     let server = S3::start().await;
     let proxy = S3Proxy::start(&server).await;
     proxy.inject(|request| request.lines().next()?.contains(".parquet").then_some(Fault::NoResponse));
-    let backup = Backup {
-        place: "s3://bucket/main".into(),
-        variables: S3::variables(server.address()).into(),
-        ..Backup::new()
-    };
+    let backup = Backup::in_bucket(&server);
     let mut cluster = Cluster::start(&TINY, &[]).await;
     fill(&cluster, 0..100).await;
     cluster.rw.kill();

@@ -1,0 +1,140 @@
+//! Against the S3 server: joining, and a bucket that hangs or refuses.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use headwater_client::FeedStart::{AfterLsn, Beginning};
+use headwater_client::{ClientError, RetentionPolicy};
+use headwater_protocol::Error;
+use headwater_protocol::status::ProblemKind::OffloadFailing;
+use headwater_tests::promotion::hand_over;
+use headwater_tests::s3::S3;
+use tokio::task::JoinSet;
+
+use super::*;
+use crate::archive::s3_proxy::{Fault, S3Proxy};
+use crate::cold::replicas::age;
+use crate::degraded::{cleared, shown};
+use crate::feed::{assert_filled, on, read};
+
+fn through<'a>(node: &'a mut Node, address: &str) -> &'a mut Node {
+    S3::variables(address).into_iter().fold(node, |node, (name, value)| node.set_variable(name, value))
+}
+
+/// Fails the reads of history files, and counts those of more than a byte.
+fn fail_reads(proxy: &S3Proxy, fault: Fault) -> Arc<AtomicUsize> {
+    let count = Arc::new(AtomicUsize::new(0));
+    let counted = count.clone();
+    proxy.inject(move |request| {
+        request.lines().next().filter(|line| line.starts_with("GET") && line.contains(".parquet"))?;
+        counted.fetch_add((!request.contains("bytes=0-0")).into(), Relaxed);
+        Some(fault)
+    });
+    count
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_rw() {
+    let server = S3::start().await;
+    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let mut cluster =
+        start(&backup, |rw| through(rw, server.address()).set("log-keep-bytes", "128KiB")).await;
+    let end = age(&cluster).await;
+    offloaded(&cluster.rw).await;
+
+    fail_reads(&proxy, Fault::Status(403));
+    let ro = join(&cluster, &backup, |ro| through(ro, &proxy.address)).await;
+    let head = direct(&ro).await.head(&name("a"), Strong, PATIENCE).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, data("a", end - 1));
+    let refused = direct(&ro).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap_err();
+    assert!(matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. })), "{refused}");
+    shown(&ro, OffloadFailing).await;
+    let status = history(&ro).await;
+    assert!(
+        status.offloaded_files > 0 && (status.fetched_bytes, status.corrupt_files) == (0, 0),
+        "{status:?}"
+    );
+    proxy.inject(|_| None);
+    assert_serves(&ro, 0..end).await;
+    assert_filled(&read(&on(&ro).await, "", Beginning).await, 0..end);
+    cleared(&ro, OffloadFailing).await;
+
+    hand_over(&cluster.client().await, ro.address()).await;
+    cluster.rw = ro;
+    fill(&cluster, end..end + 100).await;
+    offloaded(&cluster.rw).await;
+    backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
+    backup.prune(0).await;
+    assert_serves(&cluster.rw, 0..end + 100).await;
+    // An RO without access to the bucket gets the offloaded files through the RW.
+    let mut full = cluster.ro("full", cluster.rw.address(), "tcp");
+    full.start().await;
+    full.attached().await;
+    assert_serves(&full, 0..end + 100).await;
+
+    let bytes = (50..end + 100).map(|seqno| data("b", seqno).len() as u64).sum();
+    let client = client(&cluster).await;
+    client.set_retention(&RetentionPolicy::new("b").with_max_bytes(bytes)).await.unwrap();
+    let lowest = async || client.scan(&name("b"), seqno(0), 1, Strong).await.unwrap().entries[0].seqno.get();
+    assert_eq!(
+        eventually("retention truncates", async || Some(lowest().await).filter(|lo| *lo > 0)).await,
+        50
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
+    let server = S3::start().await;
+    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let mut cluster =
+        start(&backup, |rw| through(rw, &proxy.address).set_variable("AWS_TIMEOUT", "1h")).await;
+    let ro = join(&cluster, &backup, |ro| through(ro, server.address())).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    assert_serves(&cluster.rw, 0..200).await;
+    let (hung, mut waiting) = (fail_reads(&proxy, Fault::NoResponse), JoinSet::new());
+    for _ in 0..10 {
+        let (connection, client) = (direct(&cluster.rw).await, on(&cluster.rw).await);
+        waiting.spawn(async move { drop(connection.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await) });
+        waiting.spawn(async move { drop(read(&client, "", Beginning).await) });
+    }
+    eventually("all of the archive's readers hang", async || (hung.load(Relaxed) >= 10).then_some(())).await;
+
+    let middle = archived(&cluster.rw).await;
+    fill(&cluster, 200..600).await;
+    let before = until(&cluster.rw, "the new entries are on the disk", |status| status.entries > 2000).await;
+    let scan = direct(&cluster.rw).await.scan(&name("a"), seqno(200), 400, Strong, PATIENCE).await.unwrap();
+    assert_entries("a", &scan.entries, 200..600);
+    assert_filled(&read(&on(&cluster.rw).await, "", AfterLsn(middle)).await, 200..600);
+    assert!(history(&cluster.rw).await.read_bytes > before.read_bytes);
+    drop(waiting);
+
+    proxy.inject(|_| Some(Fault::NoResponse));
+    hand_over(&cluster.client().await, ro.address()).await;
+    let mut old = std::mem::replace(&mut cluster.rw, ro);
+    old.attached().await;
+    old.terminate();
+    assert!(old.exited().await.success());
+    old.set_variable("AWS_TIMEOUT", "1s").start().await;
+    old.attached().await;
+    direct(&old).await.head(&name("a"), Strong, PATIENCE).await.unwrap();
+    proxy.inject(|_| None);
+    until(&old, "it offloads again", |status| status.offloaded_bytes > 1_500_000).await;
+    assert_serves(&old, 0..600).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a6_after_a_timeout_only_probes_wait_for_the_bucket() {
+    let server = S3::start().await;
+    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let cluster = start(&backup, |rw| through(rw, &proxy.address).set_variable("AWS_TIMEOUT", "3s")).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    let scan = async || direct(&cluster.rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await;
+    let hung = fail_reads(&proxy, Fault::NoResponse);
+    assert!(scan().await.is_err());
+    let requests = hung.load(Relaxed);
+    assert!(scan().await.is_err() && hung.load(Relaxed) == requests);
+    proxy.inject(|_| None);
+    eventually("reads resume", async || scan().await.ok()).await;
+}

@@ -1,0 +1,187 @@
+//! A1 and A2: corruption, loss, another archive, a divergence and a restore leave a copy of every entry.
+
+use headwater_client::Promotion;
+use headwater_harness::files::copy_all;
+use headwater_tests::promotion::promote;
+
+use super::*;
+use crate::archive::support::{delete, flip_bit, headwater};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a1_a_file_stays_while_its_archived_copy_is_corrupt() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw.unset("offload-above")).await;
+    fill(&cluster, 0..200).await;
+    eventually("files are archived", async || (backup.files().len() > 1).then_some(())).await;
+    cluster.rw.kill();
+    let copy = backup.files().remove(0);
+    flip_bit(&copy);
+    cluster.rw.set("offload-above", "0").start().await;
+    assert!(until_error(&cluster.rw, &format!("{} is corrupt", copy.display())).await.offloaded_files > 0);
+    assert!(files(&cluster.rw)[0].exists());
+    assert_serves(&cluster.rw, 0..200).await;
+    delete([copy]);
+    offloaded(&cluster.rw).await;
+    assert_serves(&cluster.rw, 0..200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a2_a_node_with_a_full_copy_repairs_the_archive_and_the_archive_repairs_stubs() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw).await;
+    let mut full = join(&cluster, &backup, |ro| ro.unset("offload-above")).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    delete([&backup.files()[0]]);
+    cluster.rw.logged("history file repaired").await;
+    offloaded(&cluster.rw).await;
+    backup.verify(0).await;
+    assert_serves(&cluster.rw, 0..200).await;
+    assert_eq!(history(&full).await.offloaded_files, 0);
+    full.kill();
+
+    cluster.rw.kill();
+    let stubs =
+        Vec::from_iter(files(&cluster.rw).iter().map(|file| file.with_extension("parquet.offloaded")));
+    let intact = fs::read(&stubs[0]).unwrap();
+    fs::write(&stubs[0], [&[!intact[0]], &intact[1..]].concat()).unwrap();
+    delete([&stubs[1]]);
+    cluster.rw.start().await;
+    eventually("the stub is rewritten", async || (fs::read(&stubs[0]).ok()? == intact).then_some(())).await;
+    offloaded(&cluster.rw).await;
+    assert_serves(&cluster.rw, 0..200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a2_the_archive_can_be_moved_or_given_up_but_not_forgotten() {
+    let (old, new) = (Backup::new(), Backup::new());
+    let mut cluster = start(&old, |rw| rw).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    let rw = &mut cluster.rw;
+    rw.kill();
+    let (code, checked) = headwater(&[], &["wal", "check", rw.data_dir().to_str().unwrap()]).await;
+    assert!(code == 0 && checked["offloaded_files"].as_u64() > Some(0), "{checked}");
+    for (flag, error) in [("archive", "needs `archive`"), ("offload-above", "must stay set")] {
+        rw.unset(flag).spawn();
+        assert!(!rw.exited().await.success() && rw.log().contains(error), "{}", rw.log());
+    }
+
+    share(rw, &new).start().await;
+    assert!(until_error(rw, "change it back").await.corrupt_files > 0);
+    assert!(direct(rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.is_err());
+    let stubs = history(rw).await.offloaded_files;
+    fill(&cluster, 200..270).await;
+    eventually("a new file is uploaded", async || new.files().pop()).await;
+    cluster.crash_rw().await;
+    assert_eq!(until_error(&cluster.rw, "change it back").await.offloaded_files, stubs);
+    assert!(new.run(&["restore"], 0).await["checkpoints"][0].is_null());
+    cluster.rw.pause();
+    copy_all(old.place.as_ref(), new.place.as_ref()).unwrap();
+    cluster.rw.resume();
+    drop(old);
+    offloaded(&cluster.rw).await;
+    assert_serves(&cluster.rw, 0..270).await;
+    new.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
+    new.prune(0).await;
+    new.assert_restores(&[], 0..270).await;
+
+    let rw = &mut cluster.rw;
+    rw.kill();
+    rw.set("offload-above", "off").start().await;
+    rw.logged("back on the disk").await;
+    rw.kill();
+    drop(new);
+    rw.unset("archive").start().await;
+    assert_serves(rw, 0..270).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a2_a_restored_cluster_never_depends_on_the_original_archive() {
+    let (original, new) = (Backup::new(), Backup::new());
+    let mut cluster = start(&original, |rw| rw).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    // A restored cluster shares all epochs but the last with the original.
+    cluster.crash_rw().await;
+    checkpoint(&cluster, &original).await;
+    cluster.rw.kill();
+
+    let [mut plain, mut shared] = ["plain", "shared"].map(|name| Node::rw(cluster.dir.path(), name));
+    original.run(&["restore", "--to", plain.data_dir().to_str().unwrap()], 0).await;
+    share(&mut plain, &original).start().await;
+    assert_eq!(until_error(&plain, "latest epoch").await.offloaded_files, 0);
+
+    let to = shared.data_dir().display().to_string();
+    original.run(&["restore", "--to", &to, "--offload-to", &original.place], 1).await;
+    let restore = ["restore", "--to", &to, "--offload-to", &new.place];
+    original.run(&restore, 0).await;
+    // As if it had been interrupted, after an attempt from another archive.
+    delete(headwater_wal::checkpoint::list(to.as_ref()).unwrap().iter().map(|(_, file)| file));
+    fs::remove_dir_all(shared.data_dir().join(layers::DIRECTORY)).unwrap();
+    let first = new.files().remove(0);
+    let foreign = layers::LayerName::new(name_of(&first).range(), name_of(&first).horizon, 1);
+    let foreign = first.with_file_name(foreign.to_string());
+    fs::rename(first, &foreign).unwrap();
+    original.run(&restore, 1).await;
+    delete([foreign]);
+    original.run(&restore, 0).await;
+    assert!(size(&new.files()) > 500_000 && !files(&shared)[0].exists());
+    drop(original);
+    share(&mut shared, &new).start().await;
+    assert_serves(&shared, 0..200).await;
+    offloaded(&shared).await;
+    new.checkpoint_after(&shared, Lsn::ZERO).await;
+    new.prune(0).await;
+    new.verify(0).await;
+    assert_serves(&shared, 0..200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a2_a_prune_spares_the_files_of_a_cluster_that_has_diverged_from_the_archive() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw).await;
+    cluster.history().waive("the test forks the log");
+    let mut ro = join(&cluster, &backup, |ro| ro).await;
+    fill(&cluster, 0..2).await;
+    cluster.rw.on_an_ros_disk(archived(&cluster.rw).await).await;
+    ro.kill();
+    fill(&cluster, 2..200).await;
+    offloaded(&cluster.rw).await;
+    cluster.rw.kill();
+
+    ro.start().await;
+    promote(&ro.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
+    let mut original = std::mem::replace(&mut cluster.rw, ro);
+    checkpoint(&cluster, &backup).await;
+    cluster.rw.kill();
+    original.start().await;
+    until_error(&original, "latest epoch").await;
+    let hold = PathBuf::from(&backup.place).join("hold");
+    eventually("the RW writes a hold", async || hold.exists().then_some(())).await;
+    archived(&original).await;
+    backup.prune(1).await;
+    assert_serves(&original, 0..200).await;
+    original.kill();
+    delete([hold]);
+    backup.prune(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a2_a_file_of_a_discarded_epoch_is_uploaded_again() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    cluster.rw.kill();
+    let discarded =
+        PathBuf::from(format!("{}/{:020}-00000000-0000-0000-0000-000000000000/history", backup.place, 1));
+    let first = backup.files().remove(0);
+    fs::create_dir_all(&discarded).unwrap();
+    fs::rename(&first, discarded.join(first.file_name().unwrap())).unwrap();
+    cluster.rw.start().await;
+    checkpoint(&cluster, &backup).await;
+    backup.prune(0).await;
+    assert!(!discarded.exists());
+    assert_serves(&cluster.rw, 0..200).await;
+}
