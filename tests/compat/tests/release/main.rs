@@ -9,6 +9,7 @@
 //! | Log format 3 | `format-3*.tar.gz`, and an upgrade of each release's data |
 //! | Feed positions, removals in checkpoints | `format-3-removals.tar.gz` |
 //! | Retention policies | `retention.tar.gz` |
+//! | Stubs of offloaded files | `format-3-offloaded.tar.gz` |
 //! | Exports, user files | `export/`, `export-2/`, `format-2-f1d3f16.tar.gz`, `users.toml` |
 //! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`), `discriminants.rs` |
 //! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
@@ -43,6 +44,7 @@ mod stored_format_2;
 mod stored_format_3;
 mod stored_f1d3f16;
 mod feed;
+mod shared_storage;
 mod retention;
 mod frozen_client;
 mod discriminants;
