@@ -1,5 +1,6 @@
 //! A private S3 server on loopback, with dummy credentials. `scripts/install-deps --s3` installs it.
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
@@ -14,7 +15,7 @@ const REGION: &str = "us-east-1";
 pub struct S3 {
     address: String,
     process: Child,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl S3 {
@@ -41,7 +42,7 @@ impl S3 {
         }
         let process =
             command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the S3 server starts");
-        let server = S3 { address, process, _dir: dir };
+        let server = S3 { address, process, dir };
         eventually("the S3 server creates a bucket", || async {
             server.request("PUT", "/bucket").then_some(())
         })
@@ -52,6 +53,11 @@ impl S3 {
     /// Its `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The directory with MinIO's files.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// The environment for a client that reaches the server at `address`. With explicit keys, a client looks for no

@@ -4,6 +4,7 @@ mod data;
 mod files;
 mod reads;
 mod retention;
+mod shared;
 mod writes;
 
 use std::env::temp_dir;
@@ -53,6 +54,9 @@ pub(crate) struct Args {
     /// Writes per second in the open loop
     #[arg(long, default_value = "20000")]
     write_rate: NonZeroU64,
+    /// Measure only shared storage, with a local S3 server; --ro defaults to tcp
+    #[arg(long, conflicts_with_all = ["baseline", "seconds", "write_rate"])]
+    shared_storage: bool,
 }
 
 const FULL: &str = "full history";
@@ -128,6 +132,9 @@ pub(crate) fn main(args: &Args) -> Result {
     machine::warn_if_in_memory(&temp_dir())?;
     if Data::of(args).cold_seqnos < reads::SCAN_ENTRIES {
         return Err("too few evicted entries per shard: raise --history-mib, or lower --shards".into());
+    }
+    if args.shared_storage {
+        return shared::main(args);
     }
     let run = Run::new("target/history.jsonl", raw::plain)?;
     let results = run.execute(Some(1), async |run| measure(run, args).await)?;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::env::temp_dir;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,7 +10,6 @@ use std::time::{Duration, Instant};
 use benches::system::{Connection, Dirs, Failure, Headwater, Reads};
 use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::Lsn;
-use headwater_wal::checkpoint;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -100,8 +98,12 @@ impl Store {
     ) -> Result<Store> {
         let (ros, transport) = args.ro.as_deref().map_or((0, "shm"), |transport| (1, transport));
         let cluster = Headwater::new(Dirs::shared(&temp_dir()), ros, transport, programs)?;
-        let cluster =
-            flags.iter().fold(cluster, |cluster, (flag, value)| cluster.set(flag, value)).launch().await?;
+        Store::start(args, flags.iter().fold(cluster, |cluster, (flag, value)| cluster.set(flag, value)))
+            .await
+    }
+
+    pub(super) async fn start(args: &Args, cluster: Headwater) -> Result<Store> {
+        let cluster = cluster.launch().await?;
         let (data, connection) =
             (Data::of(args), Connection::Headwater(cluster.connect(Reads::Primary).await?));
         let writer = Writer { data, connection, next: Arc::default(), retries: Arc::default() };
@@ -147,7 +149,7 @@ impl Store {
     }
 
     /// About the number of entries in this much log.
-    fn entries_in(&self, log_bytes: u64) -> u64 {
+    pub(super) fn entries_in(&self, log_bytes: u64) -> u64 {
         log_bytes.div_ceil(self.data.entry_bytes as u64 + 80)
     }
 
@@ -171,28 +173,20 @@ impl Store {
 
     async fn end_step(&mut self) -> Result {
         self.cluster.caught_up().await;
-        let mut paths = files::under(&self.cluster.rw().data_dir());
-        paths.retain(|path| path.extension().is_some_and(|extension| extension == "checkpoint"));
-        let found = paths.iter().flat_map(|path| checkpoint::inspect(path));
-        self.checkpoints.extend(found.map(|(_, info)| (info.from.lsn, info.bytes)));
+        self.checkpoints.extend(files::checkpoints(&self.cluster.rw().data_dir()));
         self.cluster.nodes().iter().try_for_each(|member| files::uncache(&member.node.data_dir()))
     }
 
     /// The RW's use of disk and memory since its start.
     pub(super) async fn storage(&self) -> Result<Value> {
         let (rw, last) = (self.cluster.rw(), self.checkpoints.values().rev().take(3));
-        let blocks: u64 = files::under(&rw.data_dir())
-            .iter()
-            .flat_map(|path| path.metadata())
-            .map(|file| file.blocks())
-            .sum();
         Ok(json!({
             "live_bytes": self.writer.count() * self.data.entry_bytes as u64,
             "log_bytes": self.cluster.caught_up().await.get(),
             "written_bytes": process::proc_count(&format!("/proc/{}/io", rw.pid()), "write_bytes:")?,
             "peak_bytes": process::proc_bytes(&format!("/proc/{}/status", rw.pid()), "VmHWM:")?,
             "retries": self.writer.retries.load(Relaxed),
-            "disk_bytes": blocks * 512,
+            "disk_bytes": files::disk_bytes(&rw.data_dir()),
             "history": rw.report().await.history,
             "checkpoint_bytes": last.clone().sum::<u64>().checked_div(last.len() as u64),
             "all_checkpoints_bytes": Vec::from_iter(self.checkpoints.values()),

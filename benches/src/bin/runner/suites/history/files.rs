@@ -4,12 +4,13 @@ use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::Read;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use headwater_client::{Client, Consistency, FeedChange, FeedStart, Lsn, Options, ReadFrom};
 use headwater_layer::Cursor;
-use headwater_wal::layers;
+use headwater_wal::{checkpoint, layers};
 use rustix::fs::{Advice, fadvise};
 use serde_json::{Value, json};
 
@@ -24,6 +25,18 @@ fn children(dir: &Path) -> impl Iterator<Item = PathBuf> {
 /// The files at or below `path`. Their server can delete them at any time.
 pub(super) fn under(path: &Path) -> Vec<PathBuf> {
     if path.is_dir() { children(path).flat_map(|child| under(&child)).collect() } else { vec![path.into()] }
+}
+
+/// The disk space of the files at or below `path`.
+pub(super) fn disk_bytes(path: &Path) -> u64 {
+    under(path).iter().flat_map(|path| path.metadata()).map(|file| file.blocks() * 512).sum()
+}
+
+/// The LSN and size of each of a node's checkpoints.
+pub(super) fn checkpoints(data_dir: &Path) -> impl Iterator<Item = (Lsn, u64)> {
+    let paths =
+        children(data_dir).filter(|path| path.extension().is_some_and(|suffix| suffix == "checkpoint"));
+    paths.flat_map(|path| checkpoint::inspect(&path)).map(|(_, info)| (info.from.lsn, info.bytes))
 }
 
 /// Drops the clean pages of the files at or below `path` from the page cache.
@@ -78,7 +91,7 @@ pub(super) async fn measure(run: &mut Run, store: &Store, rounds: usize) -> Resu
 }
 
 /// Receives these LSNs, and checks that each record follows the previous one directly.
-async fn feed(client: &Client, lsns: Range<Lsn>, entry_bytes: u64) -> Result {
+pub(super) async fn feed(client: &Client, lsns: Range<Lsn>, entry_bytes: u64) -> Result {
     let start = if lsns.start == Lsn::ZERO { FeedStart::Beginning } else { FeedStart::AfterLsn(lsns.start) };
     let (mut feed, mut last) = (client.feed("", start, Consistency::Strong), None);
     loop {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use benches::load::{self, Summary};
 use benches::system::{Connection, Reads};
 use futures_util::future::OptionFuture;
-use headwater_harness::cluster::PATIENCE;
+use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::postgresql::PostgreSql;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, NoTls, Statement};
@@ -30,7 +30,7 @@ pub(super) const SCAN_ENTRIES: u64 = 100;
 const SCANS_PER_ROUND: u64 = 100;
 const HEADS_ROUND: Duration = Duration::from_millis(200);
 
-enum Scanner {
+pub(super) enum Scanner {
     Headwater(headwater_client::Connection),
     Postgresql(Box<Client>, Statement),
 }
@@ -64,7 +64,16 @@ impl Scanner {
         }
     }
 
-    async fn headwater(address: &str) -> Result<Scanner> {
+    /// Summarizes this number of consecutive scans.
+    pub(super) async fn round(&self, data: Data, scans: u64) -> Result<Summary> {
+        let (mut times, began) = (load::times(), Instant::now());
+        for _ in 0..scans {
+            times.record(self.scan(data).await?.as_nanos() as u64)?;
+        }
+        Ok(Summary::of(&times, began.elapsed()))
+    }
+
+    pub(super) async fn headwater(address: &str) -> Result<Scanner> {
         Ok(Scanner::Headwater(headwater_client::Connection::open(address, PATIENCE).await?))
     }
 
@@ -104,31 +113,29 @@ async fn scan_for(address: &str, data: Data, duration: Duration) -> Result<f64> 
 }
 
 pub(super) async fn heads(run: &mut Run, full: &Store, in_memory: &Store, rounds: usize) -> Result {
-    let data = full.data;
-    let shards = Arc::from_iter((0..data.shards).map(|number| data.key(number).0));
-    let load = Load { pick: Pick::Uniform, ..readers(1, data.entry_bytes) };
     let cases = [(FULL, full), (IN_MEMORY, in_memory), (BESIDE_SCANS, full), (CONTROL, in_memory)];
     let cases = cases
         .map(|(name, store)| case("heads", name, rounds, (store, matches!(name, BESIDE_SCANS | CONTROL))));
     run.rounds(&cases, async |&(store, has_scans), _| {
         files::uncache(&full.reader().data_dir())?;
-        let connection = Connection::to_node(store.reader().address(), Reads::Replica).await?;
-        let worker = Worker {
-            load,
-            index: 0,
-            turn: 0,
-            connection,
-            shards: Arc::clone(&shards),
-            streams: Arc::default(),
-        };
-        let (schedule, address) = (lasting(HEADS_ROUND), full.reader().address().to_owned());
-        let scan =
-            move || runtime(Some(1))?.block_on(scan_for(&address, data, schedule.warmup + schedule.measured));
-        let scans = OptionFuture::from(has_scans.then(|| tokio::task::spawn_blocking(scan)));
-        let (done, rate) = (load::run(vec![worker], schedule).await, scans.await.transpose()?.transpose()?);
-        without_errors(json!({ "reads": done.reads(), "scans_per_s": rate, "first_error": done.first_error }))
+        heads_round(full.data, store.reader(), has_scans.then(|| full.reader())).await
     })
     .await
+}
+
+/// Reads strong heads from `node`, while another thread scans `scanned`.
+pub(super) async fn heads_round(data: Data, node: &Node, scanned: Option<&Node>) -> Result<Value> {
+    let shards = Arc::from_iter((0..data.shards).map(|number| data.key(number).0));
+    let load = Load { pick: Pick::Uniform, ..readers(1, data.entry_bytes) };
+    let connection = Connection::to_node(node.address(), Reads::Replica).await?;
+    let worker = Worker { load, index: 0, turn: 0, connection, shards, streams: Arc::default() };
+    let schedule = lasting(HEADS_ROUND);
+    let scans = OptionFuture::from(scanned.map(|node| {
+        let (address, duration) = (node.address().to_owned(), schedule.warmup + schedule.measured);
+        tokio::task::spawn_blocking(move || runtime(Some(1))?.block_on(scan_for(&address, data, duration)))
+    }));
+    let (done, rate) = (load::run(vec![worker], schedule).await, scans.await.transpose()?.transpose()?);
+    without_errors(json!({ "reads": done.reads(), "scans_per_s": rate, "first_error": done.first_error }))
 }
 
 pub(super) async fn cold_scans(run: &mut Run, store: &Store, rounds: usize) -> Result {
@@ -143,11 +150,7 @@ pub(super) async fn cold_scans(run: &mut Run, store: &Store, rounds: usize) -> R
     let disk_kib = || process::proc_count("/proc/vmstat", "pgpgin");
     run.rounds(&cases, async |(scanner, dir), _| {
         machine::sync(&temp_dir()).and_then(|()| files::uncache(dir))?;
-        let (mut times, before, began) = (load::times(), disk_kib()?, Instant::now());
-        for _ in 0..SCANS_PER_ROUND {
-            times.record(scanner.scan(store.data).await?.as_nanos() as u64)?;
-        }
-        let reads = Summary::of(&times, began.elapsed());
+        let (before, reads) = (disk_kib()?, scanner.round(store.data, SCANS_PER_ROUND).await?);
         Ok(json!({ "reads": reads, "disk_kib": (disk_kib()? - before) / SCANS_PER_ROUND }))
     })
     .await
