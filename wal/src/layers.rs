@@ -7,6 +7,7 @@
 //! | --- | --- | --- |
 //! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
 //! | `history-compact` | Rewrites layers without their removed entries, corrects sizes and verifies checksums. | A timer |
+//! | `history-index`, after a join | Fetches the indexes of offloaded layers. | The archive |
 //! | `history-read`, on demand | Reads evicted entries for sessions, from the disk or the archive. | Its queue; it ends when idle |
 
 mod compact;

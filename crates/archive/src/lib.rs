@@ -36,6 +36,7 @@ mod write;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_protocol::{History, Lsn};
 use object_store::ObjectStore;
@@ -62,6 +63,8 @@ pub struct Archive {
     root: Path,
     /// The root, if it is in the file system.
     directory: Option<PathBuf>,
+    /// How long one step of listing or reading layers may take, if the store has no timeouts.
+    step_max: Option<Duration>,
 }
 
 impl Archive {
@@ -95,7 +98,11 @@ impl Archive {
 
 /// Runs `work` on a blocking thread, and propagates its panic.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+    joined(tokio::task::spawn_blocking(work).await).await
+}
+
+async fn joined<T>(result: Result<T, tokio::task::JoinError>) -> T {
+    match result.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and drops the caller too.

@@ -31,7 +31,8 @@ impl Archive {
     pub fn open_for_reads(place: &str) -> Result<Archive, ArchiveError> {
         let retry =
             RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(5), ..RetryConfig::default() };
-        Archive::open_with(place, retry)
+        let archive = Archive::open_with(place, retry)?;
+        Ok(Archive { step_max: archive.directory.is_some().then_some(Duration::from_secs(30)), ..archive })
     }
 
     fn open_with(place: &str, retry: RetryConfig) -> Result<Archive, ArchiveError> {
@@ -95,7 +96,13 @@ fn open_url(place: &str, retry: RetryConfig) -> Result<Archive, Box<dyn Error>> 
         AmazonS3Builder::new().with_url(url).with_retry(retry).with_http_connector(ProgressTimeouts);
     let builder = options.fold(builder, |builder, (key, value)| builder.with_config(key, value));
     let store = Arc::new(builder.clone().build()?);
-    Ok(Archive { store, checksummed: Some(Arc::new(Checksummed::new(builder))), root, directory: None })
+    Ok(Archive {
+        store,
+        checksummed: Some(Arc::new(Checksummed::new(builder))),
+        root,
+        directory: None,
+        step_max: None,
+    })
 }
 
 /// The store panics when it signs a request with such a value, which on an RO happens only after a promotion.
@@ -135,7 +142,7 @@ fn open_directory(path: PathBuf) -> Result<Archive, Box<dyn Error>> {
     let root = Path::from_absolute_path(&directory)?;
     // The cleanup removes emptied epoch directories. It stops at the root, where pruning always leaves a checkpoint.
     let store = Arc::new(LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true));
-    Ok(Archive { store, checksummed: None, root, directory: Some(directory) })
+    Ok(Archive { store, checksummed: None, root, directory: Some(directory), step_max: None })
 }
 
 #[cfg(test)]

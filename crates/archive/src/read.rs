@@ -5,18 +5,21 @@ use std::ops::{ControlFlow, Range};
 use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
-use futures_util::stream::{FuturesOrdered, StreamExt};
+use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use headwater_protocol::{History, LastRecord};
 use headwater_wal::checkpoint::{About, Info, layers_end};
 use headwater_wal::{AnyRecord, AnyRecordInfo, FileError, LogReader, OpenError, RecordInfo};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use crate::contents::{Checkpoint, Extent};
-use crate::{Archive, ArchiveError, Log};
+use crate::{Archive, ArchiveError, Log, joined};
 
 /// Bytes of a checkpoint per request.
-const PIECE_BYTES: u64 = 32 << 20;
+const PIECE_BYTES: u64 = 4 << 20;
+const CONCURRENT_PIECES: usize = 6;
 /// Log objects that are downloaded concurrently. A quiet cluster writes many small ones.
 const READ_AHEAD: usize = 16;
 
@@ -37,14 +40,18 @@ impl Archive {
     pub async fn copy_checkpoint(
         &self,
         checkpoint: &Checkpoint,
-        mut at: u64,
+        at: u64,
         file: &mut (impl Write + Send),
     ) -> Result<(), ArchiveError> {
-        while at < checkpoint.bytes {
-            let end = checkpoint.bytes.min(at + PIECE_BYTES);
-            file.write_all(&self.get_range(&checkpoint.path, at..end).await?)
+        let downloads = (at..checkpoint.bytes).step_by(PIECE_BYTES as usize).map(|at| {
+            let (archive, path, end) =
+                (self.clone(), checkpoint.path.clone(), checkpoint.bytes.min(at + PIECE_BYTES));
+            in_background(async move { archive.get_range(&path, at..end).await })
+        });
+        let mut pieces = stream::iter(downloads).buffered(CONCURRENT_PIECES);
+        while let Some(piece) = pieces.next().await {
+            file.write_all(&piece?)
                 .map_err(|source| ArchiveError::Write { object: checkpoint.path.to_string(), source })?;
-            at = end;
         }
         Ok(())
     }
@@ -107,4 +114,13 @@ impl Archive {
         }
         Ok(ControlFlow::Continue(()))
     }
+}
+
+/// Runs `work` as a task if there is a runtime, so that it continues while the caller writes. Dropping this cancels it.
+async fn in_background<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    if Handle::try_current().is_err() {
+        return work.await;
+    }
+    let mut task = JoinSet::from_iter([work]);
+    joined(task.join_next().await.expect("a task was spawned")).await
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::{History, Lsn};
@@ -15,7 +14,6 @@ use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
 /// While this object exists, nodes of another branch of the log may rely on the archive's layers (A2).
 const HOLD: &str = "hold";
-const DIRECTORY_STEP_MAX: Duration = Duration::from_secs(30);
 
 /// A listing of an archive's layers, of every history.
 #[derive(Default, Debug)]
@@ -89,7 +87,7 @@ impl Archive {
         &self,
         step: impl Future<Output = Result<T, ArchiveError>>,
     ) -> Result<T, ArchiveError> {
-        let limit = if self.directory.is_some() { DIRECTORY_STEP_MAX } else { Duration::MAX };
+        let Some(limit) = self.step_max else { return step.await };
         let hung =
             |_| ArchiveError::Place { place: self.name(&self.root), why: "timed out reading it".into() };
         tokio::time::timeout(limit, step).await.map_err(hung)?

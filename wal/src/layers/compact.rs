@@ -84,6 +84,7 @@ impl Worker {
     /// Surveys the layers, and rewrites those for which it pays. Returns the number of new or postponed ones, and the
     /// survey's duration.
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
+        self.store.fill_stubs();
         let began = Instant::now();
         let Survey { layers, usages, skipped } = self.survey()?;
         let mut is_postponed = skipped.is_some();

@@ -6,14 +6,18 @@ use std::num::NonZero;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
 
 use bytes::Bytes;
 use headwater_layer::{ReadAt, Stubbed, write_stub};
 use rustix::fs::{Advice, fadvise};
 
+use super::maintenance::STACK_BYTES;
 use super::remote::{AHEAD_BYTES, Object};
 use super::{Layer, LayerStore, UNAVAILABLE};
 use crate::durable::flush_data;
+
+const FILL_THREADS: usize = 8;
 
 pub(super) type Cursor = headwater_layer::Cursor<Arc<Source>>;
 
@@ -108,6 +112,25 @@ impl LayerStore {
         let bytes = file.stream_position()?;
         layer.stub_bytes.store(bytes, Relaxed);
         file.set_len(bytes)
+    }
+
+    /// Fills the empty stubs, several at a time. It stops at an error, which the next reader of that layer reports.
+    pub(super) fn fill_stubs(&self) {
+        let layers = self.layers();
+        let is_empty = |layer: &&Arc<Layer>| {
+            layer.is_offloaded() && !layer.is_corrupt() && layer.stub_bytes.load(Relaxed) == 0
+        };
+        let empty = Vec::from_iter(layers.iter().filter(is_empty));
+        thread::scope(|scope| {
+            for part in empty.chunks(empty.len().div_ceil(FILL_THREADS).max(1)) {
+                let fill =
+                    || part.iter().try_for_each(|layer| self.cursor(layer, Reach::SEQUENTIAL).map(drop));
+                let _ = thread::Builder::new()
+                    .name("history-index".into())
+                    .stack_size(STACK_BYTES)
+                    .spawn_scoped(scope, fill);
+            }
+        });
     }
 
     fn object(&self, layer: &Layer, reach: Reach) -> Object {

@@ -125,7 +125,7 @@ async fn a3_small_files_are_merged_in_the_archive_and_a_stopped_ro_survives_thei
 #[tokio::test(flavor = "multi_thread")]
 async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
     let (backup, dir) = (Backup::new(), tempfile::tempdir().unwrap());
-    let disk = match SmallDisk::mount(&dir.path().join("disk"), 16 << 20) {
+    let disk = match SmallDisk::mount(&dir.path().join("disk"), 20 << 20) {
         Ok(disk) => disk,
         Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
     };
@@ -144,7 +144,15 @@ async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
         Bytes::from(bytes)
     };
     for seqno in 0..240 {
-        client.append(&shard, large(seqno)).await.unwrap();
+        let (_, lsn) = client.append(&shard, large(seqno)).await.unwrap();
+        let newest = || {
+            headwater_wal::checkpoint::list(&cluster.rw.data_dir())
+                .unwrap()
+                .first()
+                .map_or(Lsn::ZERO, |first| first.0)
+        };
+        eventually("checkpoints keep the log short", async || (lsn.since(newest()) < 2 << 20).then_some(()))
+            .await;
         until(&cluster.rw, "the archive keeps up", |status| status.disk_bytes < 4 << 20).await;
     }
     let is_within =

@@ -30,6 +30,7 @@ scenarios! {
     read_leases: "docs/read-leases.md",
     retention: "docs/retention.md",
     runbooks: "docs/runbooks.md",
+    shared_storage: "docs/shared-storage.md",
 }
 
 /// The `security` tests run this page.
@@ -70,6 +71,11 @@ async fn backup(page: &mut Page) {
 
 async fn runbooks(page: &mut Page) {
     fill_archive(page, "--archive /mnt/backup/headwater").await;
+}
+
+async fn shared_storage(page: &mut Page) {
+    page.terminal.succeed("mkdir -p /mnt/backup/restored").await;
+    fill_archive(page, "--archive /mnt/backup/headwater --offload-above 0").await;
 }
 
 /// Also moves the page's restore points into the future, because the archive is written now.
