@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 
 use bytes::Bytes;
-use headwater_layer::{Cursor, Found, LayerName, Writer, cover, verify};
+use headwater_layer::{Cursor, Found, LayerName, ReadAt, Stubbed, Writer, cover, verify, write_stub};
 use headwater_protocol::{Entry, EntryMeta, Lsn, PackedMeta, Seqno};
 use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
@@ -42,7 +42,7 @@ fn write(rows: &Rows) -> (Bytes, LayerName) {
     (file.into(), name)
 }
 
-fn read(file: Bytes) -> io::Result<Rows> {
+fn read(file: impl ReadAt) -> io::Result<Rows> {
     let (mut cursor, mut rows) = (Cursor::open(file, &RANGE)?, Rows::new());
     while cursor.advance()? {
         for (entry, meta) in cursor.entries()? {
@@ -123,6 +123,41 @@ fn h7_no_flipped_bit_or_lost_tail_yields_other_rows() {
         }
     }
     assert!(Cursor::open(file, &(Lsn::ZERO..Lsn::new(8))).is_err());
+}
+
+fn stub_of(file: &Bytes) -> Bytes {
+    let mut stub = Vec::new();
+    write_stub(file.clone(), &RANGE, |part| stub.write_all(part)).unwrap();
+    stub.into()
+}
+
+#[test]
+fn a_stub_has_the_whole_index_and_no_entries() {
+    for rows in [0, 1, 2000].map(rows) {
+        let file = write(&rows).0;
+        let open = |layer| Stubbed::open(stub_of(&file), layer).unwrap();
+        assert!(read(open(file.clone())).unwrap() == rows);
+        let (mut cursor, mut count) = (Cursor::open(open(Bytes::new()), &RANGE).unwrap(), 0);
+        while cursor.advance().unwrap() {
+            count += cursor.run().seqnos.clone().count();
+            assert!(cursor.entries().is_err());
+        }
+        assert_eq!(count, rows.len());
+    }
+}
+
+#[test]
+fn h7_every_flipped_bit_and_lost_tail_of_a_stub_is_detected() {
+    let file = write(&rows(5)).0;
+    let stub = stub_of(&file);
+    for bit in 0..8 * stub.len() {
+        let mut flipped = stub.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        for corrupt in [flipped.into(), stub.slice(..bit / 8)] {
+            let read = Stubbed::open(corrupt, file.clone()).and_then(read);
+            assert_eq!(read.map_err(|error| error.kind()), Err(ErrorKind::InvalidData), "{bit}");
+        }
+    }
 }
 
 #[test]

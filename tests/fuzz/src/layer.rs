@@ -1,11 +1,11 @@
 //! History files. The input is tried as each thing that a node decodes of them.
 
-use std::io;
+use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use headwater_layer::{Cursor, LayerName, Writer};
+use headwater_layer::{Cursor, LayerName, ReadAt, Stubbed, Writer, write_stub};
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno};
 use headwater_shard_log::{Change, Cold, Shard, ShardLog};
 use xxhash_rust::xxh3::xxh3_64;
@@ -22,22 +22,40 @@ static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     file
 });
 
+static STUB: LazyLock<Vec<u8>> = LazyLock::new(|| stub_of(&FILE).expect("the file is valid"));
+
 fn entries() -> impl Iterator<Item = Entry> {
     [1, 2, 5].into_iter().flat_map(Seqno::new).map(|seqno| Entry { seqno, data: seqno.to_string().into() })
 }
 
 pub(crate) fn run(input: &[u8]) {
-    let mut files = [FILE.clone()];
-    edit(&mut files, input);
-    match read(files.concat()) {
-        Ok(read) => assert!(entries().eq(read), "a corrupt file gave other entries"),
-        Err(error) => assert!(!input.is_empty(), "{error}"),
+    let [file, stub] = [&FILE, &STUB].map(|valid| {
+        let mut files = [valid.to_vec()];
+        edit(&mut files, input);
+        files.concat()
+    });
+    // A stub ends with an offset that has no checksum.
+    let other_end = [&STUB[..STUB.len().saturating_sub(input.len())], input].concat();
+    for read in [
+        stubbed(&other_end, &FILE).and_then(read),
+        read(Bytes::from(file.clone())),
+        stubbed(&stub, &FILE).and_then(read),
+        stubbed(&STUB, &file).and_then(read),
+        stub_of(&file).and_then(|stub| read(stubbed(&stub, &FILE)?)),
+    ] {
+        match read {
+            Ok(read) => assert!(entries().eq(read), "a corrupt file gave other entries"),
+            // Only this kind makes a node fetch the index again.
+            Err(error) => assert!(!input.is_empty() && error.kind() == ErrorKind::InvalidData, "{error}"),
+        }
     }
     // With valid checksums: as the root, and as the only leaf.
     let leaf = [0, 0, 0, 0, input.len() as u64, xxh3_64(input)];
     for file in [with_index(&[], input), with_index(input, &leaf.map(leb128).concat())] {
-        let walked = walk(file);
-        assert!(walked.is_ok() || !input.is_empty(), "the index is not reached: {walked:?}");
+        for walked in [stub_of(&file).and_then(|stub| walk(stubbed(&stub, &file)?)), walk(Bytes::from(file))]
+        {
+            assert!(walked.is_ok() || !input.is_empty(), "the index is not reached: {walked:?}");
+        }
     }
     if let Some(name) = str::from_utf8(input).ok().and_then(LayerName::parse) {
         assert_eq!(name.to_string().as_bytes(), input);
@@ -45,16 +63,26 @@ pub(crate) fn run(input: &[u8]) {
     evicted_range(input);
 }
 
-fn read(file: Vec<u8>) -> io::Result<Vec<Entry>> {
-    let (mut cursor, mut entries) = (Cursor::open(Bytes::from(file), &RANGE)?, Vec::new());
+fn stub_of(file: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stub = Vec::new();
+    write_stub(Bytes::copy_from_slice(file), &RANGE, |part| stub.write_all(part)).map(|()| stub)
+}
+
+/// It panics on a read past the end of either part.
+fn stubbed(stub: &[u8], file: &[u8]) -> io::Result<Stubbed<Bytes, Bytes>> {
+    Stubbed::open(Bytes::copy_from_slice(stub), Bytes::copy_from_slice(file))
+}
+
+fn read(file: impl ReadAt) -> io::Result<Vec<Entry>> {
+    let (mut cursor, mut entries) = (Cursor::open(file, &RANGE)?, Vec::new());
     while cursor.advance()? {
         entries.extend(cursor.entries()?.into_iter().map(|(entry, _)| entry));
     }
     Ok(entries)
 }
 
-fn walk(file: Vec<u8>) -> io::Result<()> {
-    let mut cursor = Cursor::open(Bytes::from(file), &RANGE)?;
+fn walk(file: impl ReadAt) -> io::Result<()> {
+    let mut cursor = Cursor::open(file, &RANGE)?;
     while cursor.advance()? {
         let seqnos = &cursor.run().seqnos;
         assert!(!seqnos.is_empty() && Seqno::new(seqnos.end - 1).is_ok());
