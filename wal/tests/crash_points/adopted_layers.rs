@@ -8,7 +8,7 @@ use headwater_wal::{AnyRecord, Record};
 use super::*;
 
 /// A state with an entry at every 80th LSN up to 800, and layers in `dir` that end at `ends`.
-fn evicted(dir: &Path, ends: &[u64], horizon: Lsn) -> Arc<ShardLog> {
+pub(super) fn evicted(dir: &Path, ends: &[u64], horizon: Lsn) -> Arc<ShardLog> {
     let log = Arc::new(ShardLog::with_store(LayerStore::empty(dir, Default::default())));
     log.record(Lsn::new(8), None).start_meta();
     for number in 0..10 {

@@ -7,6 +7,7 @@ mod support;
 
 mod adopted_layers;
 mod crashes;
+mod offloaded_layers;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! A state that evicts, compacts and reloads equals one that keeps everything in memory.
 
 mod feed;
+mod offload;
 mod retention;
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -30,8 +31,11 @@ impl Node {
     }
 
     fn open(dir: TempDir) -> Node {
-        let (store, applied) =
-            (LayerStore::open(dir.path(), Limits::default()).unwrap(), Arc::new(AtomicU64::new(0)));
+        Node::open_with(dir, Limits::default())
+    }
+
+    fn open_with(dir: TempDir, limits: Limits) -> Node {
+        let (store, applied) = (LayerStore::open(dir.path(), limits).unwrap(), Arc::new(AtomicU64::new(0)));
         let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
         let progress = move || Some(Lsn::new(position.load(SeqCst))).map(|lsn| Progress::new(lsn, lsn, lsn));
         Node { worker: Worker::new(&log, progress).unwrap(), dir, log, store, applied }

@@ -103,6 +103,19 @@ fn assert_exact(log: &Arc<ShardLog>, steps: &[Step]) {
     }
 }
 
+/// Checks a whole feed, and one that resumes. If another node has compacted the layers, a gap may be uncertain (O3).
+pub(super) fn assert_complete(log: &Arc<ShardLog>, steps: &[Step], random: &mut fastrand::Rng) {
+    let (all, memory_max) = (model(steps), 2000 << random.u8(..8));
+    assert_eq!(read(log, Cursor::default(), memory_max), (expected(&all).0, vec![]));
+    let index = random.usize(all.partition_point(|(change, _)| change.meta.is_none())..all.len());
+    let windows = windows(&mut reader(log, Cursor::after_change(&all[index].0, Lsn::ZERO)), memory_max, drop);
+    let (changes, lost) = expected(&all[index + 1..]);
+    assert_eq!(Vec::from_iter(windows.iter().flat_map(|window| window.changes.clone())), changes);
+    let gaps = Vec::from_iter(windows.iter().flat_map(|window| &window.gap));
+    assert!(lost.iter().all(|shard| gaps.iter().any(|gap| gap.shards.contains(shard))), "{lost:?} {gaps:?}");
+    assert!(!lost.is_empty() || gaps.iter().all(|gap| !gap.is_certain), "{gaps:?}");
+}
+
 #[test]
 fn o3_changes_and_gaps_are_exact_in_memory_on_disk_and_after_compaction_and_a_restart() {
     for (seed, removals) in (0..6).zip([10, 40, u32::MAX].into_iter().cycle()) {
