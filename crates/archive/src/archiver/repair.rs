@@ -3,6 +3,7 @@
 //! A lifecycle rule or an operator can delete objects at any time. The node always has a checkpoint with the later
 //! log, or the whole log, so it can make the latest state restorable again.
 
+use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_wal::{LogIdentity, checkpoint};
 use object_store::ObjectStoreExt;
@@ -103,10 +104,12 @@ impl Archiver {
         }
     }
 
-    /// Whether a later RW has all that this one has committed, as after an ordinary failover.
-    fn is_continued_by(&self, Log { history, .. }: &Log) -> bool {
-        history.0.contains(self.epoch())
-            && history.end_of_epoch_at(self.epoch().start) >= Some(self.wal.published())
+    /// Whether a later RW has all that this one has committed, as after an ordinary failover. A stale RW that restarts
+    /// has an epoch of its own, but commits nothing in it.
+    fn is_continued_by(&self, log: &Log) -> bool {
+        let [ours, theirs] =
+            [self.wal.history(), &log.history].map(|history| Lineage::new(log.cluster_id, history.clone()));
+        log.history.epoch() > self.wal.epoch() && ours.shares(&theirs, self.wal.published())
     }
 
     fn check_owner(&self, contents: &Contents, newest: Option<&Log>) -> Result<(), ArchiveError> {
