@@ -27,6 +27,7 @@ mod faults;
 mod files;
 mod liveness;
 mod options;
+mod prune;
 mod recovery;
 mod report;
 mod strace;
@@ -211,6 +212,7 @@ impl Chaos {
             }
             self.inflict(fault, rw).await?;
             rw = self.heal(Recovery::PATIENT).await?;
+            self.prune_if_due().await?;
             self.undisturbed().await?;
             if let (Some(applications), Some(load)) = (&mut applications, &self.load) {
                 applications.recover(load).await?;
@@ -239,6 +241,7 @@ impl Chaos {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
+        load.slow_shard(&nodes).await;
         load.pace(ATOMIC_SLOWDOWN * self.pace);
         load.atomic_clients(&nodes, self.report.seed).await;
     }

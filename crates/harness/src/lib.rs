@@ -10,6 +10,7 @@
 //! | `promotion` | promotes an RO and waits for the new epoch |
 //! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
 //! | `health` | decides whether a cluster has recovered |
+//! | `offload` | checks that a node's shared storage has recovered, and is read |
 //! | `load` | clients whose operations are recorded in a history; `load::atomic` has those that use atomic commits |
 //! | `application` | test applications that hold an embedded replica |
 //! | `history`, `snapshot` | the linearizability checker, and a node's complete state |
@@ -22,6 +23,8 @@ pub mod files;
 pub mod accidents;
 #[cfg(feature = "cluster")]
 pub mod health;
+#[cfg(feature = "cluster")]
+pub mod offload;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "cluster")]

@@ -4,6 +4,7 @@ pub mod atomic;
 mod application;
 mod read_pace;
 
+use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,6 +28,8 @@ const KEPT: u64 = 32;
 const SCAN_LIMIT: u32 = 20;
 /// The pause between two reads of a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(25);
+/// The pause of the clients whose entries have to get old.
+const SLOW_PACE: Duration = Duration::from_millis(200);
 
 /// Running clients.
 pub struct Load {
@@ -185,6 +188,18 @@ impl Load {
                 pace.pause().await;
             }
         });
+    }
+
+    /// Adds a shard with one slow writer, and a reader on each node. Its entries remain for at least six seconds, which
+    /// is long enough to be archived and offloaded.
+    pub async fn slow_shard(&mut self, nodes: &[&Node]) {
+        let shard = ShardName::new("load/slow").expect("the name is valid");
+        let others = (replace(&mut self.shards, vec![shard]), replace(&mut self.pace, SLOW_PACE));
+        self.writer_of(nodes, 300).await;
+        for node in nodes {
+            self.reader(node).await;
+        }
+        (self.shards, self.pace) = others;
     }
 
     /// Waits for the writes in flight, and holds back new ones until the result is dropped.

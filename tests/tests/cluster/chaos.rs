@@ -58,6 +58,7 @@ fn chaos_loses_nothing_and_shows_nothing_stale() {
         (&false.into(), &false.into(), &0.into())
     );
     assert_eq!((&report["read_lease"], &report["lease_reads"]), (&false.into(), &0.into()));
+    assert!(report["archive_read_bytes"].as_u64() > Some(0), "{report:#}");
 }
 
 #[test]
@@ -87,6 +88,7 @@ fn chaos_survives_every_operator_accident() {
     for accident in accidents {
         assert_eq!(report["faults"][accident], 1, "{accident}: {report:#}");
     }
+    assert!(report["pruned_objects"].as_u64() > Some(0), "{report:#}");
 }
 
 /// Needs `etcd` in PATH: `scripts/install-deps --etcd`.

@@ -27,6 +27,8 @@ use super::{ChaosArgs, files};
 
 /// By which transport each attaches while it is an RO.
 const TRANSPORTS: [&str; 4] = ["shm", "shm", "tcp", "tcp"];
+/// Each node's `offload_above`, and a clone's.
+const OFFLOAD_ABOVE: [&str; NODES_MAX] = ["0", "64KiB", "0", "off", "0"];
 /// The node on the disk that can be filled, and how large that is.
 const ON_SMALL_DISK: usize = 1;
 const SMALL_DISK_BYTES: u64 = 64 << 20;
@@ -116,6 +118,7 @@ impl Cluster {
             .set("checkpoint-bytes", "512KiB")
             .set("log-keep-bytes", "1MiB")
             .set("evict-above", "64KiB")
+            .set("offload-above", OFFLOAD_ABOVE[index])
             .set("archive", archive(&self.dir).display())
             .set("archive-every", "200ms");
         if self.read_leases {

@@ -68,7 +68,7 @@ fn place_after(file: &Path, offset: u64, bytes: u64) -> std::io::Result<(File, u
     Ok((File::options().write(true).open(file)?, file_bytes))
 }
 
-/// Removes a segment, a checkpoint or a history file. Says which.
+/// Removes a segment, a checkpoint, a history file or a stub. Says which.
 pub(super) fn lose_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     change_one(dir, rng, |file, _| fs::remove_file(file).map(|()| "is deleted".into()))
 }
@@ -77,8 +77,10 @@ pub(super) fn lose_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
 pub(super) fn damage_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     change_one(dir, rng, |path, rng| {
         let file = File::options().read(true).write(true).open(path)?;
-        let at = rng.u64(..file.metadata()?.len().max(1));
-        if rng.bool() {
+        let bytes = file.metadata()?.len();
+        let at = rng.u64(..bytes.max(1));
+        // A stub can be empty.
+        if rng.bool() || bytes == 0 {
             file.set_len(at)?;
             return Ok(format!("is truncated at byte {at}"));
         }
@@ -102,7 +104,11 @@ fn change_one(
     files.sort();
     let history = dir.join(layers::DIRECTORY);
     let names = layers::list(&history).map_err(|error| error.to_string())?;
-    files.extend(names.iter().rev().take(2).map(|name| history.join(name.to_string())));
+    if rng.u8(..3) == 0 && !names.is_empty() {
+        let paths =
+            names.iter().map(|name| layers::Layer::at(&history, *name).map(|layer| layer.path.clone()));
+        files = paths.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    }
     let Some(file) = rng.choice(&files) else { return Ok("it has no segment or checkpoint file".into()) };
     let what = change(file, rng).map_err(|error| error.to_string())?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();

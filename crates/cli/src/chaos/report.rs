@@ -33,6 +33,10 @@ pub(super) struct Report {
     /// With `--embedded`: a lower bound on the reads that each application served locally.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) embedded_reads: BTreeMap<String, u64>,
+    /// The bytes of offloaded history files that the nodes read for one final scan each.
+    pub(super) archive_read_bytes: u64,
+    /// The objects that prunes deleted from the archive.
+    pub(super) pruned_objects: u64,
     /// How often each fault was inflicted.
     pub(super) faults: BTreeMap<Fault, u64>,
     /// Faults that cannot be had here, and why.
@@ -103,6 +107,8 @@ impl Report {
             tls: args.tls,
             lease_reads: 0,
             embedded_reads: BTreeMap::new(),
+            archive_read_bytes: 0,
+            pruned_objects: 0,
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
             operations: Operations::default(),
@@ -216,6 +222,7 @@ impl Report {
              faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\
+             archive: {} objects pruned, {} bytes read for the final scans\n\
              atomic commits: {} committed with {} deletions, {} in conflict, {} rejected; {} entries watched\n{table}",
             units::of(faults, "fault", "faults"),
             self.seconds,
@@ -225,6 +232,8 @@ impl Report {
             units::of(self.switchovers, "switchover", "switchovers"),
             self.promotions_refused,
             self.without_writes_ms_max,
+            self.pruned_objects,
+            self.archive_read_bytes,
             self.atomic.committed,
             self.atomic.deletions,
             self.atomic.conflicts,

@@ -7,6 +7,7 @@ use headwater_client::ClientError;
 use headwater_harness::cluster::Node;
 use headwater_harness::health::status;
 use headwater_harness::load::atomic::audit;
+use headwater_harness::offload::archive_read_bytes;
 use headwater_harness::snapshot::{Snapshot, snapshot};
 use headwater_protocol::{Consistency, Error};
 
@@ -35,6 +36,9 @@ impl Chaos {
 
     /// Compares every node and the archive with the RW, after the load has stopped. Returns the RW's contents.
     pub(super) async fn compare(&mut self, rw: usize) -> Result<Snapshot, String> {
+        for node in &self.cluster.nodes {
+            self.report.archive_read_bytes += archive_read_bytes(node, PATIENCE).await?;
+        }
         let expected = contents(&self.cluster.nodes[rw]).await?;
         let mut differing = Vec::new();
         for node in &self.cluster.nodes {
