@@ -31,6 +31,8 @@
 //! - From 2000 on, the seeds that evict also set retention policies, unless they combine `local` with accidents. No entry
 //!   within its limits may be missing, and after recovery every node must have exactly those entries. Ages are checked
 //!   until a wall clock jumps.
+//! - From 3000 on, half of the seeds that evict also offload to a directory archive, which is pruned before every third
+//!   turn. It survives a power loss, and no partition affects it. A host's slow, hung or failed flushes affect its uploads.
 //!
 //! The checks do not excuse the limit of F11 in `docs/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost

@@ -72,6 +72,18 @@ fn retention_keeps_exactly_the_entries_within_its_limits() {
     }
 }
 
+/// No node of this seed keeps a full copy, and its accident wipes the RW's disk.
+#[test]
+fn offloaded_entries_survive_faults_and_a_prune() {
+    let args = ["--seed", "3001", "--turns", "3", "--accidents", "1"];
+    let (is_right, said) = simulate(&args);
+    assert!(is_right, "{said}");
+    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
+    for count in [&outcome["archive_read_bytes"], &outcome["faults"]["prune"], &outcome["promotions"]] {
+        assert!(count.as_u64() > Some(0), "{said}");
+    }
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {

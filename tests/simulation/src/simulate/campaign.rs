@@ -31,6 +31,7 @@ struct Report {
     lease_reads: u64,
     seeds_with_lease_reads: u64,
     seeds_with_cold_reads: u64,
+    seeds_with_archive_reads: u64,
     /// The seeds in which retention removed entries while faults were being injected.
     seeds_with_retention: u64,
     /// The reads that embedded replicas served themselves, by link.
@@ -116,6 +117,7 @@ impl Report {
                 self.lease_reads += outcome.lease_reads;
                 self.seeds_with_lease_reads += u64::from(outcome.lease_reads > 0);
                 self.seeds_with_cold_reads += u64::from(outcome.cold_bytes > 0);
+                self.seeds_with_archive_reads += u64::from(outcome.archive_read_bytes > 0);
                 self.seeds_with_retention += u64::from(outcome.retention_removed > 0);
                 keep_longest(&mut self.write_pause_ms_max, outcome.write_pause_ms);
                 self.simulated_s += outcome.seconds;

@@ -8,6 +8,7 @@ mod format_upgrade;
 mod liveness;
 mod read_leases;
 mod retention;
+mod shared_storage;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -79,6 +80,8 @@ pub(crate) struct Outcome {
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     /// A lower bound on the bytes that nodes read from history files.
     pub(crate) cold_bytes: u64,
+    /// The bytes of offloaded history files that the nodes read for one final scan each.
+    pub(crate) archive_read_bytes: u64,
     /// The entries that retention removed while faults were being injected.
     pub(crate) retention_removed: u64,
     pub(crate) promotions: u32,
@@ -172,6 +175,7 @@ impl Cluster {
             embedded_reads: BTreeMap::new(),
             write_pause_ms: BTreeMap::new(),
             cold_bytes: 0,
+            archive_read_bytes: 0,
             retention_removed: 0,
             promotions: 0,
             failovers: 0,
@@ -218,6 +222,9 @@ impl Cluster {
         if uses_etcd(seed) {
             self.start_etcd();
         }
+        if self.offloads() {
+            std::fs::create_dir(shared_storage::ARCHIVE).expect("cannot create a directory");
+        }
         // Faults last for several TTLs with etcd, so its clients pause for longer.
         let ms = |ms| Duration::from_millis(ms) * if uses_etcd(seed) { 5 } else { 1 };
         for node in 0..NODES {
@@ -236,6 +243,9 @@ impl Cluster {
         for node in &self.nodes {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
+        }
+        if self.offloads() {
+            load.slow_shard(&nodes).await;
         }
         load.pace(ms(40));
         load.atomic_clients(&nodes, self.outcome.seed).await;
@@ -264,6 +274,9 @@ impl Cluster {
             None => retention::Model::default(),
         };
         self.outcome.retention_removed = retained.removed_during_faults;
+        if self.offloads() {
+            self.check_shared_storage().await?;
+        }
         self.verify(&history, &retained).await?;
         self.check_history_files().await?;
         self.check_format(is_upgraded).await
@@ -274,6 +287,9 @@ impl Cluster {
         for turn in 0..plan.turns.max(plan.accidents) {
             self.rest(0..200).await;
             self.sample_lease_reads().await;
+            if self.offloads() && turn % 3 == 2 {
+                self.prune().await?;
+            }
             if turn < plan.turns {
                 self.disturb(load).await?;
                 load.writes(10).await;
@@ -337,6 +353,11 @@ impl Cluster {
             set("log-format-max", "2".into());
         }
         set("evict-above", self.evict_above(like).into());
+        if self.offloads() {
+            set("archive", shared_storage::ARCHIVE.into());
+            set("archive-every", shared_storage::ARCHIVE_EVERY.into());
+            set("offload-above", self.offload_above(like).into());
+        }
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());
         }
