@@ -124,6 +124,8 @@ impl<'a> Fetcher<'a> {
     /// Like [`Fetcher::fetch`], but with stubs for the layers that the archive has (A4).
     pub fn link(&mut self, staging: &Staging, range: Range<Lsn>) -> Result<(), FetchError> {
         staging.prepare(&self.job.lineage)?;
+        // A new node takes the later layers too, so that it need not write any while it catches up.
+        let linked = range.start..if range.start == Lsn::ZERO { Lsn::new(u64::MAX) } else { range.end };
         let mut listing_max = LISTING_MAX;
         while !staging.gaps(range.clone())?.is_empty() {
             match self.job.shared_layers(range.start, listing_max) {
@@ -132,7 +134,7 @@ impl<'a> Fetcher<'a> {
                     // The archive may just be large.
                     listing_max = (listing_max * 3).min(LISTING_MAX * 30);
                 }
-                layers => staging.set_stubs(&cover(layers?, range.clone()).0)?,
+                layers => staging.set_stubs(&cover(layers?, linked.clone()).0)?,
             }
             self.fill_gaps(staging, range.clone(), RELIST)?;
         }

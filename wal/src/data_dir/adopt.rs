@@ -75,7 +75,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Moves the staged layers that the checkpoint needs into the store, and deletes the others.
+    /// Moves the staged layers that the checkpoint needs, and later stubs, into the store. Deletes the others.
     fn adopt_layers(&self, store: Option<&LayerStore>, checkpoint: &Path) -> Result<(), FileError> {
         let staging = self.staging();
         if !staging.dir().exists() {
@@ -86,6 +86,8 @@ impl DataDir {
             // Loading reports a corrupt checkpoint.
             end => end.unwrap_or_default(),
         };
+        // If the checkpoint needs no layers, the staged ones may belong to another log.
+        let end = if end > Lsn::ZERO { staging.end_of_stubs(end)? } else { end };
         match store {
             Some(store) => store.adopt(&staging, end)?,
             None => LayerStore::open(&self.path, Limits::default())?.adopt_at_start(&staging, end)?,

@@ -73,6 +73,16 @@ impl Staging {
         cover(list(&self.dir)?, range).0.into_iter().map(|name| Layer::at(&self.dir, name)).collect()
     }
 
+    /// The end of the stubs that continue `end` without a gap.
+    pub(crate) fn end_of_stubs(&self, mut end: Lsn) -> Result<Lsn, FileError> {
+        for name in list(&self.dir)? {
+            if name.range().contains(&end) && stub_path(&self.dir, name).exists() {
+                end = name.to;
+            }
+        }
+        Ok(end)
+    }
+
     /// Fails with a disk-full error unless a file of this size fits.
     pub fn check_room(&self, bytes: u64) -> Result<(), FileError> {
         check_free(&self.dir, bytes).map_err(|error| FileError { op: "store a history file in", ..error })

@@ -166,3 +166,24 @@ async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
         assert!(scan.entries.iter().map(|entry| entry.data.clone()).eq((from..from + 40).map(large)));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a4_a_new_ro_also_uses_the_files_after_its_checkpoint() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw).await;
+    fill(&cluster, 0..100).await;
+    offloaded(&cluster.rw).await;
+    checkpoint(&cluster, &backup).await;
+    cluster.rw.set("checkpoint-bytes", "1GiB").set("log-keep-bytes", "1GiB");
+    cluster.crash_rw().await;
+    fill(&cluster, 100..200).await;
+    let end = offloaded(&cluster.rw).await.end;
+    let mut ro = join(&cluster, &backup, |ro| ro.unset("evict-above")).await;
+    assert_serves(&ro, 0..200).await;
+    let status = history(&ro).await;
+    assert!(status.end >= end && status.written_bytes == 0, "{status:?}");
+    ro.kill();
+    ro.start().await;
+    ro.attached().await;
+    assert_serves(&ro, 0..200).await;
+}
