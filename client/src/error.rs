@@ -106,6 +106,37 @@ impl ClientError {
         matches!(self, ClientError::Refused(error) if error.is_shard_deleted())
     }
 
+    /// The last head of that deleted shard. A [recreation](crate::Commit::recreate) must start above it.
+    pub fn deleted_head(&self) -> Option<Seqno> {
+        if let ClientError::Refused(error) = self { error.deleted_head() } else { None }
+    }
+
+    /// The error's name in JSON, such as `timeout`.
+    pub fn code(&self) -> &'static str {
+        match self {
+            _ if self.is_history_changed() => "history-changed",
+            ClientError::Refused(error) => error.code().1,
+            ClientError::Unreachable { .. } => "unreachable",
+            ClientError::ConnectionLost { .. } => "connection-lost",
+            ClientError::Timeout { .. } => "timeout",
+            ClientError::NotHeadwater { .. } => "not-headwater",
+            ClientError::NotAdmitted { .. } => "not-admitted",
+            ClientError::NoRw { .. } => "no-rw",
+            ClientError::Malformed { .. } => "malformed",
+            ClientError::InvalidArgument(_) => "invalid-argument",
+        }
+    }
+
+    /// What refines the [code](ClientError::code): `shard-deleted`, `memory-quota` or `upgrade-needed`.
+    pub fn reason(&self) -> Option<&'static str> {
+        match self {
+            _ if self.is_shard_deleted() => Some("shard-deleted"),
+            _ if self.is_memory_quota() => Some("memory-quota"),
+            _ if self.is_upgrade_needed() => Some("upgrade-needed"),
+            _ => None,
+        }
+    }
+
     /// Whether the RW rejected a write because of its memory quota. That persists until data is removed.
     pub fn is_memory_quota(&self) -> bool {
         matches!(self, ClientError::Refused(error) if error.is_memory_quota())

@@ -4,6 +4,7 @@
 use std::slice;
 
 use bytes::Bytes;
+use headwater_protocol::Error;
 
 use crate::operation::v2 as operation;
 use crate::{Client, ClientError, Commit, Consistency, Heads, List, Lsn, Outcome};
@@ -32,6 +33,32 @@ impl Client {
         let bounds = |consistency| operation::heads(slice::from_ref(shard), false, consistency);
         let seqno = operation::after_tombstone(&self.read(Consistency::Strong, bounds, expires).await?)?;
         self.write(|| operation::recreate(shard, seqno, data.clone(), self.commit), expires).await
+    }
+
+    /// Makes `data` the shard's head, whether the shard exists, was never written or is deleted. Returns the entry's
+    /// seqno and the end LSN of its record.
+    ///
+    /// As with [`Client::append`], a retry after an indeterminate error can duplicate the entry.
+    pub async fn put(&self, shard: &ShardName, data: Bytes) -> Result<(Seqno, Lsn), ClientError> {
+        let expires = self.expiry();
+        let append = || operation::add_entry(Commit::new().append(shard, data.clone()), self.commit);
+        let mut rejected = None;
+        loop {
+            let seqno = match self.write(append, expires).await {
+                Ok(appended) => return Ok(appended),
+                Err(error) => error.deleted_head().and_then(Seqno::next).ok_or(error)?,
+            };
+            // The tombstone is unchanged, so no other writer caused that rejection.
+            if let Some((_, error)) = rejected.filter(|(tried, _)| *tried == seqno) {
+                return Err(error);
+            }
+            match self.write(|| operation::recreate(shard, seqno, data.clone(), self.commit), expires).await {
+                Err(error @ ClientError::Refused(Error::NotEmpty { .. } | Error::InvalidArgument(_))) => {
+                    rejected = Some((seqno, error));
+                }
+                result => return result,
+            }
+        }
     }
 
     /// The bounds and head data of up to [`HEADS_MAX`](headwater_protocol::limits::HEADS_MAX) shards at one LSN.

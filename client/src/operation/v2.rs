@@ -74,8 +74,13 @@ pub(crate) fn recreate(
     data: Bytes,
     mode: Option<CommitMode>,
 ) -> Operation<(Seqno, Lsn)> {
+    add_entry(Commit::new().recreate(shard, seqno, data), mode)
+}
+
+/// A commit without conditions that adds one entry.
+pub(crate) fn add_entry(commit: Commit, mode: Option<CommitMode>) -> Operation<(Seqno, Lsn)> {
     Operation {
-        request: Request::Commit { commit: Commit::new().recreate(shard, seqno, data), mode },
+        request: Request::Commit { commit, mode },
         answer: |response| match only_effect(response)? {
             (Effect::Appended(seqno), lsn) => Some((seqno, lsn)),
             _ => None,

@@ -114,10 +114,11 @@ impl Failure {
         let (field, value) = match self {
             Failure::Advised { seqno: Some(seqno), .. } => ("seqno", json!(seqno)),
             Failure::FeedGap(gap) => ("gap", gap::json(gap)),
-            Failure::Client { source, .. } if source.is_shard_deleted() => ("reason", json!("shard-deleted")),
-            Failure::Client { source, .. } if source.is_memory_quota() => ("reason", json!("memory-quota")),
-            Failure::Client { source, .. } if source.is_upgrade_needed() => {
-                ("reason", json!("upgrade-needed"))
+            Failure::Client { source, .. } if source.reason().is_some() => {
+                if let Some(head) = source.deleted_head() {
+                    error["head"] = json!(head);
+                }
+                ("reason", json!(source.reason()))
             }
             _ => return error,
         };
@@ -158,18 +159,7 @@ impl Failure {
     pub(crate) fn code(&self) -> &'static str {
         match self {
             Failure::Usage(_) => "usage",
-            Failure::Client { source, .. } => match source {
-                _ if source.is_history_changed() => "history-changed",
-                ClientError::Refused(error) => error.code().1,
-                ClientError::Unreachable { .. } => "unreachable",
-                ClientError::ConnectionLost { .. } => "connection-lost",
-                ClientError::Timeout { .. } => "timeout",
-                ClientError::NotHeadwater { .. } => "not-headwater",
-                ClientError::NotAdmitted { .. } => "not-admitted",
-                ClientError::NoRw { .. } => "no-rw",
-                ClientError::Malformed { .. } => "malformed",
-                ClientError::InvalidArgument(_) => "invalid-argument",
-            },
+            Failure::Client { source, .. } => source.code(),
             Failure::Advised { failure, .. } => failure.code(),
             Failure::Gap(_) | Failure::FeedGap(_) => "gap",
             Failure::File { .. } => "file",

@@ -25,6 +25,7 @@ macro_rules! methods {
             commit(commit: &client::Commit) -> client::Outcome;
             delete(shard: &ShardName) -> client::Truncated;
             recreate(shard: &ShardName, data: Bytes) -> (Seqno, Lsn);
+            put(shard: &ShardName, data: Bytes) -> (Seqno, Lsn);
         }
 
         /// A handle to the same replica, with a new session.

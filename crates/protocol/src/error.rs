@@ -93,6 +93,7 @@ fn not_writable(rw: &str) -> String {
 
 // `Error` is exhaustive and version 1 clients must decode it, so these texts mark the newer kinds of error.
 const SHARD_DELETED: &str = "the shard was deleted";
+const AFTER_DELETED_HEAD: &str = "; to reuse the name, recreate it at a higher seqno";
 const MEMORY_QUOTA: &str = "the memory quota is exhausted";
 const UPGRADE_NEEDED: &str = "this write needs log format 2";
 const FORMAT_3_NEEDED: &str = "needs log format 3; run `headwater upgrade-format`";
@@ -103,14 +104,20 @@ impl Error {
     /// The [`Error::InvalidArgument`] for a write to, or a watch of, a shard that was deleted with this head.
     pub fn shard_deleted(shard: &ShardName, head: Seqno) -> Error {
         let shard = Name(shard.as_str());
-        Error::InvalidArgument(format!(
-            "{SHARD_DELETED}: {shard} ended at seqno {head}; to reuse the name, recreate it at a higher seqno"
-        ))
+        Error::InvalidArgument(format!("{SHARD_DELETED}: {shard} ended at seqno {head}{AFTER_DELETED_HEAD}"))
     }
 
     /// Whether this is an [`Error::shard_deleted`].
     pub fn is_shard_deleted(&self) -> bool {
         matches!(self, Error::InvalidArgument(text) if text.starts_with(SHARD_DELETED))
+    }
+
+    /// The last head of the shard, if this is an [`Error::shard_deleted`].
+    pub fn deleted_head(&self) -> Option<Seqno> {
+        let Error::InvalidArgument(text) = self else { return None };
+        // From the end, because the shard's name can contain any text.
+        let (before, _) = text.strip_prefix(SHARD_DELETED)?.rsplit_once(AFTER_DELETED_HEAD)?;
+        Seqno::new(before.rsplit(' ').next()?.parse().ok()?).ok()
     }
 
     /// The [`Error::Overloaded`] for an append past the memory quota. It persists until data is removed.

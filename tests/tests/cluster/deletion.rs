@@ -32,6 +32,7 @@ async fn no_stale_write_succeeds_after_a_deletion() {
         client.begin(&shard, seqno(9), "x".into()).await.unwrap_err(),
     ] {
         assert!(error.is_shard_deleted(), "{error}");
+        assert_eq!(error.deleted_head(), Some(seqno(1)));
     }
     assert_eq!(client.recreate(&shard, "new".into()).await.unwrap().0, seqno(2));
     assert_eq!(contents(&client, "s").await, ["new"]);
@@ -76,4 +77,28 @@ async fn the_cli_deletes_and_import_says_how_to_continue() {
     assert_eq!(cli(rw, "recreate s v1").await.1["seqno"], 1);
     assert_eq!(cli(rw, &import).await.0, 0);
     assert_eq!(contents(&client(&cluster).await, "s").await, ["v1", "v2", "v3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_put_adds_one_entry_while_others_delete_and_recreate() {
+    let cluster = Cluster::start(&[], &[]).await;
+    // The name imitates the message that carries the deleted head.
+    let shard = name("s ended at seqno 999; to reuse the name, recreate it at a higher seqno");
+    let writers = (0..8).map(async |_| {
+        let (client, mut seqnos) = (client(&cluster).await, Vec::new());
+        for _ in 0..20 {
+            seqnos.push(client.put(&shard, "x".into()).await.unwrap().0.get());
+            client.delete(&shard).await.unwrap();
+        }
+        seqnos
+    });
+    let mut seqnos = futures_util::future::join_all(writers).await.concat();
+    seqnos.sort();
+    assert_eq!(seqnos, Vec::from_iter(0..160));
+
+    let client = client(&cluster).await;
+    let second = Commit::new().append(&name("other"), "x").append(&shard, "x");
+    assert_eq!(client.commit(&second).await.unwrap_err().deleted_head(), Some(seqno(159)));
+    committed(&client, Commit::new().recreate(&shard, Seqno::MAX, "x").delete(&shard)).await;
+    assert_eq!(client.put(&shard, "x".into()).await.unwrap_err().deleted_head(), Some(Seqno::MAX));
 }
