@@ -72,6 +72,10 @@ impl Service for Ro {
         Handled::Stream(replies.take_until(self.state.clone().is_left_alone()).boxed())
     }
 
+    fn is_writable(&self) -> bool {
+        false
+    }
+
     fn defers_strong_reads(&self, arrival: Instant) -> bool {
         self.state.needs_fetch(arrival)
     }

@@ -5,7 +5,8 @@ mod document;
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_client::{Commit, Condition, Effect, Outcome, ReadFrom};
+use headwater_client::{Commit, Condition, Outcome, ReadFrom};
+use headwater_json::EffectJson;
 use headwater_protocol::Seqno;
 use headwater_protocol::text::Name;
 use serde_json::json;
@@ -40,12 +41,7 @@ pub(crate) async fn run(
     })?;
     match &outcome {
         Outcome::Committed { lsn, effects } => {
-            let results = commit.operations.iter().zip(effects).map(|(operation, effect)| match effect {
-                Effect::Appended(seqno) => json!({ "shard": operation.shard(), "seqno": seqno }),
-                Effect::Removed(removed) => json!({ "shard": operation.shard(), "removed": removed }),
-                _ => json!({ "shard": operation.shard() }),
-            });
-            let json = json!({ "committed": true, "effects": Vec::from_iter(results), "lsn": lsn });
+            let json = json!({ "committed": true, "effects": EffectJson::all(&commit, effects), "lsn": lsn });
             Ok(out.outcome(Exit::Done, &json, || {
                 format!("committed {}; LSN {lsn}", units::of(effects.len() as u64, "operation", "operations"))
             }))

@@ -1,82 +1,9 @@
-//! How entries and shards are printed.
+//! How entries are printed as text.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use headwater_protocol::text::Message;
-use headwater_protocol::{Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
-use serde::Serialize;
+use headwater_protocol::{Entry, EntryMeta};
 
 use crate::{time, units};
-
-/// An entry in JSON. Its LSN, step and time are null if it is from before log format 3.
-#[derive(Serialize, Debug)]
-pub(crate) struct EntryJson {
-    /// Its version.
-    pub(crate) seqno: Seqno,
-    lsn: Option<Lsn>,
-    step: Option<u16>,
-    time: Option<String>,
-    /// How many bytes it has.
-    pub(crate) bytes: usize,
-    /// The bytes.
-    #[serde(flatten)]
-    pub(crate) data: DataJson,
-}
-
-/// Bytes in JSON without a loss: text under `data` if they are UTF-8, else base64 (RFC 4648, padded) under `data_base64`.
-#[derive(Serialize, PartialEq, Eq, Debug)]
-pub(crate) enum DataJson {
-    /// UTF-8.
-    #[serde(rename = "data")]
-    Text(String),
-    /// Anything else.
-    #[serde(rename = "data_base64")]
-    Base64(String),
-}
-
-impl EntryJson {
-    pub(crate) fn new(entry: &Entry, meta: Option<EntryMeta>) -> EntryJson {
-        let data = match std::str::from_utf8(&entry.data) {
-            Ok(text) => DataJson::Text(text.to_owned()),
-            Err(_) => DataJson::Base64(STANDARD.encode(&entry.data)),
-        };
-        EntryJson {
-            seqno: entry.seqno,
-            lsn: meta.map(|meta| meta.lsn),
-            step: meta.map(|meta| meta.step),
-            time: meta.map(|meta| time::format(meta.time_ms)),
-            bytes: entry.data.len(),
-            data,
-        }
-    }
-}
-
-/// A shard's bounds and size in JSON. Bounds and LSN are null for a shard that was never written.
-#[derive(Serialize, Debug)]
-pub(crate) struct ShardJson<'a> {
-    shard: &'a ShardName,
-    /// Null for a deleted shard.
-    first: Option<Seqno>,
-    head: Option<Seqno>,
-    entries: u64,
-    bytes: u64,
-    deleted: bool,
-    changed_lsn: Option<Lsn>,
-}
-
-impl ShardJson<'_> {
-    pub(crate) fn new<'a>(shard: &'a ShardName, info: Option<&ShardInfo>) -> ShardJson<'a> {
-        ShardJson {
-            shard,
-            first: info.filter(|info| !info.deleted).map(|info| info.lo),
-            head: info.map(|info| info.head),
-            entries: info.map_or(0, ShardInfo::entries),
-            bytes: info.map_or(0, |info| info.data_bytes),
-            deleted: info.is_some_and(|info| info.deleted),
-            changed_lsn: info.map(|info| info.lsn),
-        }
-    }
-}
 
 /// An entry's LSN and commit time, or dashes.
 pub(crate) fn meta_cells(meta: Option<EntryMeta>) -> [String; 2] {
@@ -104,6 +31,8 @@ pub(crate) fn preview(data: &[u8], width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use headwater_json::EntryJson;
+    use headwater_protocol::{Lsn, Seqno};
 
     use super::*;
 
@@ -130,7 +59,7 @@ mod tests {
             Entry { seqno: Seqno::ZERO, data: "x".into() },
             Some(EntryMeta::new(Lsn::new(88), 2, 86_400_050)),
         );
-        let time = EntryJson::new(&entry, meta).time.unwrap();
+        let time = serde_json::json!(EntryJson::new(&entry, meta))["time"].as_str().unwrap().to_owned();
         assert_eq!((&*time, time::parse(&time).unwrap().unix_ms), ("1970-01-02T00:00:00.050Z", 86_400_050));
         assert_eq!(
             Vec::from_iter(watch_line(&entry, meta).split_whitespace()),

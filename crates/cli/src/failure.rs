@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use headwater_archive::ArchiveError;
 use headwater_client::{ClientError, FeedGap, Gap};
 use headwater_harness::cluster::LaunchError;
+use headwater_json::GapJson;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Error, ErrorKind, Seqno, ShardName};
 use headwater_wal::OpenError;
@@ -113,7 +114,7 @@ impl Failure {
             json!({ "code": self.code(), "exit": self.exit() as u8, "message": self.to_string() });
         let (field, value) = match self {
             Failure::Advised { seqno: Some(seqno), .. } => ("seqno", json!(seqno)),
-            Failure::FeedGap(gap) => ("gap", gap::json(gap)),
+            Failure::FeedGap(gap) => ("gap", json!(GapJson::from(gap))),
             Failure::Client { source, .. } if source.reason().is_some() => {
                 if let Some(head) = source.deleted_head() {
                     error["head"] = json!(head);

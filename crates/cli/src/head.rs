@@ -1,10 +1,11 @@
 use clap::Args;
+use headwater_json::EntryJson;
 use headwater_protocol::ShardName;
 use headwater_protocol::text::Name;
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, shard_name};
-use crate::data::{EntryJson, preview};
+use crate::data::preview;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;

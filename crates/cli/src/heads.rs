@@ -1,13 +1,13 @@
 //! `headwater heads`: several shards at one LSN.
 
 use clap::Args;
+use headwater_json::HeadJson;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Entry, ShardInfo, ShardName};
-use serde::Serialize;
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, shard_name};
-use crate::data::{EntryJson, ShardJson, meta_cells, preview};
+use crate::data::{meta_cells, preview};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -23,13 +23,6 @@ pub(crate) struct HeadsArgs {
     read: ReadArgs,
 }
 
-#[derive(Serialize)]
-struct HeadJson<'a> {
-    #[serde(flatten)]
-    shard: ShardJson<'a>,
-    entry: Option<EntryJson>,
-}
-
 /// Shows each shard's newest entry. A missing shard is part of the result, not a failure.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadsArgs) -> Result<Exit, Failure> {
     let (client, consistency) = cluster.connect(&args.read).await?;
@@ -39,10 +32,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: HeadsArgs) -> 
         .map_err(Failure::of("cannot read the heads"))?;
     let shards = || args.shards.iter().zip(heads.shards());
     let entry = |info: &ShardInfo| Some(Entry { seqno: info.head, data: info.head_data.clone()? });
-    let rows = shards().map(|(name, (info, meta))| HeadJson {
-        shard: ShardJson::new(name, info),
-        entry: info.and_then(entry).map(|entry| EntryJson::new(&entry, meta)),
-    });
+    let rows = shards().map(|(name, (info, meta))| HeadJson::new(name, info, meta));
     let (lsn, served) = (heads.result.reflects.lsn, heads.result.reflects.served.name());
     out.emit(&json!({ "shards": Vec::from_iter(rows), "lsn": lsn, "served": served }), || {
         let mut table = out

@@ -1,12 +1,13 @@
 use clap::Args;
 use headwater_client::{Client, ClientError, EntryMeta, WithMeta};
+use headwater_json::EntryJson;
 use headwater_protocol::limits::SCAN_ENTRIES_MAX;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, Served, ShardName};
 use serde_json::json;
 
 use crate::cluster::{ClusterArgs, ReadArgs, seqno, shard_name};
-use crate::data::{EntryJson, meta_cells, preview};
+use crate::data::{meta_cells, preview};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;

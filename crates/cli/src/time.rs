@@ -60,8 +60,7 @@ fn limit_fraction(text: String) -> String {
 
 /// Formats Unix ms as RFC 3339 in UTC.
 pub(crate) fn format(unix_ms: u64) -> String {
-    let time = unix_ms.try_into().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| format!("{unix_ms} ms"), |time| format!("{time:.3}"))
+    headwater_json::Time::from_unix_ms(unix_ms).to_string()
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ use std::pin::pin;
 
 use clap::Args;
 use headwater_client::ReadFrom;
+use headwater_json::EntryJson;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Seqno, ShardName};
 
 use crate::cluster::{ClusterArgs, seqno, shard_name};
-use crate::data::{EntryJson, watch_line};
+use crate::data::watch_line;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;

@@ -1,78 +1,154 @@
 //! Serves one HTTP connection, with optional TLS, timeouts and a limit on the header size.
 
+mod peer;
+mod socket;
+
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::header::CONNECTION;
-use axum::http::{HeaderName, StatusCode};
-use headwater_node::Stop;
+use axum::http::{HeaderName, Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use headwater_node::{Place, Sliced, Stop};
 use headwater_security::{Certificate, Stream, is_of_this_host, take};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-/// How long a client may take to agree on encryption, then for the head of a request, and between two of them: strangers have no more than one.
+use crate::api::{Api, ApiError};
+use peer::IdleTimer;
+pub(crate) use peer::Peer;
+use socket::Socket;
+
+/// The timeout of the TLS handshake, and of the wait for a request's head, until the connection is a session.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Bytes of a request's head. Nothing that is asked for here has a body.
+/// The size limit of a request's head, and of the buffers for a body.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// How long it may take nothing of what is sent to it.
-const STALL_MAX: Duration = Duration::from_secs(30);
-/// How long an answer that is under way may take when the node stops.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+/// How long a client may make no progress with a request's body or a response.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
+/// How long a response may take at shutdown, once a write in flight has its result.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// With an answer to somebody of whom it is not known who he is: he has had it, and leaves room for others.
-pub(crate) const LEAVE: (HeaderName, &str) = (CONNECTION, "close");
+/// An unauthenticated connection gets one response, which has this header.
+pub(crate) const CLOSE: (HeaderName, &str) = (CONNECTION, "close");
 
-/// What every connection is served by.
-#[derive(Clone)]
+/// What a listener's connections have in common.
 pub(crate) struct Connections {
-    routes: Router,
+    routes: TowerToHyperService<Router>,
+    api: Option<Arc<Api>>,
     tls: Option<TlsAcceptor>,
+    sessions: Handle,
+    /// Each session holds a receiver.
+    open_sessions: watch::Sender<()>,
     stop: Stop,
 }
 
 impl Connections {
-    pub(crate) fn new(routes: Router, certificate: Option<&Certificate>, stop: Stop) -> Connections {
-        Connections { routes, tls: certificate.map(|certificate| certificate.acceptor(&["http/1.1"])), stop }
+    pub(crate) fn new(
+        routes: Router,
+        api: Option<Api>,
+        certificate: Option<&Certificate>,
+        sessions: Handle,
+        stop: Stop,
+    ) -> Arc<Connections> {
+        Arc::new(Connections {
+            routes: TowerToHyperService::new(routes),
+            api: api.map(Arc::new),
+            tls: certificate.map(|certificate| certificate.acceptor(&["http/1.1"])),
+            sessions,
+            open_sessions: watch::Sender::default(),
+            stop,
+        })
     }
 
-    /// Serves one until it ends or the node stops.
-    pub(crate) async fn serve(self, stream: TcpStream, peer: SocketAddr) {
-        if let Err(error) = self.greet(stream, peer).await {
-            debug!(%peer, %error, "HTTP connection failed");
+    /// Serves a connection until it ends or becomes a session. C2: a session continues on the session threads.
+    pub(crate) async fn serve(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: Place) {
+        let peer = Arc::new(Peer::new(address, place));
+        let mut task = Box::pin(self.clone().run(stream, peer.clone()).map(move |ended| {
+            if let Err(error) = ended {
+                debug!(peer = %address, %error, "HTTP connection failed");
+            }
+        }));
+        let moves = poll_fn(|cx| match task.poll_unpin(cx) {
+            Poll::Pending if peer.account().is_some() => Poll::Ready(true),
+            polled => polled.map(|()| false),
+        });
+        if moves.await {
+            peer.set_moved();
+            let open = self.open_sessions.subscribe();
+            self.sessions.spawn(Sliced::new(task.map(|()| drop(open))));
         }
     }
 
-    async fn greet(self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
+    pub(crate) async fn sessions_ended(&self) {
+        self.open_sessions.closed().await;
+    }
+
+    async fn run(self: Arc<Self>, stream: TcpStream, peer: Arc<Peer>) -> io::Result<()> {
         SockRef::from(&stream).set_tcp_user_timeout(Some(STALL_MAX))?;
+        stream.set_nodelay(true)?;
         let stream = tokio::select! {
             taken = timeout(SILENCE_MAX, take(stream, self.tls.as_ref())) => taken??,
             () = self.stop.stopped() => return Ok(()),
         };
-        let routes = match &stream {
-            Stream::Plain(socket) if self.tls.is_some() && !is_of_this_host(socket, peer) => {
-                let refused = (StatusCode::FORBIDDEN, [LEAVE], "HTTPS is required for remote clients\n");
-                Router::new().fallback(async move || refused)
-            }
-            _ => self.routes,
-        };
+        let needs_tls = self.tls.is_some()
+            && matches!(&stream, Stream::Plain(socket) if !is_of_this_host(socket, peer.address));
+        let service = service_fn(|request| self.respond(request, &peer, needs_tls));
         let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
+            .timer(IdleTimer(peer.clone()))
             .header_read_timeout(SILENCE_MAX)
             .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
+            .serve_connection(TokioIo::new(Socket::new(stream, peer.clone())), service);
         tokio::pin!(connection);
         tokio::select! {
+            biased;
             ended = &mut connection => return ended.map_err(io::Error::other),
             () = self.stop.stopped() => connection.as_mut().graceful_shutdown(),
         }
-        timeout(FAREWELL_MAX, connection).await?.map_err(io::Error::other)
+        let write_max = self.api.as_ref().map_or(Duration::ZERO, |api| api.timeout);
+        let grace = timeout(write_max, peer.writing.closed()).then(|_| sleep(SHUTDOWN_GRACE));
+        tokio::select! {
+            ended = connection => ended.map_err(io::Error::other),
+            () = grace => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    async fn respond(
+        &self,
+        request: Request<Incoming>,
+        peer: &Arc<Peer>,
+        needs_tls: bool,
+    ) -> Result<Response, Infallible> {
+        const NEEDS_TLS: &str = "HTTPS is required for remote clients\n";
+        let refusal = match (request.uri().path().starts_with("/v1/"), &self.api) {
+            (false, _) if needs_tls => (StatusCode::FORBIDDEN, NEEDS_TLS).into_response(),
+            (false, _) => return Box::pin(self.routes.call(request)).await,
+            (true, _) if needs_tls => ApiError::denied(NEEDS_TLS.trim_end()).into_response(),
+            (true, None) => {
+                let why = "the HTTP API is off on this node; start it with --http-api on";
+                ApiError::new(StatusCode::NOT_FOUND, "api-disabled", why).into_response()
+            }
+            (true, Some(api)) => match api.admit(request.headers(), peer).await {
+                Ok(caller) => return Ok(api.respond(request, caller).await),
+                Err(error) => error.into_response(),
+            },
+        };
+        Ok(([CLOSE], refusal).into_response())
     }
 }

@@ -1,5 +1,5 @@
-//! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, and the status page
-//! at `/`.
+//! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, the status page at `/`,
+//! and the optional data API under `/v1/`, which `docs/http.md` describes.
 //!
 //! It stays open across role changes, queries the node through [`Current`] like any client, and keeps no
 //! counters of its own. It polls other nodes only while the status page has a viewer. Text from nodes is
@@ -10,16 +10,21 @@
 //! With authentication, every path except the probes requires a user of any role, and an unauthenticated
 //! connection gets one response. With a certificate, plain HTTP is served only to the node's own host.
 //!
-//! A connection is closed if its TLS handshake, or the wait for a request, takes 5 seconds. At most 256 are
-//! open, and a new one evicts the oldest, so idle connections cannot block probes. They count toward
+//! A connection is closed if its TLS handshake, or the wait for a request, takes 5 seconds. Their number is limited,
+//! and a new one evicts the oldest, so idle connections cannot block probes. They count toward
 //! `connections_max`, with 32 more permits reserved for this listener.
+//!
+//! At its first authenticated API request, a connection becomes a session like a native client's: it moves to the
+//! session threads, is charged for its memory, and may stay idle.
 
+mod api;
+mod auth;
+mod compat;
 mod connection;
 mod health;
 mod lookout;
 mod metrics;
 mod page;
-mod visitors;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,12 +41,18 @@ use headwater_protocol::status::NodeReport;
 use headwater_security::Identity;
 use tokio::net::TcpListener;
 
-use crate::connection::{Connections, LEAVE};
+use crate::api::Api;
+pub use crate::api::ApiOptions;
+use crate::auth::Authenticator;
+#[allow(deprecated)]
+pub use crate::compat::serve;
+use crate::connection::{CLOSE, Connections};
 use crate::lookout::Lookout;
-use crate::visitors::Visitors;
 
 /// Keeps unauthenticated clients of this listener from taking all connection permits.
 const CONNECTIONS_MAX: usize = 256;
+/// The same with the API, whose clients open whole pools before their first requests.
+const CONNECTIONS_WITH_API_MAX: usize = 1024;
 /// Reserved permits, so that a node at `connections_max` still responds to probes.
 const PLACES_KEPT: usize = 32;
 /// How long the node may take to say how it does.
@@ -66,45 +77,46 @@ impl Node {
 }
 
 /// Serves HTTP until the process shuts down.
-pub fn serve(listener: TcpListener, host: &Host) -> impl Future<Output = ()> + Send + 'static {
+pub fn listen(
+    listener: TcpListener,
+    host: &Host,
+    api: Option<ApiOptions>,
+) -> impl Future<Output = ()> + Send + use<> {
     let node = Node {
         current: host.current.clone(),
         address: host.address.clone(),
         identity: host.identity.clone(),
         stop: host.stop.clone(),
     };
-    let visitors = host.guard.users.clone().map(Visitors::new).map(Arc::new);
+    let authenticator = host.guard.users.clone().map(Authenticator::new).map(Arc::new);
+    let most = if api.is_some() { CONNECTIONS_WITH_API_MAX } else { CONNECTIONS_MAX };
+    let api = api.map(|options| Api::new(options, host, authenticator.clone()));
     let lookout = Arc::new(Lookout::default());
-    let routes = routes(node.clone(), lookout.clone(), visitors);
-    let connections = Connections::new(routes, host.guard.certificate.as_ref(), node.stop.clone());
+    let routes = routes(node.clone(), lookout.clone(), authenticator);
+    let (certificate, sessions) = (host.guard.certificate.as_ref(), host.runtime.handle().clone());
+    let connections = Connections::new(routes, api, certificate, sessions, node.stop.clone());
     let places = host.places.clone();
     async move {
-        let serve = |stream, peer, place| {
-            let connections = connections.clone();
-            async move {
-                connections.serve(stream, peer).await;
-                drop(place);
-            }
-        };
-        let accepting =
-            accept(listener, &places, Some(CONNECTIONS_MAX), PLACES_KEPT, &node.stop, |_| {}, serve);
+        let serve = |stream, peer, place| connections.clone().serve(stream, peer, place);
+        let accepting = accept(listener, &places, Some(most), PLACES_KEPT, &node.stop, |_| {}, serve);
         tokio::join!(accepting, lookout.run(&node));
+        connections.sessions_ended().await;
     }
 }
 
-fn routes(node: Node, lookout: Arc<Lookout>, visitors: Option<Arc<Visitors>>) -> Router {
+fn routes(node: Node, lookout: Arc<Lookout>, authenticator: Option<Arc<Authenticator>>) -> Router {
     let mut inside = Router::new()
         .route("/metrics", get(metrics))
         .with_state(node.clone())
         .merge(page::routes(lookout, node.stop.clone()));
-    if let Some(visitors) = visitors {
-        inside = inside.route_layer(from_fn_with_state(visitors, visitors::check));
+    if let Some(authenticator) = authenticator {
+        inside = inside.route_layer(from_fn_with_state(authenticator, auth::check));
     }
     Router::new()
         .route("/livez", get(async || "alive\n"))
         .route("/readyz", get(health::ready))
         .fallback(async || StatusCode::NOT_FOUND)
-        .layer(map_response(async |answer: Response| ([LEAVE], answer)))
+        .layer(map_response(async |answer: Response| ([CLOSE], answer)))
         .with_state(node)
         .merge(inside)
 }
@@ -128,19 +140,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let secret = dir.path().join("secret");
         fs::write(&secret, "0123456789abcdef").unwrap();
-        let visitors = Visitors::new(Arc::new(Users::open(None, &secret).unwrap()));
+        let authenticator = Authenticator::new(Arc::new(Users::open(None, &secret).unwrap()));
         let node = Node {
             current: Current::default(),
             address: String::new(),
             identity: Identity::default(),
             stop: Stop::default(),
         };
-        let routes = routes(node, Arc::default(), Some(Arc::new(visitors)));
-        let connections = Connections::new(routes, None, Stop::default());
+        let routes = routes(node, Arc::default(), Some(Arc::new(authenticator)));
+        let connections =
+            Connections::new(routes, None, None, tokio::runtime::Handle::current(), Stop::default());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, peer) = listener.accept().await.unwrap();
-        tokio::spawn(connections.serve(stream, peer));
+        let place = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        tokio::spawn(connections.serve(stream, peer, place));
         client
     }
 

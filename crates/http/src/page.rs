@@ -16,8 +16,8 @@ use futures_util::stream::{self, Stream, StreamExt};
 use headwater_node::Stop;
 use uuid::Uuid;
 
+use crate::auth::Login;
 use crate::lookout::Lookout;
-use crate::visitors::Login;
 
 pub(crate) fn routes(lookout: Arc<Lookout>, stop: Stop) -> Router {
     let events = async move |login: Option<Extension<Login>>| {
@@ -48,11 +48,11 @@ fn events(
     login: Option<Login>,
     stop: Stop,
 ) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
-    let seen = stream::unfold((lookout.watch(), login), async |(mut seen, mut login)| {
+    let seen = stream::unfold((lookout.watch(), login), async |(mut seen, login)| {
         loop {
             seen.changed().await.ok()?;
-            if let Some(login) = &mut login
-                && !login.is_valid().await
+            if let Some(login) = &login
+                && login.renew().await.is_err()
             {
                 return None;
             }

@@ -2,11 +2,13 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_shard_log::ShardLog;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use crate::memory::Account;
 use crate::operation::Kind;
@@ -18,6 +20,7 @@ use crate::{Counters, Handled, Operation, Origin, Reply, Service};
 trait Role: Send + Sync {
     fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled;
     fn settle(&self);
+    fn is_writable(&self) -> bool;
     fn counters(&self) -> &Arc<Counters>;
     fn shard_log(&self) -> Option<&Arc<ShardLog>>;
 }
@@ -29,6 +32,10 @@ impl<S: Service> Role for Arc<S> {
 
     fn settle(&self) {
         S::settle(self, true);
+    }
+
+    fn is_writable(&self) -> bool {
+        S::is_writable(self)
     }
 
     fn counters(&self) -> &Arc<Counters> {
@@ -48,6 +55,8 @@ pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 pub struct Current {
     role: Arc<ShardedLock<Option<Arc<dyn Role>>>>,
     etcd: Arc<RwLock<Option<EtcdProbe>>>,
+    /// Signals the end of a role. Each [`Current::during_role`] holds a receiver.
+    ended: watch::Sender<()>,
 }
 
 impl Current {
@@ -93,6 +102,39 @@ impl Current {
         let reply = handled.reply().await;
         counters.ended(kind, origin.arrival, reply.error());
         reply
+    }
+
+    /// Runs `work`, but drops it and returns [`Error::Stopping`] when the role ends. All its requests thus see one
+    /// role's state. The next role waits for that, so the future must never be left unpolled.
+    pub async fn during_role<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        // Subscribed under the lock, so that the signal for this role cannot be missed.
+        let mut ended = self.role().as_ref().map(|_| self.ended.subscribe()).ok_or(Error::Stopping)?;
+        tokio::select! {
+            biased;
+            _ = ended.changed() => Err(Error::Stopping),
+            done = work => Ok(done),
+        }
+    }
+
+    /// Starts an authorized watch or feed. It keeps the role's log open, so use it only [during it](Current::during_role).
+    pub fn stream(&self, operation: Operation, origin: Origin<'_>) -> BoxStream<'static, Reply> {
+        match self.role().as_ref().map_or(Error::Stopping.into(), |role| role.handle(operation, origin)) {
+            Handled::Stream(replies) => replies,
+            refused => stream::once(refused.reply()).boxed(),
+        }
+    }
+
+    /// Whether the node has a role that executes writes.
+    pub fn is_writable(&self) -> bool {
+        self.role().as_ref().is_some_and(|role| role.is_writable())
+    }
+
+    /// Counts an error that did not come from [`Current::call`], and returns it.
+    pub fn count(&self, error: Error) -> Error {
+        if let Some(role) = &*self.role() {
+            role.counters().failed(&error);
+        }
+        error
     }
 
     /// Like [`Current::call`], for the node's own request that arrives now.
@@ -152,7 +194,9 @@ impl Current {
         *self.role.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(service));
     }
 
-    pub(crate) fn end(&self) {
+    pub(crate) async fn end(&self) {
         *self.role.write().unwrap_or_else(PoisonError::into_inner) = None;
+        self.ended.send_replace(());
+        self.ended.closed().await;
     }
 }

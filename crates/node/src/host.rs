@@ -276,7 +276,7 @@ impl Host {
             listener
                 .run_within(service, limits, places, guard, self.runtime.handle().clone(), ended.clone())
                 .await;
-            self.current.end();
+            self.current.end().await;
             Ok(())
         })
     }

@@ -63,7 +63,7 @@ pub use limits::{Place, Places, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
 pub use operation::{Operation, Read, Reply, Write};
-pub use pace::{next_slice, offload, pace, slice_is_over};
+pub use pace::{Sliced, next_slice, offload, pace, slice_is_over};
 pub use prefix::Prefix;
 pub use prefix_watch::stream_changes;
 pub use read::{Lookup, PlannedScan};

@@ -52,6 +52,15 @@ impl Places {
         Arc::ptr_eq(place.semaphore(), &self.free)
     }
 
+    /// Exchanges a reserved permit for a shared one. If none is free, it counts a rejection and returns false.
+    pub fn make_shared(&self, place: &mut Place, peer: SocketAddr) -> bool {
+        let is_shared = self.include(place) || self.take_shared().map(|shared| *place = shared).is_some();
+        if !is_shared {
+            self.turn_away(peer);
+        }
+        is_shared
+    }
+
     /// Logs and counts a rejected connection.
     pub(crate) fn turn_away(&self, peer: SocketAddr) {
         warn!(%peer, "too many connections; connection rejected");

@@ -121,13 +121,14 @@ pub(crate) async fn offload_detached<T: Send + 'static>(
 /// A connection's task. It starts a new slice whenever it is woken, so short requests are never suspended.
 ///
 /// The task as a whole waits for its turn. A future within it could be left unpolled while it holds one.
-pub(crate) struct Sliced<F> {
+pub struct Sliced<F> {
     task: Pin<Box<F>>,
     turn: Option<BoxFuture<'static, ()>>,
 }
 
 impl<F> Sliced<F> {
-    pub(crate) fn new(task: F) -> Sliced<F> {
+    /// Wraps the whole future of a task.
+    pub fn new(task: F) -> Sliced<F> {
         Sliced { task: Box::pin(task), turn: None }
     }
 }

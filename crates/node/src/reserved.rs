@@ -30,7 +30,7 @@ const INLINE_BYTES_MAX: usize = 32 << 10;
 
 /// Whether a native write needs a [`check`].
 #[inline]
-pub(crate) fn is_affected(write: &Write) -> bool {
+pub fn is_affected(write: &Write) -> bool {
     match write {
         Write::CompareAndSet { shard, .. } | Write::Begin { shard, .. } => is_protected(shard),
         // It keeps the head, and nothing else is read.
@@ -47,7 +47,7 @@ fn is_protected(shard: &ShardName) -> bool {
 }
 
 /// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan can use.
-pub(crate) async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
+pub async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
     let Some(json) = new_catalog(write)? else { return Ok(()) };
     let validate = || catalog::validate(json, catalog::objects_max(plan));
     let result = if json.len() > INLINE_BYTES_MAX { offload(validate).await } else { validate() };

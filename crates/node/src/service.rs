@@ -138,6 +138,11 @@ pub trait Service: Send + Sync + 'static {
         compat::handle_with_calls(self, operation, origin)
     }
 
+    /// False if the role rejects every write.
+    fn is_writable(&self) -> bool {
+        true
+    }
+
     /// Whether the strong reads that arrived at `arrival` should wait for [`Service::prefetch`] before they are handled.
     fn defers_strong_reads(&self, _arrival: Instant) -> bool {
         false

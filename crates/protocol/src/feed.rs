@@ -42,6 +42,17 @@ pub enum ChangeKind {
     Delete = 3,
 }
 
+impl ChangeKind {
+    /// `append`, `truncate` or `delete`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ChangeKind::Append => "append",
+            ChangeKind::Truncate => "truncate",
+            ChangeKind::Delete => "delete",
+        }
+    }
+}
+
 /// One change to one shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]

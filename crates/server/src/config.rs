@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_coordination::{DEFAULT_TTL, Security};
+use headwater_http::ApiOptions;
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
 use headwater_node::memory::Quota;
-use headwater_settings::{Given, bytes, de, is_off, number, switch};
+use headwater_settings::{Given, InvalidValue, bytes, de, is_off, list, number, switch};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -34,7 +35,11 @@ pub(crate) struct Config {
     #[serde(deserialize_with = "rdma_tos")]
     pub(crate) rdma_tos: Option<u8>,
     #[serde(deserialize_with = "de::keyword")]
-    pub(crate) direct_io: DirectIo,
+    pub(crate) direct_io: Switch,
+    #[serde(deserialize_with = "de::keyword")]
+    http_api: Switch,
+    #[serde(deserialize_with = "host_names")]
+    http_hosts: String,
     #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -51,10 +56,9 @@ pub(crate) struct Config {
     etcd_tls_key: Option<PathBuf>,
 }
 
-/// Whether the WAL is written past the page cache.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum DirectIo {
+pub(crate) enum Switch {
     On,
     Off,
 }
@@ -63,6 +67,19 @@ pub(crate) enum DirectIo {
 fn etcd_file<'de, D: Deserializer<'de>>(input: D) -> Result<Option<PathBuf>, D::Error> {
     de::optional_text(input)?
         .map_or(Ok(None), |path| de::file(serde_json::Value::from(path)).map_err(Error::custom))
+}
+
+fn host_names<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    let names = de::list(input)?;
+    if let Some(name) =
+        list(&names).find(|name| name.contains(|c: char| !c.is_ascii_alphanumeric() && !"-._".contains(c)))
+    {
+        return Err(Error::custom(InvalidValue::expected(
+            "a host name without a scheme, port or wildcard",
+            name,
+        )));
+    }
+    Ok(names)
 }
 
 fn size_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
@@ -108,7 +125,20 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 13] = [
+    const SETTINGS: [Setting; 15] = [
+        Setting(
+            "http_api",
+            "on|off",
+            "Whether the HTTP listener also serves reads and writes, under /v1/, and the status page shows data\n\n\
+             Without authentication, every client that reaches `http_listen` can then read and write all shards.",
+        ),
+        Setting(
+            "http_hosts",
+            "NAME,...",
+            "Further host names under which the HTTP API is served without authentication, such as a load balancer's\n\n\
+             IP addresses, localhost and the advertised name always work. Other names are refused, because a web \
+             page can point its own name at the node. With authentication, every name works.",
+        ),
         Setting(
             "session_threads",
             "N|auto",
@@ -237,7 +267,9 @@ impl Config {
             offload_above: None,
             session_threads: None,
             rdma_tos: None,
-            direct_io: DirectIo::On,
+            direct_io: Switch::On,
+            http_api: Switch::Off,
+            http_hosts: String::new(),
             etcd: String::new(),
             etcd_ttl: DEFAULT_TTL,
             etcd_user: None,
@@ -254,6 +286,12 @@ impl Config {
         let spaces_separate = !self.etcd.contains('@');
         let endpoints = self.etcd.split(move |c: char| c == ',' || spaces_separate && c.is_whitespace());
         endpoints.map(str::trim).filter(|endpoint| !endpoint.is_empty())
+    }
+
+    /// `None` if the HTTP API is off.
+    pub(crate) fn http_api(&self) -> Option<ApiOptions> {
+        (self.http_api == Switch::On)
+            .then(|| ApiOptions::new(self.rw.entry_bytes_max(), list(&self.http_hosts)))
     }
 
     pub(crate) fn etcd_security(&self) -> Security {
@@ -286,6 +324,15 @@ impl Config {
             && (self.common.archive().is_none() || self.common.data_dir().is_none())
         {
             return Err(ConfigError("offload_above: needs `archive` and a data directory".into()));
+        }
+        if self.http_api == Switch::On && self.common.http_listen == "off" {
+            return Err(ConfigError("http_api: needs `http_listen`".into()));
+        }
+        if !self.http_hosts.is_empty() && (self.http_api == Switch::Off || self.common.secret_file.is_some())
+        {
+            return Err(ConfigError(
+                "http_hosts: applies only with http_api on and without authentication".into(),
+            ));
         }
         self.rw.validate()
     }

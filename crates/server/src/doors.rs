@@ -4,20 +4,28 @@ use headwater_node::{Doors, Host};
 use tokio::task::JoinSet;
 use tracing::info;
 
+use crate::config::Config;
+
 /// The listeners' tasks.
 pub(crate) struct Open(JoinSet<()>);
 
 impl Open {
     /// Starts a task for each listener.
-    pub(crate) fn start(doors: Doors, host: &Host, entry_bytes_max: usize) -> Open {
+    pub(crate) fn start(doors: Doors, host: &Host, config: &Config) -> Open {
         let mut tasks = JoinSet::new();
         if let Some(pg) = doors.pg {
             info!(address = pg.address, "listening for PostgreSQL clients");
-            tasks.spawn_on(headwater_pg::serve(pg.listener, host, entry_bytes_max), host.runtime.handle());
+            tasks.spawn_on(
+                headwater_pg::serve(pg.listener, host, config.rw.entry_bytes_max()),
+                host.runtime.handle(),
+            );
         }
         if let Some(http) = doors.http {
             info!(address = http.address, "listening for HTTP clients");
-            tasks.spawn_on(headwater_http::serve(http.listener, host), host.listener().handle());
+            tasks.spawn_on(
+                headwater_http::listen(http.listener, host, config.http_api()),
+                host.listener().handle(),
+            );
         }
         Open(tasks)
     }

@@ -119,7 +119,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         turn_flushing_off();
         error!("UNSAFE: fsync is off; a host crash or power failure loses acknowledged writes");
     }
-    if config.direct_io == config::DirectIo::Off {
+    if config.direct_io == config::Switch::Off {
         turn_direct_io_off();
     }
     let (mut host, server, doors) = Host::start_with_threads(config.common.clone(), config.session_threads)?;
@@ -127,7 +127,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     host.set_rdma_tos(config.rdma_tos);
     let etcd = config.etcd_security();
     host.watch_certificates(etcd.cert.as_deref(), etcd.ca.as_deref());
-    let doors = Open::start(doors, &host, config.rw.entry_bytes_max());
+    let doors = Open::start(doors, &host, &config);
     let dir = match config.common.data_dir() {
         Some(path) => {
             Some(Arc::new(DataDir::open(&path).map_err(|error| ConfigError(format!("data_dir: {error}")))?))

@@ -1,8 +1,9 @@
 //! How a feed's gap is reported.
 
 use headwater_client::FeedGap;
+use headwater_json::GapJson;
 use headwater_protocol::text::Name;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::output::Output;
 
@@ -16,16 +17,12 @@ pub(crate) fn message(gap: &FeedGap) -> String {
     format!("entries {verb} truncated or deleted before the feed reached them: {shards}")
 }
 
-/// The `gap` object of `--json` output.
-pub(crate) fn json(gap: &FeedGap) -> Value {
-    let shards =
-        Vec::from_iter(gap.shards.iter().map(|(shard, last)| json!({ "shard": shard, "last": last })));
-    json!({ "shards": shards, "shard_count": gap.shard_count, "is_certain": gap.is_certain })
-}
-
 /// Reports a skipped gap on standard error.
 pub(super) fn warn(out: Output, gap: &FeedGap) {
-    out.diagnostic(&json!({ "gap": json(gap) }), format_args!("warning: skipping a gap: {}", message(gap)));
+    out.diagnostic(
+        &json!({ "gap": GapJson::from(gap) }),
+        format_args!("warning: skipping a gap: {}", message(gap)),
+    );
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 
 use std::io::{self, Write};
 
-use headwater_client::{ChangeKind, Entry, FeedBatch, FeedChange, FeedPosition, ShardName};
+use headwater_client::{ChangeKind, FeedBatch, FeedChange, FeedPosition};
+use headwater_json::ChangeJson;
 use headwater_protocol::text::Name;
 use serde::Serialize;
 
-use crate::data::{EntryJson, meta_cells, preview};
+use crate::data::{meta_cells, preview};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::units;
@@ -16,11 +17,9 @@ use crate::units;
 const WRITE_BYTES: usize = 4096;
 
 #[derive(Serialize)]
-struct ChangeJson<'a> {
-    kind: &'static str,
-    shard: &'a ShardName,
+struct Line {
     #[serde(flatten)]
-    entry: EntryJson,
+    change: ChangeJson,
     ends_commit: bool,
     position: FeedPosition,
 }
@@ -54,19 +53,12 @@ fn line(
     ends_commit: bool,
 ) -> io::Result<()> {
     let FeedChange { shard, seqno, data, meta, .. } = change;
-    let kind = match change.kind {
-        ChangeKind::Append => "append",
-        ChangeKind::Truncate => "truncate",
-        ChangeKind::Delete => "delete",
-        other => return Err(io::Error::other(format!("unknown kind of change: {other:?}"))),
-    };
     if out.is_json() {
-        let entry = EntryJson::new(&Entry { seqno: *seqno, data: data.clone() }, *meta);
         let position = batch.position_after(change);
-        serde_json::to_writer(&mut *buffer, &ChangeJson { kind, shard, entry, ends_commit, position })?;
+        serde_json::to_writer(&mut *buffer, &Line { change: change.into(), ends_commit, position })?;
     } else {
         // `Name` and `preview` escape their text.
-        let [lsn, time] = meta_cells(*meta);
+        let ([lsn, time], kind) = (meta_cells(*meta), change.kind.name());
         write!(buffer, "{lsn:>12}  {time:>24}  {kind:<8}  {}  {seqno:>8}", Name(shard.as_str()))?;
         if change.kind == ChangeKind::Append {
             write!(buffer, "  {:>10}  {}", units::bytes(data.len() as u64), preview(data, 100))?;

@@ -1,13 +1,13 @@
 //! `headwater shards --long`: bounds, sizes and tombstones.
 
 use headwater_client::{Client, ClientError, List};
+use headwater_json::ShardJson;
 use headwater_protocol::limits::SHARDS_NAMES_MAX;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, ShardInfo};
 use serde_json::json;
 
 use super::{ShardsArgs, note_more};
-use crate::data::ShardJson;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;

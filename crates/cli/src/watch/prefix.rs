@@ -7,12 +7,13 @@ use std::pin::pin;
 
 use clap::Args;
 use headwater_client::{EntryMeta, Gap, PrefixCursor, PrefixEvent, PrefixWatchError, ReadFrom};
+use headwater_json::EntryJson;
 use headwater_protocol::text::Name;
 use serde_json::json;
 
 use super::cursor_file::CursorFile;
 use crate::cluster::ClusterArgs;
-use crate::data::{EntryJson, watch_line};
+use crate::data::watch_line;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;

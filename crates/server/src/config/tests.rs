@@ -40,10 +40,11 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("name cluster etcd_user", &["Off => Off"], &[]),
     (
-        "fsync read_lease direct_io embedded_read_leases",
+        "fsync read_lease direct_io embedded_read_leases http_api",
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
+    ("http_hosts", &["toml:['a', 'b.c'] => a,b.c", "off => "], &["a:80", "http://a", "*.a"]),
     ("anonymous", &["Local => local", "toml:true => on"], &["all", "no", "toml:false"]),
     ("rdma", &["AUTO => auto", "toml:false => off", "None => off", " Rxe0 => Rxe0"], &["toml:[]"]),
     (
@@ -129,7 +130,11 @@ fn variable(key: &str) -> String {
 
 /// Each source that can express `text`, as errors name it, and its result.
 fn from_each_source(key: &str, text: &str) -> Vec<(String, Result<Value, String>)> {
-    let first = if key.starts_with("etcd_") { "etcd = 'a:1'" } else { "# Saved on Windows" };
+    let first = match key {
+        "http_hosts" => "http_api = true",
+        _ if key.starts_with("etcd_") => "etcd = 'a:1'",
+        _ => "# Saved on Windows",
+    };
     let file = |value: &str| {
         ("node.toml, line 2".into(), load(&format!("\u{feff}{first}\r\n{key} = {value}\r\n"), &[], &[]))
     };

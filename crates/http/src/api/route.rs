@@ -1,0 +1,143 @@
+//! Finds a request's route, and connects a typed handler to HTTP.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::header::{CONTENT_ENCODING, CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use axum::http::request::Parts;
+use axum::http::{HeaderName, Method, StatusCode};
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use headwater_protocol::ShardName;
+use hyper::body::Incoming;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::call::Call;
+use super::input::Input;
+use super::openapi::{self, Schemas};
+use super::output::{Encoder, Output};
+use super::{Api, ApiError, Caller, Result, query};
+
+/// The end of a path that names a shard. It matches the rest of the path, including slashes.
+pub(super) const SHARD: &str = "{shard}";
+
+/// Headers that change a request's meaning. A route that does not implement one rejects it.
+static BINDING_HEADERS: [HeaderName; 5] =
+    [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, CONTENT_ENCODING, CONTENT_RANGE];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Read,
+    Write,
+    /// It does not use the log.
+    Static,
+}
+
+type Handler = dyn for<'a> Fn(
+        &'a Arc<Api>,
+        Caller,
+        Parts,
+        Option<ShardName>,
+        &'a mut Incoming,
+    ) -> BoxFuture<'a, Result<Response>>
+    + Send
+    + Sync;
+
+pub(super) struct Route {
+    pub(super) method: Method,
+    pub(super) path: &'static str,
+    pub(super) kind: Kind,
+    /// The request headers that it implements, each with a description.
+    pub(super) headers: Vec<(HeaderName, &'static str)>,
+    pub(super) describe: fn(&Route, &mut Schemas) -> Value,
+    handler: Box<Handler>,
+}
+
+impl Route {
+    /// `Q` has the query parameters. Its name and its comment are those of the operation in the OpenAPI document.
+    pub(super) fn new<Q, I, O, F>(
+        method: Method,
+        path: &'static str,
+        kind: Kind,
+        run: fn(Call, Q, I) -> F,
+    ) -> Route
+    where
+        Q: DeserializeOwned + JsonSchema + Send + 'static,
+        I: Input,
+        O: Output,
+        F: Future<Output = Result<O>> + Send + 'static,
+    {
+        let handler: Box<Handler> = Box::new(move |api, caller, Parts { uri, headers, .. }, shard, body| {
+            Box::pin(async move {
+                let (common, query) = query::parse(uri.query(), kind)?;
+                let encoder = Encoder::new(caller.account.clone(), kind);
+                let (input, _charge) = I::read(body, &caller.account, api.options.entry_bytes_max).await?;
+                let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
+                let call = Call {
+                    api: api.clone(),
+                    caller,
+                    headers,
+                    shard,
+                    consistency: common.consistency.unwrap_or_default(),
+                    mode: common.commit,
+                    timeout: common.timeout_ms.map_or(api.timeout, |ms| Duration::from_millis(ms.into())),
+                    arrival: Instant::now(),
+                };
+                run(call, query, input).await?.respond(&encoder).await
+            })
+        });
+        Route { method, path, kind, headers: Vec::new(), describe: openapi::operation::<Q, I, O>, handler }
+    }
+
+    pub(super) fn header(mut self, header: (HeaderName, &'static str)) -> Route {
+        self.headers.push(header);
+        self
+    }
+
+    /// If the path matches, the part that names the shard, if any.
+    fn matches<'a>(&self, path: &'a str) -> Option<Option<&'a str>> {
+        match self.path.strip_suffix(SHARD) {
+            Some(start) => path.strip_prefix(start).map(Some),
+            None => (path == self.path).then_some(None),
+        }
+    }
+}
+
+pub(super) async fn dispatch(
+    api: &Arc<Api>,
+    caller: Caller,
+    head: Parts,
+    body: &mut Incoming,
+) -> Result<Response> {
+    let (route, shard) = find(&api.routes, &head)?;
+    let is_unsupported = |name: &&HeaderName| {
+        BINDING_HEADERS.contains(name) && route.headers.iter().all(|(known, _)| known != *name)
+    };
+    if let Some(name) = head.headers.keys().find(is_unsupported) {
+        return Err(ApiError::invalid(format!(
+            "{} {} does not support the header {name}",
+            route.method, route.path
+        )));
+    }
+    (route.handler)(api, caller, head, shard, body).await
+}
+
+fn find<'a>(routes: &'a [Route], head: &Parts) -> Result<(&'a Route, Option<ShardName>)> {
+    let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
+    let matching = || routes.iter().filter_map(|route| Some((route, route.matches(head.uri.path())?)));
+    if let Some((route, shard)) = matching().find(|(route, _)| route.method == method) {
+        let name = |text| ShardName::new(&query::decode(text)?).map_err(ApiError::invalid);
+        return Ok((route, shard.map(name).transpose()?));
+    }
+    let allowed = Vec::from_iter(matching().map(|(route, _)| route.method.as_str()));
+    if allowed.is_empty() {
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            "no-route",
+            "unknown path; /v1/openapi.json lists the routes",
+        ));
+    }
+    Err(ApiError::wrong_method(allowed.join(", ")))
+}

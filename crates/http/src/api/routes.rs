@@ -1,0 +1,89 @@
+//! The routes of the API.
+
+mod feed;
+mod head;
+mod reads;
+mod retention;
+mod watch;
+mod writes;
+
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderName, Method};
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
+use headwater_protocol::response::Reflects;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::call::Call;
+use super::events::LAST_EVENT_ID;
+use super::output::{INLINE_BYTES_MAX, Json};
+use super::route::Kind::{Read, Static, Write};
+use super::route::Route;
+use super::{ApiError, Result, openapi};
+
+const IF_HEAD: (HeaderName, &str) = (IF_MATCH, "Only if the head has one of these ETags; `*` for any head.");
+const IF_ABSENT: (HeaderName, &str) = (IF_NONE_MATCH, "`*`: only if the shard has no head.");
+const IF_CHANGED: (HeaderName, &str) =
+    (IF_NONE_MATCH, "Respond with 304 if the head has one of these ETags.");
+const RESUME: (HeaderName, &str) = (LAST_EVENT_ID, "Resume after this event, wherever the query starts.");
+
+pub(super) fn all() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/v1/shards/{shard}", Read, head::head).header(IF_HEAD).header(IF_CHANGED),
+        Route::new(Method::POST, "/v1/shards/{shard}", Write, writes::append)
+            .header(IF_HEAD)
+            .header(IF_ABSENT),
+        Route::new(Method::PUT, "/v1/shards/{shard}", Write, writes::put).header(IF_HEAD).header(IF_ABSENT),
+        Route::new(Method::DELETE, "/v1/shards/{shard}", Write, writes::delete).header(IF_HEAD),
+        Route::new(Method::GET, "/v1/shards", Read, reads::list),
+        Route::new(Method::GET, "/v1/entries/{shard}", Read, reads::scan),
+        Route::new(Method::DELETE, "/v1/entries/{shard}", Write, writes::truncate).header(IF_HEAD),
+        Route::new(Method::POST, "/v1/heads", Read, reads::heads),
+        Route::new(Method::POST, "/v1/commit", Write, writes::commit),
+        Route::new(Method::GET, "/v1/feed", Read, feed::feed).header(RESUME),
+        Route::new(Method::GET, "/v1/watch/{shard}", Read, watch::watch).header(RESUME),
+        Route::new(Method::GET, "/v1/retention", Read, retention::list),
+        Route::new(Method::PUT, "/v1/retention", Write, retention::set),
+        Route::new(Method::DELETE, "/v1/retention", Write, retention::remove),
+        Route::new(Method::GET, "/v1/openapi.json", Static, describe),
+    ]
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ReadState {
+    /// The LSN that the read reflects. A read with `consistency=at-least:LSN` sees no less, on any node.
+    lsn: u64,
+    /// How the node met the consistency level.
+    served: &'static str,
+}
+
+impl From<Reflects> for ReadState {
+    fn from(reflects: Reflects) -> ReadState {
+        ReadState { lsn: reflects.lsn.get(), served: reflects.served.name() }
+    }
+}
+
+fn prefix(prefix: String) -> Result<String> {
+    if prefix.len() > SHARD_NAME_BYTES_MAX {
+        return Err(ApiError::invalid(format!(
+            "a prefix has at most {SHARD_NAME_BYTES_MAX} bytes, not {}",
+            prefix.len()
+        )));
+    }
+    Ok(prefix)
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// Returns this document.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct GetOpenApi {}
+
+async fn describe(Call { api, .. }: Call, _: GetOpenApi, (): ()) -> Result<Json<Value>> {
+    // Generating it takes longer than a slice.
+    Ok(Json::new(INLINE_BYTES_MAX + 1, move || openapi::document(&api.routes, api.authenticator.is_some())))
+}

@@ -1,0 +1,90 @@
+//! A socket that follows its connection to the session threads, and fails if the connection is evicted.
+
+use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::{BoxFuture, FutureExt};
+use headwater_protocol::Error;
+use headwater_security::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use super::Peer;
+
+pub(super) struct Socket {
+    stream: Stream<TcpStream>,
+    peer: Arc<Peer>,
+    /// Whether the session threads' runtime drives the socket.
+    has_moved: bool,
+    /// Set while a write is blocked (C4).
+    evicted: Option<BoxFuture<'static, Error>>,
+}
+
+impl Socket {
+    pub(super) fn new(stream: Stream<TcpStream>, peer: Arc<Peer>) -> Socket {
+        Socket { stream, peer, has_moved: false, evicted: None }
+    }
+
+    fn stream(&mut self) -> io::Result<Pin<&mut Stream<TcpStream>>> {
+        if !self.has_moved && self.peer.has_moved() {
+            let socket = match &mut self.stream {
+                Stream::Plain(socket) => socket,
+                Stream::Encrypted(tls) => tls.get_mut().0,
+            };
+            // The duplicate registers with the current runtime.
+            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+            self.has_moved = true;
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.stream()?.poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = match self.stream()?.get_mut() {
+            Stream::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, parts),
+            Stream::Encrypted(tls) => Pin::new(tls).poll_write_vectored(cx, parts),
+        };
+        let Some(account) = self.peer.account().filter(|_| written.is_pending()).cloned() else {
+            self.evicted = None;
+            return written;
+        };
+        let evicted =
+            self.evicted.get_or_insert_with(|| async move { account.evicted(true).await }.fuse().boxed());
+        evicted.poll_unpin(cx).map(|error| Err(io::Error::other(error)))
+    }
+
+    /// Otherwise Hyper would copy each body into a buffer that is not charged and never shrinks.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream()?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream()?.poll_shutdown(cx)
+    }
+}
