@@ -19,7 +19,7 @@ use headwater_security::Identity;
 use headwater_server::{Program, run_with};
 use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -75,7 +75,7 @@ impl Node {
     async fn start(program: Program, dir: &Path, name: &str, flags: &[&str]) -> Node {
         let ready = dir.join(format!("{name}.ready"));
         let ttl = format!("{}s", TTL.as_secs());
-        let fixed = ["node", "--name", name, "--listen", "127.0.0.1:0", "--etcd-ttl", &ttl];
+        let fixed = ["node", "--name", name, "--listen", "127.0.0.1:0", "--etcd-ttl", &ttl, "--http-api=on"];
         let mut args = Vec::from_iter(fixed.iter().chain(flags).map(OsString::from));
         args.extend([OsString::from("--ready-file"), ready.clone().into()]);
         for (flag, file) in [
@@ -193,8 +193,18 @@ async fn the_control_plane_and_the_sessions_do_not_wait_for_each_other() {
         });
         assert_eq!((status.unwrap().role, head.unwrap().entry), (Role::Rw, None));
     }
+    let mut http =
+        BufReader::new(TcpStream::connect(second.status().await.doors.http.unwrap()).await.unwrap()).lines();
+    let mut list_over_http = async || {
+        let request = format!("GET /v1/shards HTTP/1.1\r\nAuthorization: Bearer node:{SECRET}\r\n\r\n");
+        http.get_mut().write_all(request.as_bytes()).await.unwrap();
+        while !timeout(PATIENCE, http.next_line()).await.unwrap().unwrap().unwrap().contains("\"shards\"") {}
+        assert_eq!(LAST_READER.lock().take().unwrap().0, "sessions");
+    };
+    list_over_http().await;
     second.http_get("/readyz").await;
     let listener = block_last_reader("listener").await;
+    list_over_http().await;
     let mut head = None;
     for connection in connections {
         let written = connection.compare_and_set(&shard(), head, "data".into(), PATIENCE).await.unwrap();

@@ -56,6 +56,7 @@ mod freshness;
 mod pipelining;
 mod histories;
 mod http;
+mod http_api;
 mod launcher;
 mod linearizable;
 mod log_format;

@@ -3,6 +3,7 @@
 mod embedded;
 mod expiry;
 mod history_files;
+mod http_api;
 mod listing;
 mod page;
 mod prefixes;
@@ -56,6 +57,8 @@ impl Files {
     /// A new authority, and a certificate by it for nodes of this host.
     fn certify(&self, adjust: fn(&mut CertificateParams)) {
         let mut params = CertificateParams::new([]).unwrap();
+        // OpenSSL takes a certificate with the name of its issuer for self-signed.
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();

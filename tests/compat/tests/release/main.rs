@@ -14,7 +14,7 @@
 //! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`), `discriminants.rs` |
 //! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
 //! | JSON fields, exit codes | `commands.txt`, `status.txt` |
-//! | HTTP routes, metrics | `routes.txt`, `metrics.txt` |
+//! | HTTP routes, metrics | `routes.txt`, `metrics.txt`; for `/v1/`, the cluster tests in `http_api` |
 //! | Client protocol | `client-frames*.txt`, `client-session*.txt` |
 //! | Replication, control commands | `messages*.txt`, `handshake.txt`, `shipped-log.txt`, scripted peers |
 //!

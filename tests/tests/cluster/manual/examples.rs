@@ -26,6 +26,7 @@ scenarios! {
     deploy: "docs/deploy.md",
     etcd: "docs/etcd.md",
     feed: "docs/feed.md",
+    http: "docs/http.md",
     postgres: "docs/postgres.md",
     read_leases: "docs/read-leases.md",
     retention: "docs/retention.md",
@@ -114,6 +115,14 @@ async fn feed(page: &mut Page) {
     page.terminal.succeed("headwater append orders/1 one").await;
     let change: Value = serde_json::from_str(&page.terminal.succeed("headwater feed --json").await).unwrap();
     page.replace("POSITION", change["position"].as_str().unwrap());
+}
+
+async fn http(page: &mut Page) {
+    page.run_until("feed").await;
+    let scan: Value =
+        serde_json::from_str(&page.terminal.succeed("headwater scan orders/1 --json").await).unwrap();
+    let entries = scan["entries"].as_array().unwrap().iter().map(|entry| &entry["data"]);
+    assert_eq!(Vec::from_iter(entries), ["placed", "paid", "shipped"]);
 }
 
 async fn postgres(page: &mut Page) {

@@ -1,0 +1,74 @@
+//! The outcomes of writes while nodes fail or change roles.
+
+use std::cell::Cell;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p3_an_unknown_outcome_differs_from_a_failure() {
+    let mut cluster = cluster(&[], 1).await;
+    let (mut rw, mut ro) = (Http::to(&cluster.rw).await, Http::to(&cluster.ros[0]).await);
+    // There is no second RO, so these fall back to the default mode after their deadlines.
+    for http in [&mut rw, &mut ro] {
+        http.call("POST /shards/b", "").await.ok();
+        http.call("POST /shards/a?commit=flushed:2&timeout_ms=500", "late").await.error(504, "unknown");
+    }
+    assert_eq!(ro.call("POST /shards/a", "ok").await.ok()["seqno"], 2);
+
+    // The RW dies with a forwarded write in its log.
+    let before = cluster.rw.status().await.positions.flushed;
+    ro.send("POST /shards/a?commit=flushed:2&timeout_ms=60000", "in flight").await;
+    cluster.rw.until("it has the write", |status| status.positions.flushed > before).await;
+    cluster.rw.kill();
+    ro.receive().await.error(504, "unknown");
+    assert_eq!(ro.call("POST /shards/a?timeout_ms=200", "never").await.status, 503);
+
+    ro.send("POST /shards/a?timeout_ms=60000", "waits").await;
+    cluster.rw.start().await;
+    ro.receive().await.ok();
+    assert_eq!(contents(&client(&cluster).await, "a").await, ["late", "late", "ok", "in flight", "waits"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_takes_writes_through_switchovers_on_one_connection() {
+    let cluster = cluster(&[], 2).await;
+    let (client, done, written) = (cluster.client().await, Cell::new(false), Cell::new(0));
+    let writers = join_all(cluster.nodes().map(async |node| {
+        let (mut http, shard) = (Http::to(node).await, node.name());
+        for seqno in (0..).take_while(|_| !done.get()) {
+            let request =
+                format!("POST /shards/{shard}?timeout_ms=60000&producer=p/{shard}&sequence={seqno}");
+            assert_eq!(http.call(&request, "x").await.ok()["seqno"], seqno);
+            written.set(written.get() + 1);
+            // A node between roles serves no read, but none is ever stale.
+            let head = http.get(&format!("/shards/{shard}")).await;
+            assert!(head.status == 503 || head.ok()["entry"]["seqno"] == seqno);
+        }
+    }));
+    let switchovers = async {
+        for to in ["ro0", "rw"] {
+            cluster.settled(hand_over(&client, to).await.epoch).await;
+            let before = written.get();
+            eventually("writes continue", async || (written.get() > before + 20).then_some(())).await;
+        }
+        done.set(true);
+    };
+    tokio::join!(writers, switchovers);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
+    let mut cluster = cluster(&[("deadline", "60s")], 1).await;
+    let (mut idle, mut writer) = (Http::to(&cluster.ros[0]).await, Http::to(&cluster.ros[0]).await);
+    idle.call("POST /shards/a", "x").await.ok();
+    let mut feed = Http::to(&cluster.ros[0]).await.stream("/feed?since=now&prefix=b").await;
+    feed.event("caught-up").await;
+    let before = cluster.rw.status().await.positions.flushed;
+    // It waits for its deadline, which is after the grace period of other responses.
+    writer.send("POST /shards/a?commit=flushed:2&timeout_ms=3000", "x").await;
+    cluster.rw.until("it has the write", |status| status.positions.flushed > before).await;
+    cluster.ros[0].terminate();
+    assert_eq!(feed.failure().await["code"], "stopping");
+    writer.receive().await.error(504, "unknown");
+    assert!(cluster.ros[0].exited().await.success());
+}

@@ -1,0 +1,149 @@
+//! The feed and watches.
+
+use headwater_client::Promotion;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
+    let cluster = cluster(&[], 1).await;
+    let mut rw = Http::to(&cluster.rw).await;
+    let forged = "\r\n\nevent: failure\nid: 0\n\n";
+    let operations =
+        ["o/1", "other", "o/2"].map(|shard| json!({ "op": "append", "shard": shard, "data": forged }));
+    let lsn =
+        rw.call("POST /commit", json!({ "operations": operations }).to_string()).await.ok()["lsn"].take();
+    rw.call("POST /shards/o/1", "second").await.ok();
+
+    let mut feed = Http::to(&cluster.ros[0]).await.stream("/feed?prefix=o/&since=2020-01-01T00:00:00Z").await;
+    let (first, commit) = feed.event("message").await;
+    assert_eq!(column(&commit["changes"], "shard"), json!(["o/1", "o/2"]));
+    assert!(commit["changes"][1]["data"] == forged && commit["changes"][1]["lsn"] == lsn, "{commit}");
+    let second = feed.event("message").await;
+    feed.event("caught-up").await;
+    for start in
+        [format!("after={first}"), format!("after_lsn={lsn}"), format!("since=now | Last-Event-ID: {first}")]
+    {
+        rw = rw.stream(&format!("/feed?prefix=o/&follow=false&{start}")).await;
+        assert_eq!(rw.event("message").await, second);
+        rw.event("caught-up").await;
+        assert_eq!(rw.next().await, None);
+    }
+
+    let mut fresh = Http::to(&cluster.rw).await.stream("/feed?since=now").await;
+    fresh.event("caught-up").await;
+    rw.call("DELETE /shards/o/1", "").await.ok();
+    for feed in [&mut feed, &mut fresh] {
+        assert_eq!(column(&feed.event("message").await.1["changes"], "kind"), json!(["delete"]));
+    }
+    let gap =
+        rw.get(&format!("/feed?prefix=o/ | Last-Event-ID: {first}")).await.error(410, "gap")["gap"].take();
+    assert_eq!(gap["shards"], json!([{ "shard": "o/1", "last": 1 }]));
+    rw = rw.stream(&format!("/feed?prefix=o/&skip_gaps=true&after={first}")).await;
+    assert_eq!(rw.event("gap").await.1, gap);
+    assert_eq!(rw.event("message").await.1["changes"][0]["kind"], "delete");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_resumes_and_reports_removed_entries() {
+    let cluster = cluster(&[], 1).await;
+    let mut rw = Http::to(&cluster.rw).await;
+    let mut watch = Http::to(&cluster.ros[0]).await.stream("/watch/a").await;
+    let mut ids = vec![watch.event("caught-up").await.0];
+    for seqno in 0..3 {
+        let lsn = rw.call("POST /shards/a", "x").await.ok()["lsn"].take();
+        let (id, entry) = watch.event("message").await;
+        assert_eq!((&entry["seqno"], &id), (&json!(seqno), &format!("{}-{lsn}", seqno + 1)));
+        ids.push(id);
+    }
+    rw.call("DELETE /entries/a?cut=1", "").await.ok();
+    let resumed = (1..=3).map(|next| (format!("&from=0 | Last-Event-ID: {}", ids[next]), next));
+    for (start, next) in resumed.chain([("&from=2".into(), 2), (String::new(), 3)]) {
+        rw = rw.stream(&format!("/watch/a?follow=false{start}")).await;
+        for seqno in next..3 {
+            assert_eq!(rw.event("message").await.1["seqno"], seqno);
+        }
+        assert_eq!((&rw.event("caught-up").await.0, rw.next().await), (&ids[3], None));
+    }
+    assert_eq!(
+        rw.get(&format!("/watch/a | Last-Event-ID: {}", ids[0])).await.error(410, "too-far-back")["first"],
+        1
+    );
+    rw.call("DELETE /shards/a", "").await.ok();
+    assert_eq!(watch.failure().await["reason"], "shard-deleted");
+    assert_eq!(rw.get("/watch/a").await.error(410, "invalid-argument")["head"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_does_not_resume_after_a_lost_write() {
+    let mut cluster = cluster(&[], 1).await;
+    let client = client(&cluster).await;
+    cluster.ros[0].kill();
+    Http::to(&cluster.rw).await.call("POST /shards/a", "same").await.ok();
+    let resumptions = ["/feed", "/watch/a?from=0"].map(async |path| {
+        format!(
+            "{path} | Last-Event-ID: {}",
+            Http::to(&cluster.rw).await.stream(path).await.event("message").await.0
+        )
+    });
+    let resumptions = join_all(resumptions).await;
+    cluster.rw.kill();
+    cluster.ros[0].start().await;
+    client.promote(&Promotion::default()).await.unwrap();
+    let mut http = Http::to(&cluster.ros[0]).await;
+    // First the entry is missing, and then it is replaced.
+    for shard in ["other", "a"] {
+        http.call(&format!("POST /shards/{shard}?timeout_ms=60000"), "same").await.ok();
+        for resumption in &resumptions {
+            http.get(resumption).await.error(410, "history-changed");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p5_streams_end_with_the_role_even_if_unread() {
+    let cluster = cluster(&[], 1).await;
+    let mut rw = Http::to(&cluster.rw).await;
+    // As JSON, this exceeds the sockets' buffers.
+    for _ in 0..100 {
+        rw.call("POST /shards/large", [1; 16_000]).await.ok();
+    }
+    let mut streams = Vec::new();
+    for node in cluster.nodes() {
+        let mut feed = Http::to(node).await.stream("/feed?since=now").await;
+        streams.push((
+            node,
+            feed.event("caught-up").await.0,
+            feed,
+            Http::to(node).await.stream("/feed").await,
+        ));
+    }
+    cluster.settled(hand_over(&cluster.client().await, "ro0").await.epoch).await;
+    rw.call("POST /shards/a?timeout_ms=60000", "after").await.ok();
+    for (node, id, mut feed, _unread) in streams {
+        assert_eq!(feed.failure().await["code"], "stopping");
+        node.until("it serves", |status| status.shards == 2).await;
+        let mut feed = feed.stream(&format!("/feed?since=now | Last-Event-ID: {id}")).await;
+        assert_eq!(feed.event("message").await.1["changes"][0]["data"], "after");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p5_a_strong_stream_does_not_stay_silent_on_a_node_that_is_cut_off() {
+    let cluster = cluster(&[("commit", "flushed 1"), ("deadline", "2s")], 1).await;
+    let mut strong = Http::to(&cluster.rw).await.stream("/feed").await;
+    let mut weak = Http::to(&cluster.rw).await.stream("/feed?consistency=eventual").await;
+    let resumption = format!("/feed | Last-Event-ID: {}", strong.event("caught-up").await.0);
+    weak.event("caught-up").await;
+    cluster.ros[0].pause();
+    assert_eq!(strong.failure().await["code"], "replica-behind");
+    assert_eq!(weak.next().await.unwrap(), ":\n\n");
+    assert_eq!(strong.get("/feed?timeout_ms=10").await.headers["retry-after"], "1");
+    // An `EventSource` would give up at a 503.
+    strong = strong.stream(&resumption.replace("feed", "feed?timeout_ms=10")).await;
+    assert_eq!(strong.failure().await["retryable"], true);
+
+    cluster.ros[0].resume();
+    strong.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
+    assert_eq!(strong.stream(&resumption).await.event("message").await, weak.event("message").await);
+}

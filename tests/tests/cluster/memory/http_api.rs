@@ -1,0 +1,66 @@
+//! HTTP clients that pause cannot exhaust a node's memory (C4).
+
+use super::*;
+use crate::http_api::support::{API, Http};
+
+const ENTRY_BYTES: usize = 1 << 20;
+
+async fn limited_rw(dir: &Path) -> Node {
+    let mut rw = rw(dir);
+    for (flag, value) in API {
+        rw.set(flag, value);
+    }
+    limit(&mut rw, "rw-node", 'd', with_stacks(128));
+    rw.start().await;
+    rw
+}
+
+#[tokio::test]
+async fn unread_responses_are_refused_and_then_evicted() {
+    let dir = tempfile::tempdir().unwrap();
+    let rw = limited_rw(dir.path()).await;
+    let mut http = Http::to(&rw).await;
+    // In JSON, each byte takes six, which exceeds the sockets' buffers.
+    http.call("POST /shards/a", vec![1; ENTRY_BYTES]).await.ok();
+    let mut paused = Vec::new();
+    // The refused connection stays open too, so that only an eviction frees memory.
+    let (status, _refused) = loop {
+        let mut reader = Http::to(&rw).await;
+        reader.send("GET /shards/a", "").await;
+        match reader.receive_head().await.status {
+            200 => paused.push(reader),
+            status => break (status, reader),
+        }
+    };
+    assert!(status == 503 && !paused.is_empty(), "{status}");
+    http.call("POST /shards/small", "x").await.ok();
+    // After this time, the readers count as idle.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    let head = eventually("there is room", async || {
+        Some(http.get("/shards/a").await).filter(|head| head.status != 503)
+    });
+    assert_eq!(head.await.ok()["entry"]["bytes"], ENTRY_BYTES);
+    rw.logged("evicting the largest connection").await;
+}
+
+#[tokio::test]
+async fn unfinished_bodies_are_refused_or_evicted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (rw, mut paused) = (limited_rw(dir.path()).await, Vec::new());
+    for _ in 0..200 {
+        let mut writer = Http::to(&rw).await;
+        writer
+            .send(&format!("POST /shards/a | Content-Length: {ENTRY_BYTES}"), vec![1; ENTRY_BYTES - 1])
+            .await;
+        paused.push(writer);
+    }
+    let mut http = Http::to(&rw).await;
+    http.call("POST /shards/small", "x").await.ok();
+    let last = paused.last_mut().unwrap();
+    last.socket.write_all(&[1]).await.unwrap();
+    last.receive().await.error(503, "overloaded");
+    drop(paused);
+    rw.until_report("the memory is free", |report| report.memory.as_ref().unwrap().client_bytes < 1 << 20)
+        .await;
+    assert_eq!(http.call("POST /shards/a", vec![1; ENTRY_BYTES]).await.ok()["seqno"], 0);
+}
