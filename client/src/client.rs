@@ -11,6 +11,7 @@ use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
 
 use crate::ClientError;
 use crate::nodes::{Nodes, STATUS_TIMEOUT};
@@ -146,6 +147,16 @@ impl Client {
             session: Arc::default(),
             commit: None,
         }
+    }
+
+    /// Like [`Client::of`], for a caller that knows the RW's address and the cluster id. It reads and writes there without
+    /// first waiting for the other nodes, and still follows a failover.
+    pub fn of_rw(address: &str, cluster_id: Uuid, identity: Identity) -> Client {
+        let nodes = vec![address.to_owned()];
+        let client = Client::of(Options { nodes, identity, read_from: ReadFrom::Rw, ..Options::default() });
+        client.nodes.pin().set(cluster_id);
+        client.nodes.follow_hint(&client.options.nodes[0]);
+        client
     }
 
     /// A client with a new session and the same connections.

@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt};
 use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
-    stream_changes, stream_entries, stream_feed,
+    WriteTarget, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
@@ -72,8 +72,11 @@ impl Service for Ro {
         Handled::Stream(replies.take_until(self.state.clone().is_left_alone()).boxed())
     }
 
-    fn is_writable(&self) -> bool {
-        false
+    fn write_target(&self) -> Option<WriteTarget> {
+        // The link changes only under this lock.
+        let about = self.state.about.lock();
+        let epoch = self.state.upstream.borrow().as_ref()?.pipeline.epoch();
+        Some(WriteTarget::new(about.cluster_id?, Some((about.rw_address.clone(), epoch))))
     }
 
     fn defers_strong_reads(&self, arrival: Instant) -> bool {

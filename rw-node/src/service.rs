@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use headwater_archive::Archiver;
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop,
-    Timer, stream_changes, stream_entries, stream_feed,
+    Timer, WriteTarget, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::layers::Lineage;
@@ -84,6 +84,10 @@ impl Service for Rw {
             Operation::Command(json) => self.order(&json, deadline),
             _ => Handled::unsupported(),
         }
+    }
+
+    fn write_target(&self) -> Option<WriteTarget> {
+        Some(WriteTarget::new(self.attacher.welcome.cluster_id, None))
     }
 
     /// The leases are checked first, as for a barrier: the state then has every write that any RW had acknowledged when

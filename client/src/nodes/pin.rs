@@ -32,6 +32,11 @@ impl ClusterPin {
         ClusterPin { id: OnceLock::new(), named: named.to_vec(), conflict: Mutex::default() }
     }
 
+    /// Pins a cluster, unless one is pinned.
+    pub(crate) fn set(&self, id: Uuid) {
+        self.id.get_or_init(|| id);
+    }
+
     /// Pins the cluster that a survey shows, unless one is pinned. The named responders come first, in their order.
     pub(super) fn decide(&self, responders: &[Responder<'_>]) -> Result<(), ClientError> {
         if self.id.get().is_some() {

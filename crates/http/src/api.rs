@@ -7,6 +7,7 @@ mod browser;
 mod call;
 mod error;
 mod events;
+mod forward;
 mod input;
 mod openapi;
 mod output;
@@ -21,7 +22,6 @@ use std::time::Duration;
 use axum::http::header::EXPECT;
 use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
-use headwater_client::{Client, Options, ReadFrom};
 use headwater_node::memory::{Account, Memory};
 use headwater_node::{Current, Host, Places, Stop, pace};
 use hyper::body::Incoming;
@@ -29,7 +29,10 @@ use hyper::body::Incoming;
 use crate::auth::{Authenticator, Login};
 use crate::connection::Peer;
 pub(crate) use error::ApiError;
+use forward::Forwarder;
 use route::Route;
+
+const LINGER_MAX: Duration = Duration::from_secs(2);
 
 type Result<T> = std::result::Result<T, ApiError>;
 
@@ -56,8 +59,7 @@ pub(crate) struct Api {
     places: Places,
     memory: Memory,
     stop: Stop,
-    /// Reaches the RW with this node's identity, which has full access.
-    rw: Client,
+    forwarder: Forwarder,
     /// The time limit of a request that sets none.
     pub(crate) timeout: Duration,
 }
@@ -78,7 +80,6 @@ impl Api {
     ) -> Api {
         let own = host.doors.http.iter().chain([&host.address]);
         options.hosts.extend(own.map(|address| browser::without_port(address).to_owned()));
-        let (nodes, identity) = (vec![host.address.clone()], host.identity.clone());
         Api {
             options,
             routes: routes::all(),
@@ -87,7 +88,7 @@ impl Api {
             places: host.places.clone(),
             memory: host.memory().clone(),
             stop: host.stop.clone(),
-            rw: Client::of(Options { nodes, identity, read_from: ReadFrom::Rw, ..Options::default() }),
+            forwarder: Forwarder::new(host),
             timeout: host.common.deadline,
         }
     }
@@ -119,5 +120,12 @@ impl Api {
                 error.into_response()
             }
         }
+    }
+}
+
+/// Reads the body of a request that was not admitted, for a short time, so that its client sees the error.
+pub(crate) async fn linger(mut request: Request<Incoming>) {
+    if !request.headers().contains_key(EXPECT) {
+        let _ = tokio::time::timeout(LINGER_MAX, input::discard(request.body_mut())).await;
     }
 }

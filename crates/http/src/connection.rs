@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use crate::api::{Api, ApiError};
+use crate::api::{Api, ApiError, linger};
 use peer::IdleTimer;
 pub(crate) use peer::Peer;
 use socket::Socket;
@@ -149,6 +149,7 @@ impl Connections {
                 Err(error) => error.into_response(),
             },
         };
+        Box::pin(linger(request)).await;
         Ok(([CLOSE], refusal).into_response())
     }
 }

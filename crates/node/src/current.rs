@@ -14,13 +14,13 @@ use crate::memory::Account;
 use crate::operation::Kind;
 use crate::pace::outside_slice;
 use crate::service::{busy_log, traced};
-use crate::{Counters, Handled, Operation, Origin, Reply, Service};
+use crate::{Counters, Handled, Operation, Origin, Reply, Service, WriteTarget};
 
 /// A [`Service`] of any type.
 trait Role: Send + Sync {
     fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled;
     fn settle(&self);
-    fn is_writable(&self) -> bool;
+    fn write_target(&self) -> Option<WriteTarget>;
     fn counters(&self) -> &Arc<Counters>;
     fn shard_log(&self) -> Option<&Arc<ShardLog>>;
 }
@@ -34,8 +34,8 @@ impl<S: Service> Role for Arc<S> {
         S::settle(self, true);
     }
 
-    fn is_writable(&self) -> bool {
-        S::is_writable(self)
+    fn write_target(&self) -> Option<WriteTarget> {
+        S::write_target(self)
     }
 
     fn counters(&self) -> &Arc<Counters> {
@@ -124,9 +124,9 @@ impl Current {
         }
     }
 
-    /// Whether the node has a role that executes writes.
-    pub fn is_writable(&self) -> bool {
-        self.role().as_ref().is_some_and(|role| role.is_writable())
+    /// Which node executes writes, if the current role knows one.
+    pub fn write_target(&self) -> Option<WriteTarget> {
+        self.role().as_ref()?.write_target()
     }
 
     /// Counts an error that did not come from [`Current::call`], and returns it.

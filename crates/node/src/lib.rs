@@ -68,7 +68,7 @@ pub use prefix::Prefix;
 pub use prefix_watch::stream_changes;
 pub use read::{Lookup, PlannedScan};
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
-pub use service::{Handled, Origin, Service};
+pub use service::{Handled, Origin, Service, WriteTarget};
 pub use session::HeadRun;
 pub use stop::Stop;
 pub use stop::terminated;

@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
-use headwater_protocol::{Error, v2};
+use headwater_protocol::{Epoch, Error, v2};
 use headwater_security::Wire;
 use headwater_shard_log::ShardLog;
 use tracing::{Instrument, Span, debug_span};
+use uuid::Uuid;
 
 use crate::memory::Account;
 use crate::operation::Kind;
@@ -32,6 +33,23 @@ impl<'a> Origin<'a> {
     /// An origin with these fields.
     pub fn new(arrival: Instant, deadline: Instant, account: &'a Account) -> Origin<'a> {
         Origin { arrival, deadline, account, has_fetched: false }
+    }
+}
+
+/// The RW, as a role knows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct WriteTarget {
+    /// The cluster of both nodes.
+    pub cluster_id: Uuid,
+    /// The advertised address and the epoch of the RW to which an RO is attached; `None` on the RW.
+    pub upstream: Option<(String, Epoch)>,
+}
+
+impl WriteTarget {
+    /// A target with these fields.
+    pub fn new(cluster_id: Uuid, upstream: Option<(String, Epoch)>) -> WriteTarget {
+        WriteTarget { cluster_id, upstream }
     }
 }
 
@@ -138,9 +156,9 @@ pub trait Service: Send + Sync + 'static {
         compat::handle_with_calls(self, operation, origin)
     }
 
-    /// False if the role rejects every write.
-    fn is_writable(&self) -> bool {
-        true
+    /// Which node executes writes. `None` while an RO is detached.
+    fn write_target(&self) -> Option<WriteTarget> {
+        None
     }
 
     /// Whether the strong reads that arrived at `arrival` should wait for [`Service::prefetch`] before they are handled.

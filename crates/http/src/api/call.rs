@@ -5,10 +5,14 @@ use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use headwater_client::{Client, ClientError, Commit, Outcome};
-use headwater_node::{Operation, Origin, Read, Reply, Sliced, Write, reserved};
+use headwater_node::{Operation, Origin, Read, Reply, Sliced, Write, WriteTarget, reserved};
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{CommitMode, Consistency, EntryMeta, Error, PackedMeta, ShardName};
 
 use super::{Api, Caller};
+
+/// How often a waiting write checks for an RW. It adds to the duration of a failover.
+const RW_POLL: Duration = Duration::from_millis(50);
 
 /// A request that has arrived completely.
 pub(super) struct Call {
@@ -76,19 +80,65 @@ impl Call {
 
     pub(super) async fn commit(&self, commit: &Commit) -> Result<Outcome, ClientError> {
         commit.check(self.api.options.entry_bytes_max)?;
-        let write = || Write::Commit(commit.clone());
-        match self.write_here(write()).await? {
-            Some(outcome) => Ok(outcome),
-            None => self.client_for(write())?.commit(commit).await,
+        let forward = |client: Client| async move { client.commit(commit).await };
+        self.write(|| Write::Commit(commit.clone()), Some(|outcome| outcome), forward).await
+    }
+
+    /// Waits until the role knows the RW. If that is this node, it executes `write`, and `local` converts the outcome.
+    /// Otherwise, or without `local`, it calls `forward`.
+    ///
+    /// P4: that client has full access, so `forward` may touch only the shards of `write`, which is authorized first.
+    pub(super) async fn write<T, F>(
+        &self,
+        write: impl Fn() -> Write,
+        local: Option<fn(Outcome) -> T>,
+        forward: impl FnOnce(Client) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        loop {
+            let operation = self.authorize(Operation::Write(write(), self.mode))?;
+            match (self.target().await?, local) {
+                (WriteTarget { upstream: None, .. }, Some(local)) => match self.write_here(operation).await {
+                    // The RW is stepping down, and has written nothing.
+                    Err(Error::NotWritable { .. } | Error::Stopping) => self.pause().await?,
+                    result => return Ok(local(result?)),
+                },
+                (target, _) => {
+                    let bytes = match operation {
+                        Operation::Write(Write::Commit(commit), _) => commit.bytes(),
+                        _ => SHARD_NAME_BYTES_MAX,
+                    };
+                    let send = |client: Client| {
+                        forward(client.with_commit(self.mode).with_deadline(self.time_left()))
+                    };
+                    return Box::pin(self.api.forwarder.send(target, bytes, send)).await;
+                }
+            }
         }
     }
 
-    /// Executes a write if this node is the RW. After `None`, nothing was written.
-    pub(super) async fn write_here(&self, write: Write) -> Result<Option<Outcome>, Error> {
-        if !self.api.current.is_writable() {
-            return Ok(None);
+    async fn target(&self) -> Result<WriteTarget, ClientError> {
+        while !self.api.stop.is_stopped() {
+            match self.api.current.write_target() {
+                Some(target) => return Ok(target),
+                None => self.pause().await?,
+            }
         }
-        let operation = self.authorize(Operation::Write(write, self.mode))?;
+        Err(Error::Stopping.into())
+    }
+
+    async fn pause(&self) -> Result<(), ClientError> {
+        // A write that is sent just before its deadline would have an unknown outcome.
+        if self.time_left() < 2 * RW_POLL {
+            return Err(ClientError::NoRw { nodes: "this node".into() });
+        }
+        tokio::time::sleep(RW_POLL).await;
+        Ok(())
+    }
+
+    async fn write_here(&self, operation: Operation) -> Result<Outcome, Error> {
         if let Operation::Write(write, _) = &operation
             && reserved::is_affected(write)
         {
@@ -103,19 +153,9 @@ impl Call {
             api.current.call(operation, Origin::new(arrival, deadline, &account)).await
         }));
         match task.await {
-            Ok(Reply::Commit(outcome)) => Ok(Some(outcome)),
-            Ok(Reply::Error(Error::NotWritable { .. } | Error::Stopping)) => Ok(None),
+            Ok(Reply::Commit(outcome)) => Ok(outcome),
             Ok(Reply::Error(error)) => Err(error),
             _ => Err(Error::Unknown("the write ended without a result".into())),
         }
-    }
-
-    /// A client that finds the RW. P4: it has full access, so it is handed out only for a `write` that the user may make.
-    pub(super) fn client_for(&self, write: Write) -> Result<Client, Error> {
-        self.authorize(Operation::Write(write, self.mode))?;
-        if self.api.stop.is_stopped() {
-            return Err(Error::Stopping);
-        }
-        Ok(self.api.rw.session().with_commit(self.mode).with_deadline(self.time_left()))
     }
 }

@@ -73,7 +73,7 @@ impl<T> Events<T> {
         let producer = Box::pin(produce(Producer { call, out: out.clone() }));
         tokio::spawn(Sliced::new(async move {
             let ended = tokio::select! {
-                ended = current.during_role(producer) => ended.unwrap_or_else(|error| Err(error.into())),
+                ended = current.during_role(producer) => ended.unwrap_or_else(|_| Err(role_ended())),
                 () = out.closed() => Ok(()),
             };
             if let Err(error) = ended {
@@ -83,6 +83,10 @@ impl<T> Events<T> {
         }));
         Events { parts, resumes, message: PhantomData }
     }
+}
+
+fn role_ended() -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the node is changing its role or stopping")
 }
 
 impl<T: JsonSchema + 'static> Output for Events<T> {
@@ -142,7 +146,8 @@ impl Producer {
                 }
                 Err(_) => {
                     // P5: a node that is cut off is silent too, but it cannot serve a strong read.
-                    self.call.arrival = Instant::now();
+                    (self.call.arrival, self.call.timeout) =
+                        (Instant::now(), self.call.timeout.min(HEARTBEAT));
                     self.call.read(Read::Heads { shards: Vec::new(), with_data: false }).await?;
                     self.send(3, |out| out.write_all(b":\n\n")).await?;
                 }

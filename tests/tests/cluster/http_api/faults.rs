@@ -2,6 +2,9 @@
 
 use std::cell::Cell;
 
+use headwater_client::Promotion;
+use headwater_tests::promotion::promote;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,4 +74,48 @@ async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
     assert_eq!(feed.failure().await["code"], "stopping");
     writer.receive().await.error(504, "unknown");
     assert!(cluster.ros[0].exited().await.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_is_forwarded_to_a_silent_rw_that_was_replaced() {
+    let cluster = cluster(&[], 2).await;
+    let (client, mut ros) = (cluster.client().await, join_all(cluster.ros.iter().map(Http::to)).await);
+    for http in &mut ros {
+        http.call("POST /shards/a?commit=flushed:2", "").await.ok();
+    }
+    cluster.rw.pause();
+    let epoch = promote(&client, &Promotion { force: true, ..Promotion::default() }).await.epoch;
+    for (node, http) in cluster.ros.iter().zip(&mut ros) {
+        node.until("it is in the new epoch", |status| status.epoch == epoch).await;
+        http.call(&format!("POST /shards/a?timeout_ms=20000&producer={}&sequence=0", node.name()), "")
+            .await
+            .ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_waits_for_an_rw_fails_definitely_at_shutdown() {
+    let mut cluster = cluster(&[], 1).await;
+    cluster.rw.kill();
+    let ro = &cluster.ros[0];
+    ro.until("it is detached", |status| !status.upstream.as_ref().unwrap().connected).await;
+    let mut http = Http::to(ro).await;
+    http.call("POST /shards/a?timeout_ms=200", "").await.error(503, "no-rw");
+    assert_eq!(http.call("POST /shards/a?timeout_ms=600000 | Expect: 100-continue", "x").await.status, 100);
+    ro.terminate();
+    http.receive().await.error(503, "stopping");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_is_forwarded_to_another_cluster_at_the_advertised_address() {
+    let other = cluster(&[], 0).await;
+    let misconfigured = cluster(&[("advertise", other.rw.address())], 0).await;
+    let mut ro = misconfigured.ro("ro", misconfigured.rw.address(), "tcp");
+    ro.set(API[0].0, API[0].1).set(API[1].0, API[1].1).start().await;
+    ro.attached().await;
+    for node in [&misconfigured.rw, &ro] {
+        let response =
+            Http::to(node).await.call("POST /shards/a?producer=p&sequence=0&timeout_ms=1000", "x").await;
+        assert_eq!((response.status, other.rw.status().await.shards), (503, 0));
+    }
 }

@@ -170,6 +170,7 @@ async fn a_bad_request_names_its_cause_writes_nothing_and_keeps_the_connection()
             ("POST /shards/a | If-Match:", "x", 400, "if-match"),
             ("POST /shards/a | If-None-Match: 1", "x", 400, "either"),
             ("POST /shards/a | Content-Encoding: gzip", "x", 400, "content-encoding"),
+            ("POST /shards/a | Transfer-Encoding: gzip, chunked", "0\r\n\r\n", 400, "Transfer-Encoding"),
             ("POST /shards/a", &large, 413, "entry_bytes_max"),
             ("POST /shards/a | Transfer-Encoding: chunked", &chunked, 413, "entry_bytes_max"),
             ("POST /shards/@pg/tables", "x", 400, "reserved"),

@@ -58,7 +58,7 @@ async fn a_watch_resumes_and_reports_removed_entries() {
     }
     rw.call("DELETE /entries/a?cut=1", "").await.ok();
     let resumed = (1..=3).map(|next| (format!("&from=0 | Last-Event-ID: {}", ids[next]), next));
-    for (start, next) in resumed.chain([("&from=2".into(), 2), (String::new(), 3)]) {
+    for (start, next) in resumed.chain([("&from=2".into(), 2), ("&from=3".into(), 3), (String::new(), 3)]) {
         rw = rw.stream(&format!("/watch/a?follow=false{start}")).await;
         for seqno in next..3 {
             assert_eq!(rw.event("message").await.1["seqno"], seqno);
@@ -130,8 +130,8 @@ async fn p5_streams_end_with_the_role_even_if_unread() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p5_a_strong_stream_does_not_stay_silent_on_a_node_that_is_cut_off() {
-    let cluster = cluster(&[("commit", "flushed 1"), ("deadline", "2s")], 1).await;
-    let mut strong = Http::to(&cluster.rw).await.stream("/feed").await;
+    let cluster = cluster(&[("commit", "flushed 1")], 1).await;
+    let mut strong = Http::to(&cluster.rw).await.stream("/feed?timeout_ms=600000").await;
     let mut weak = Http::to(&cluster.rw).await.stream("/feed?consistency=eventual").await;
     let resumption = format!("/feed | Last-Event-ID: {}", strong.event("caught-up").await.0);
     weak.event("caught-up").await;

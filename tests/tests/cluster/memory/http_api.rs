@@ -64,3 +64,26 @@ async fn unfinished_bodies_are_refused_or_evicted() {
         .await;
     assert_eq!(http.call("POST /shards/a", vec![1; ENTRY_BYTES]).await.ok()["seqno"], 0);
 }
+
+#[tokio::test]
+async fn writes_that_the_rw_does_not_read_do_not_accumulate_on_an_ro() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rw = rw(dir.path());
+    // The RO stays attached while the RW is paused.
+    rw.set("lease", "60s").start().await;
+    let mut ro = ro(dir.path(), &rw);
+    ro.set("http-api", "on").start().await;
+    let mut http = Http::to(&ro).await;
+    http.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
+    rw.pause();
+    let before = ro.memory_bytes();
+    for _ in 0..40 {
+        // This client leaves once its write is on the way.
+        let mut leaving = Http::to(&ro).await;
+        leaving.send("POST /shards/a", vec![1; 2 * ENTRY_BYTES]).await;
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    assert!(ro.memory_bytes() < before + 40 * MIB);
+    rw.resume();
+    http.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
+}

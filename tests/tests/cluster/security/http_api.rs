@@ -21,7 +21,8 @@ async fn p4_every_node_applies_the_users_role_and_prefixes() {
     cluster.client().await.append(&shard("b"), "hidden".into()).await.unwrap();
     for node in cluster.nodes() {
         for mut http in [Http::to(node).await, Http::to(node).await.user("ann", &bob)] {
-            let response = http.get("/shards").await;
+            // It exceeds the sockets' buffers.
+            let response = http.call("POST /shards/a/1", vec![0; 6 << 20]).await;
             response.error(401, "not-admitted");
             assert!(
                 response.headers["www-authenticate"].starts_with("Basic")

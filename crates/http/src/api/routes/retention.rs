@@ -1,6 +1,6 @@
 //! Retention policies.
 
-use headwater_client::{Outcome, RetentionPolicy};
+use headwater_client::{Client, Outcome, RetentionPolicy};
 use headwater_node::reserved::policies::PolicyChange;
 use headwater_node::{Read, Reply, Write};
 use schemars::JsonSchema;
@@ -86,25 +86,22 @@ pub(super) async fn set(
     let mut policy = RetentionPolicy::new(body.prefix);
     (policy.max_entries, policy.max_bytes, policy.max_age_ms) =
         (body.max_entries, body.max_bytes, body.max_age_ms);
+    let policy = &policy;
     policy.check().map_err(ApiError::invalid)?;
     let write = || Write::Retention(PolicyChange::set(policy.clone()).into());
-    let changed = match call.write_here(write()).await? {
-        Some(outcome) => has_effect(&outcome),
-        None => call.client_for(write())?.set_retention(&policy).await?,
-    };
+    let forward = |client: Client| async move { client.set_retention(policy).await };
+    let changed = call.write(write, Some(has_effect), forward).await?;
     Ok(Json::small(Changed { changed }))
 }
 
 pub(super) async fn remove(call: Call, query: RemoveRetention, (): ()) -> Result<Json<Changed>> {
-    let prefix = super::prefix(query.prefix)?;
+    let prefix = &super::prefix(query.prefix)?;
     let write = || Write::Retention(PolicyChange::remove(prefix.clone()).into());
-    let changed = match call.write_here(write()).await? {
-        Some(outcome) => has_effect(&outcome),
-        None => call.client_for(write())?.remove_retention(&prefix).await?,
-    };
+    let forward = |client: Client| async move { client.remove_retention(prefix).await };
+    let changed = call.write(write, Some(has_effect), forward).await?;
     Ok(Json::small(Changed { changed }))
 }
 
-fn has_effect(outcome: &Outcome) -> bool {
+fn has_effect(outcome: Outcome) -> bool {
     matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty())
 }

@@ -75,6 +75,8 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
         let why = "the last delivered entry was lost in a failover or rollback; read the shard again and start a new watch";
         return Err(ApiError::new(StatusCode::GONE, "history-changed", why));
     }
+    // A start right after the head gets its LSN, so that a resumption can check it.
+    let start = start.filter(|start| *start != Position { lsn: 0, ..end });
     let (mut position, mut has_caught_up) = (start.unwrap_or(end), false);
     let from = Seqno::new(position.next).map_err(ApiError::invalid)?;
     let mut replies =

@@ -1,7 +1,7 @@
 //! Appends, removals and atomic commits.
 
 use bytes::Bytes;
-use headwater_client::{ClientError, Commit, Effect, Outcome};
+use headwater_client::{Client, ClientError, Commit, Effect, Outcome};
 use headwater_json::{CommitJson, EffectJson, Name, SeqnoJson};
 use headwater_node::Write;
 use headwater_protocol::{Error, Lsn, Seqno, ShardName};
@@ -49,8 +49,9 @@ pub(super) async fn append(call: Call, query: Append, data: Bytes) -> Result<Tag
         return Err(ApiError::invalid("an append with a producer cannot have If-Match or If-None-Match"));
     }
     // The client implements the receipts, so even the RW uses it.
-    let client = call.client_for(Write::Commit(append.append(&producer, "")))?;
-    let done = client.append_once(&producer, sequence, call.shard(), data).await?;
+    let (producer, shard) = (&producer, call.shard());
+    let forward = |client: Client| async move { client.append_once(producer, sequence, shard, data).await };
+    let done = call.write(|| Write::Commit(append.clone().append(producer, "")), None, forward).await?;
     Ok(appended(done.seqno, done.lsn, done.repeated))
 }
 

@@ -1,0 +1,84 @@
+//! The native client through which a node sends writes to the RW.
+
+use std::sync::Arc;
+
+use headwater_client::{Client, ClientError, Identity};
+use headwater_node::memory::{BufferCharge, Memory};
+use headwater_node::{Host, WriteTarget};
+use headwater_protocol::ErrorKind;
+use parking_lot::Mutex;
+
+/// A link is replaced once its abandoned writes may hold this much.
+const ABANDONED_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) struct Forwarder {
+    own_address: String,
+    /// It has full access.
+    identity: Identity,
+    memory: Memory,
+    /// Replaced whenever the role names another RW, because a superseded one may only be silent.
+    current: Mutex<Option<Arc<Link>>>,
+}
+
+/// Dropping it closes its connections.
+struct Link {
+    target: WriteTarget,
+    client: Client,
+    /// C4: a write stays in the client's send buffer after its request has ended, if the RW does not read.
+    abandoned: Mutex<BufferCharge>,
+}
+
+impl Forwarder {
+    pub(super) fn new(host: &Host) -> Forwarder {
+        let (own_address, identity) = (host.address.clone(), host.identity.clone());
+        Forwarder { own_address, identity, memory: host.memory().clone(), current: Mutex::default() }
+    }
+
+    /// Runs `send`, which sends a write of `bytes`, with a client for `target`.
+    pub(super) async fn send<T, F>(
+        &self,
+        target: WriteTarget,
+        bytes: usize,
+        send: impl FnOnce(Client) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut write = InFlight { forwarder: self, link: self.link(target), unanswered_bytes: bytes as u64 };
+        let result = send(write.link.client.session()).await;
+        if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
+            write.unanswered_bytes = 0;
+        }
+        result
+    }
+
+    fn link(&self, target: WriteTarget) -> Arc<Link> {
+        let mut current = self.current.lock();
+        current.take_if(|link| link.target != target);
+        let open = || {
+            let address = target.upstream.as_ref().map_or(&self.own_address, |(address, _)| address);
+            // From this host, an advertised address can lead to another cluster.
+            let client = Client::of_rw(address, target.cluster_id, self.identity.clone());
+            Arc::new(Link { target, client, abandoned: self.memory.reserved_account().charge().into() })
+        };
+        current.get_or_insert_with(open).clone()
+    }
+}
+
+/// Charges a write to its link if it is cancelled or gets no response.
+struct InFlight<'a> {
+    forwarder: &'a Forwarder,
+    link: Arc<Link>,
+    unanswered_bytes: u64,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let mut abandoned = self.link.abandoned.lock();
+        let bytes = abandoned.bytes() + self.unanswered_bytes;
+        abandoned.set(bytes);
+        if bytes >= ABANDONED_BYTES_MAX {
+            self.forwarder.current.lock().take_if(|link| Arc::ptr_eq(link, &self.link));
+        }
+    }
+}
