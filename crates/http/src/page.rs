@@ -1,11 +1,13 @@
 //! The status page, and the server-sent events that update it.
 //!
-//! The page is one file without a framework, and its node polls the others. It therefore needs no build step,
+//! The page is one response without a framework, and its node polls the others. It therefore needs no build step,
 //! no external host, one reachable node and only the viewer's own secret. The browser keeps the charts'
 //! history, five minutes from when the page opens. History on the nodes would cost memory even when unused.
+//!
+//! The data browser in `page/` is a client of `/v1/`, so it has no access of its own.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use axum::response::sse::{Event, Sse};
@@ -18,6 +20,22 @@ use uuid::Uuid;
 
 use crate::auth::Login;
 use crate::lookout::Lookout;
+
+/// These files form one JavaScript module, which also uses the helpers in `page.html`.
+const DATA_SCRIPT: &str = concat!(
+    include_str!("page/client.js"),
+    include_str!("page/cells.js"),
+    include_str!("page/tables.js"),
+    include_str!("page/feed.js"),
+    include_str!("page/views.js"),
+);
+
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    include_str!("page.html")
+        .replace("/* DATA STYLE */", include_str!("page/data.css"))
+        .replace("<!-- DATA BROWSER -->", include_str!("page/data.html"))
+        .replace("/* DATA SCRIPT */", DATA_SCRIPT)
+});
 
 pub(crate) fn routes(lookout: Arc<Lookout>, stop: Stop) -> Router {
     let events = async move |login: Option<Extension<Login>>| {
@@ -39,7 +57,7 @@ async fn page() -> impl IntoResponse {
         (REFERRER_POLICY, "no-referrer".into()),
         (X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
     ];
-    (headers, Html(include_str!("page.html").replace("NONCE", &nonce)))
+    (headers, Html(PAGE.replace("NONCE", &nonce)))
 }
 
 /// The cluster's status, until the client leaves, its credentials are revoked or the node stops.
