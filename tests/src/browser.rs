@@ -1,27 +1,51 @@
-//! A headless browser for testing the status page: Debian's `chromium`, driven over the DevTools protocol.
+//! A headless browser for testing the status page: `chromium` from `PATH`, driven over the DevTools protocol.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::cluster::eventually;
+use crate::cluster::PATIENCE;
 
-/// A browser with one page open. It exits when dropped.
+const FLAGS: &[&str] = &[
+    "--headless",
+    "--remote-debugging-pipe",
+    "--disable-gpu",
+    "--disable-dev-shm-usage",
+    "--hide-scrollbars",
+    "--no-first-run",
+    "--no-startup-window",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-quic",
+    "--disable-sync",
+    // Rendering the hidden address bar and the page's transitions only costs CPU time.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
+    "--force-prefers-reduced-motion",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+];
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A browser with one page open. It reaches only 127.0.0.1, also as any name in `.test`. It exits when dropped.
 pub struct Browser {
     process: Child,
     requests: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    answers: Receiver<Vec<u8>>,
     last_id: u64,
     page: Value,
     /// What the page's scripts ran into, and what its policy forbade.
     complaints: Vec<String>,
-    _profile: TempDir,
+    profile: TempDir,
 }
 
 impl Browser {
@@ -31,27 +55,38 @@ impl Browser {
         // It takes requests on 3 and answers on 4.
         let mut process = Command::new("sh")
             .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#, "chromium"])
-            .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars"])
-            .args(["--remote-debugging-pipe", "--no-first-run", "--disable-background-networking"])
+            .args(FLAGS)
+            // Chromium's sandbox refuses to run as root.
+            .args(geteuid().is_root().then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(fs::File::create(profile.path().join("stderr")).expect("a file can be created"))
+            .env("TMPDIR", profile.path())
+            .process_group(0)
             .spawn()
             .expect("a shell can be started");
         let requests = process.stdin.take().expect("it is piped");
-        let answers = BufReader::new(process.stdout.take().expect("it is piped"));
+        let messages = BufReader::new(process.stdout.take().expect("it is piped")).split(0);
+        let (sender, answers) = sync_channel(0);
+        thread::spawn(move || messages.map_while(Result::ok).try_for_each(|message| sender.send(message)));
         let (page, complaints) = (Value::Null, Vec::new());
-        let mut browser =
-            Browser { process, requests, answers, last_id: 0, page, complaints, _profile: profile };
+        let mut browser = Browser { process, requests, answers, last_id: 0, page, complaints, profile };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].take();
         let attached = browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
         browser.page = attached["sessionId"].clone();
         for domain in ["Runtime.enable", "Log.enable", "Page.enable"] {
             browser.call(domain, json!({}));
         }
-        browser.call("Page.navigate", json!({ "url": url }));
+        browser.navigate(url);
         browser
+    }
+
+    /// Opens `url`, and waits until it has loaded.
+    pub fn navigate(&mut self, url: &str) {
+        let result = self.call("Page.navigate", json!({ "url": url }));
+        assert!(result.get("errorText").is_none(), "{url}: {result}");
+        self.eval("document.readyState === 'complete' || new Promise(done => addEventListener('load', () => done()))");
     }
 
     /// Sets the viewport size and the color scheme.
@@ -76,7 +111,15 @@ impl Browser {
 
     /// Waits until that expression is true in the page.
     pub async fn until(&mut self, condition: &str) {
-        eventually(condition, async || (self.eval(condition) == Value::Bool(true)).then_some(())).await;
+        let deadline = Instant::now() + PATIENCE;
+        while self.eval(condition) != true {
+            assert!(
+                Instant::now() < deadline,
+                "timed out waiting until {condition}; the page shows:\n{}",
+                self.eval("document.body.innerText").as_str().unwrap_or_default()
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Saves a screenshot of the whole page.
@@ -95,6 +138,13 @@ impl Browser {
         &self.complaints
     }
 
+    fn fail(&self, method: &str, error: &dyn std::error::Error) -> ! {
+        let log = fs::read_to_string(self.profile.path().join("stderr")).unwrap_or_default();
+        panic!(
+            "no response to {method} from chromium, which `scripts/install-deps --browser` installs: {error}\n{log}"
+        )
+    }
+
     fn call(&mut self, method: &str, params: Value) -> Value {
         self.last_id += 1;
         let mut request = json!({ "id": self.last_id, "method": method, "params": params });
@@ -102,11 +152,11 @@ impl Browser {
             request["sessionId"] = self.page.clone();
         }
         let sent = self.requests.write_all(format!("{request}\0").as_bytes());
-        sent.expect("chromium runs: `apt-get install chromium`");
+        sent.unwrap_or_else(|error| self.fail(method, &error));
+        let began = Instant::now();
         loop {
-            let mut bytes = Vec::new();
-            self.answers.read_until(0, &mut bytes).expect("chromium answers");
-            assert!(bytes.pop().is_some(), "chromium is missing or has exited");
+            let received = self.answers.recv_timeout(PATIENCE.saturating_sub(began.elapsed()));
+            let bytes = received.unwrap_or_else(|error| self.fail(method, &error));
             let mut answer: Value = serde_json::from_slice(&bytes).expect("chromium speaks JSON");
             match answer["method"].as_str() {
                 Some("Runtime.exceptionThrown" | "Log.entryAdded") => {
@@ -125,7 +175,8 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        let _ = self.process.kill();
+        // Its child processes would keep writing to the profile.
+        let _ = kill_process_group(Pid::from_child(&self.process), Signal::KILL);
         let _ = self.process.wait();
     }
 }

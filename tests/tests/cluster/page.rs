@@ -1,21 +1,63 @@
-//! The status page, looked at in a browser: `scripts/pictures` installs one, and puts the pictures into `docs/`.
+//! The status page, in a browser. `scripts/pictures` runs these tests to save the manual's screenshots.
 
-use std::path::PathBuf;
+mod data;
+mod origins;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
+use headwater_client::{Client, Options};
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::browser::Browser;
-use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, program};
 use headwater_tests::proxy::{Mode, Proxy};
 
-fn pictures() -> PathBuf {
-    std::env::var("PICTURES").unwrap_or_else(|_| env!("CARGO_TARGET_TMPDIR").into()).into()
+use crate::http::http_address;
+
+const API: [(&str, &str); 2] = [("http-listen", "127.0.0.1:0"), ("http-api", "on")];
+
+fn shard(name: &str) -> ShardName {
+    ShardName::new(name).unwrap()
+}
+
+async fn client(node: &Node) -> Client {
+    let (nodes, identity) = (vec![node.address().into()], node.identity());
+    connect(Options { nodes, identity, deadline: PATIENCE, ..Options::default() }).await
+}
+
+/// Starts an RW with the API and one user, who has the prefix `own/`. Also returns the user's `NAME:SECRET`.
+async fn with_user(dir: &Path, role: &str) -> (Node, String) {
+    let arguments = ["--json", "user", "viewer", "--role", role, "--shards", "own/"];
+    let output = Command::new(program("headwater")).args(arguments).output().unwrap();
+    let user: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let mut node = Node::rw(dir, "rw");
+    for (flag, text) in
+        [("users", user["entry"].as_str().unwrap()), ("secret-file", "the secret of the nodes")]
+    {
+        fs::write(dir.join(flag), text).unwrap();
+        node.set(flag, dir.join(flag).display());
+    }
+    node.set("http-listen", "127.0.0.1:0").set("http-api", "on").start().await;
+    (node, format!("viewer:{}", user["secret"].as_str().unwrap()))
+}
+
+/// If `PICTURES` names a directory, lets the charts grow for `seconds` and saves a screenshot there.
+async fn picture(browser: &mut Browser, name: &str, seconds: u64) {
+    if let Some(directory) = std::env::var_os("PICTURES") {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        browser.picture(&Path::new(&directory).join(name));
+    }
 }
 
 async fn page(node: &Node) -> Browser {
-    let mut browser = Browser::open(&format!("http://{}/", node.status().await.doors.http.unwrap()));
-    browser.until("typeof byId === 'function'").await;
-    browser
+    Browser::open(&format!("http://{}/", http_address(node).await))
+}
+
+fn assert_fits_a_phone(browser: &mut Browser) {
+    browser.show(360, 800, true);
+    assert_eq!(browser.eval("document.documentElement.scrollWidth"), 360);
 }
 
 /// Waits until the page says so in its largest letters.
@@ -24,9 +66,7 @@ async fn until_headline(browser: &mut Browser, says: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_says_what_is_wrong_and_where() {
-    let pictures = pictures();
     let flags = [("http-listen", "127.0.0.1:0"), ("cluster", "orders")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
     let network = Proxy::start(cluster.rw.address()).await;
@@ -50,25 +90,22 @@ async fn the_page_says_what_is_wrong_and_where() {
     let mut browser = page(&cluster.ros[0]).await;
     browser.show(1120, 900, false);
     until_headline(&mut browser, "All is well").await;
-    browser.until("views.length > 12 && document.querySelectorAll('.node').length === 3").await;
-    browser.picture(&pictures.join("page-well.png"));
-    browser.show(360, 800, true);
-    assert_eq!(browser.eval("document.documentElement.scrollWidth <= innerWidth"), true, "it fits a phone");
-    browser.picture(&pictures.join("page-phone.png"));
+    browser.until("document.querySelectorAll('.node').length === 3").await;
+    picture(&mut browser, "page-well.png", 12).await;
+    assert_fits_a_phone(&mut browser);
+    picture(&mut browser, "page-phone.png", 0).await;
     browser.show(1120, 900, false);
 
     network.set(Mode::SlowFromUpstream(25_000));
     until_headline(&mut browser, "ro1: Replication lags").await;
-    browser.until("views.at(-1).nodes.get('ro1').upstream.lag_ms > 4000").await;
-    browser.picture(&pictures.join("page-behind.png"));
+    picture(&mut browser, "page-behind.png", 3).await;
     network.set(Mode::Open);
     until_headline(&mut browser, "All is well").await;
 
     cluster.rw.kill();
     until_headline(&mut browser, "No RW accepts writes").await;
-    browser.until("views.at(-1).at - began.get('no-rw') > 3000").await;
-    assert_eq!(browser.eval("document.querySelectorAll('.rw.gone').length"), 1);
-    browser.picture(&pictures.join("page-no-rw.png"));
+    browser.until("document.querySelectorAll('.rw.gone').length === 1").await;
+    picture(&mut browser, "page-no-rw.png", 3).await;
     assert_eq!(browser.complaints(), [""; 0]);
 
     // The page is of this node.
@@ -80,7 +117,6 @@ async fn the_page_says_what_is_wrong_and_where() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_shows_sizes_and_a_failing_archive() {
     let archive = tempfile::tempdir().unwrap();
     let path = archive.path().to_str().unwrap();
@@ -98,12 +134,11 @@ async fn the_page_shows_sizes_and_a_failing_archive() {
     browser
         .until("/caught up1 shard · 3 B data · .* MiB memory.*lagnone/.test(rows.get('ro0').row.textContent)")
         .await;
-    browser.picture(&pictures().join("page-archive.png"));
+    picture(&mut browser, "page-archive.png", 0).await;
     assert_eq!(browser.complaints(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_shows_read_leases() {
     const LEASES: &str = "[...document.querySelectorAll('.lease')].map(line => line.textContent).join()";
     let flags = [
@@ -123,8 +158,8 @@ async fn the_page_shows_read_leases() {
     browser.show(1120, 900, false);
     until_headline(&mut browser, "All is well").await;
     browser.until(&format!("{LEASES} === '1 read lease holder,read lease unneeded,read lease held'")).await;
-    browser.until("views.length > 10 && byId('ways').textContent.includes('read lease')").await;
-    browser.picture(&pictures().join("page-read-lease.png"));
+    browser.until("byId('ways').textContent.includes('read lease')").await;
+    picture(&mut browser, "page-read-lease.png", 10).await;
 
     // Replays the latest view with an RW of the release, which reports no lease fields.
     browser.eval(
@@ -145,7 +180,6 @@ async fn the_page_shows_read_leases() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_escapes_names() {
     let cluster =
         Cluster::start(&[("http-listen", "127.0.0.1:0"), ("cluster", "<b>\n\x1b\u{202e}")], &[]).await;
@@ -155,7 +189,6 @@ async fn the_page_escapes_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_lists_embedded_replicas() {
     const CELLS: &str = "byId('embedded-rows').rows[0]?.cells";
     let flags =
@@ -169,15 +202,13 @@ async fn the_page_lists_embedded_replicas() {
         .until("rows.size === 1 && rows.get('rw').row.textContent.includes('lease holders1 embedded')")
         .await;
     until_headline(&mut browser, "All is well").await;
-    browser.show(360, 800, true);
-    assert_eq!(browser.eval("document.documentElement.scrollWidth <= innerWidth"), true, "it fits a phone");
+    assert_fits_a_phone(&mut browser);
     drop(replica);
     browser.until("byId('embedded').hidden").await;
     assert_eq!(browser.complaints(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs chromium: scripts/pictures"]
 async fn the_page_counts_a_frozen_ro() {
     let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp", "tcp"]).await;
     let mut browser = page(&cluster.rw).await;
