@@ -6,23 +6,30 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Condition, Effect, Operation};
+use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Lsn, ShardName};
 use schemars::JsonSchema;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::schema::has_data;
 use crate::{Name, SeqnoJson};
 
 /// If every condition holds, the operations take effect in order, at one LSN. At least one of either is required.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Commit")]
+#[schemars(extend("anyOf" = [
+    { "required": ["operations"], "properties": { "operations": { "minItems": 1 } } },
+    { "required": ["conditions"], "properties": { "conditions": { "minItems": 1 } } },
+]))]
+#[schemars(extend("examples" = [{ "operations": [{ "op": "append", "shard": "orders-1", "data": "paid" }] }]))]
 pub struct CommitJson {
     #[serde(default, deserialize_with = "conditions")]
-    #[schemars(with = "Vec<ConditionJson>")]
+    #[schemars(with = "Vec<ConditionJson>", length(max = COMMIT_CONDITIONS_MAX))]
     conditions: Vec<Condition>,
     #[serde(default, deserialize_with = "operations")]
-    #[schemars(with = "Vec<OperationJson>")]
+    #[schemars(with = "Vec<OperationJson>", length(max = COMMIT_OPERATIONS_MAX))]
     operations: Vec<Operation>,
 }
 
@@ -41,7 +48,11 @@ enum ConditionJson {
     /// The shard's `changed_lsn` is `lsn`, or it was never written and `lsn` is 0.
     Version { shard: Name, lsn: u64 },
     /// No shard with the prefix has changed after the LSN `since`.
-    PrefixUnchanged { prefix: String, since: u64 },
+    PrefixUnchanged {
+        #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
+        prefix: String,
+        since: u64,
+    },
 }
 
 /// An operation that adds an entry needs exactly one of `data` and `data_base64`.
@@ -50,14 +61,17 @@ enum ConditionJson {
 #[schemars(rename = "Operation")]
 enum OperationJson {
     /// Adds an entry after the head, or at 0 in a new shard.
+    #[schemars(transform = has_data)]
     Append { shard: Name, data: Option<String>, data_base64: Option<String> },
     /// Creates a shard with its first entry at `seqno`.
+    #[schemars(transform = has_data)]
     Begin { shard: Name, seqno: SeqnoJson, data: Option<String>, data_base64: Option<String> },
     /// Removes the entries below `cut`.
     Truncate { shard: Name, cut: SeqnoJson },
     /// Removes all entries, and leaves a tombstone.
     Delete { shard: Name },
     /// Reuses the name of a deleted shard, at a `seqno` above its last head.
+    #[schemars(transform = has_data)]
     Recreate { shard: Name, seqno: SeqnoJson, data: Option<String>, data_base64: Option<String> },
 }
 
@@ -152,15 +166,17 @@ fn to_bytes(text: Option<String>, base64: Option<String>) -> Result<Bytes, Strin
 
 /// What one operation did.
 #[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Effect")]
+#[schemars(rename = "Effect", extend("oneOf" = [{ "required": ["seqno"] }, { "required": ["removed"] }]))]
 pub struct EffectJson {
     #[schemars(with = "String")]
     shard: ShardName,
     /// The seqno of the added entry.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
     seqno: Option<u64>,
     /// The number of removed entries.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
     removed: Option<u64>,
 }
 

@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 
 /// An entry. Its `lsn`, `step` and `time` are null if it is from before log format 3.
 #[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Entry")]
+#[schemars(rename = "Entry", transform = crate::schema::has_data)]
 pub struct EntryJson {
     seqno: u64,
     /// The LSN that its write returned.
@@ -20,7 +20,7 @@ pub struct EntryJson {
     /// The number of changes before it in its atomic commit.
     step: Option<u16>,
     /// The commit time, as RFC 3339 in UTC.
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "Option<String>", extend("format" = "date-time"))]
     time: Option<Time>,
     /// The size of the data.
     bytes: usize,

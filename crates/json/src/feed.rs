@@ -11,7 +11,7 @@ use crate::EntryJson;
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Change")]
 pub struct ChangeJson {
-    /// `append`, `truncate` or `delete`.
+    #[schemars(extend("enum" = ["append", "truncate", "delete"]))]
     kind: &'static str,
     #[schemars(with = "String")]
     shard: ShardName,

@@ -5,6 +5,7 @@
 mod commit;
 mod entry;
 mod feed;
+mod schema;
 mod shard;
 
 pub use commit::{CommitJson, EffectJson};

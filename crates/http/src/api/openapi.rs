@@ -1,7 +1,11 @@
 //! Generates the OpenAPI document from the routes and their types.
 
+use axum::http::HeaderName;
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
+use headwater_json::GapJson;
 use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::transform::{RecursiveTransform, Transform};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::ApiError;
@@ -33,7 +37,7 @@ pub(super) struct Schemas {
 
 impl Schemas {
     pub(super) fn request<T: JsonSchema>(&mut self) -> Value {
-        self.requests.subschema_for::<T>().to_value()
+        bounded(self.requests.subschema_for::<T>())
     }
 
     pub(super) fn response<T: JsonSchema>(&mut self) -> Value {
@@ -45,7 +49,7 @@ pub(super) fn document(routes: &[Route], has_users: bool) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut schemas = Schemas {
-        requests: settings.clone().for_deserialize().into(),
+        requests: settings.clone().for_deserialize().with_transform(RecursiveTransform(bound_integer)).into(),
         responses: settings.for_serialize().into(),
     };
     let (mut paths, mut errors) = (json!({}), json!({}));
@@ -54,6 +58,9 @@ pub(super) fn document(routes: &[Route], has_users: bool) -> Value {
     }
     for (status, description) in ERRORS {
         errors[status] = json!({ "description": description, "content": { JSON: { "schema": schemas.response::<ApiError>() } } });
+    }
+    for (status, name) in [("401", "WWW-Authenticate"), ("503", "Retry-After")] {
+        errors[status]["headers"][name] = json!({ "required": true, "schema": { "type": "string" } });
     }
     let mut named = schemas.requests.take_definitions(true);
     named.extend(schemas.responses.take_definitions(true));
@@ -76,7 +83,7 @@ pub(super) fn document(routes: &[Route], has_users: bool) -> Value {
 /// Describes a route with the query `Q`, the body `I` and the result `O`.
 pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schemas: &mut Schemas) -> Value {
     let [own, common] =
-        [Q::json_schema, Common::json_schema].map(|schema| schema(&mut schemas.requests).to_value());
+        [Q::json_schema, Common::json_schema].map(|schema| bounded(schema(&mut schemas.requests)));
     let mut parameters = Vec::new();
     if route.path.ends_with(SHARD) {
         let schema = schemas.request::<headwater_json::Name>();
@@ -86,9 +93,12 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
     parameters.extend(own_names.map(|name| query_parameter(&own, name)));
     parameters.extend(Common::names(route.kind).iter().map(|name| query_parameter(&common, name)));
     parameters.extend(route.headers.iter().map(|(name, description)| {
-        json!({ "name": name.as_str(), "in": "header", "description": description, "schema": { "type": "string" } })
+        json!({ "name": name.as_str(), "in": "header", "description": description, "schema": header(name, route.kind) })
     }));
     let mut responses = O::describe(schemas);
+    if let Some(stream) = responses["200"]["content"].get_mut("text/event-stream") {
+        stream["schema"] = event(stream["x-message"].clone(), schemas);
+    }
     for (status, _) in ERRORS.iter().filter(|(status, _)| *status != "504" || route.kind == Kind::Write) {
         responses[status] = json!({ "$ref": format!("#/components/responses/{status}") });
     }
@@ -102,6 +112,48 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
         operation["requestBody"] = body;
     }
     operation
+}
+
+/// One event of a stream.
+fn event(message: Value, schemas: &mut Schemas) -> Value {
+    let events = [
+        ("message", message, &["event", "data", "id"][..]),
+        ("caught-up", json!({ "type": "object" }), &["event", "data", "id"]),
+        ("gap", schemas.response::<GapJson>(), &["event", "data"]),
+        ("failure", schemas.response::<ApiError>(), &["event", "data"]),
+    ];
+    let events = events.map(|(name, data, required)| {
+        let data = json!({ "type": "string", "contentMediaType": JSON, "contentSchema": data });
+        json!({ "required": required, "properties": { "event": { "const": name }, "data": data } })
+    });
+    json!({ "type": "object", "properties": { "id": { "type": "string" } }, "oneOf": events })
+}
+
+fn header(name: &HeaderName, kind: Kind) -> Value {
+    const TAG: &str = r#"(W/)?("[0-9]{1,19}"|[0-9]{1,19})"#;
+    if name == IF_NONE_MATCH && kind == Kind::Write {
+        json!({ "type": "string", "enum": ["*"] })
+    } else if name == IF_MATCH || name == IF_NONE_MATCH {
+        json!({ "type": "string", "pattern": format!(r"^(\*|{TAG}(, ?{TAG})*)$") })
+    } else {
+        json!({ "type": "string" })
+    }
+}
+
+/// A generator transforms only its named schemas, so an inline one needs this.
+fn bounded(mut schema: Schema) -> Value {
+    RecursiveTransform(bound_integer).transform(&mut schema);
+    schema.to_value()
+}
+
+/// Validators ignore the formats of unsigned integers.
+fn bound_integer(schema: &mut Schema) {
+    let maximum = match schema.get("format").and_then(Value::as_str) {
+        Some("uint32") => u32::MAX.into(),
+        Some("uint64") => u64::MAX,
+        _ => return,
+    };
+    schema.ensure_object().entry("maximum").or_insert(maximum.into());
 }
 
 fn query_parameter(query: &Value, name: &str) -> Value {

@@ -21,13 +21,15 @@ pub(super) struct Common {
     /// How fresh the read must be: `strong` (the default), `eventual`, `at-least:LSN` or `bounded:TIME`.
     #[serde(default, deserialize_with = "parsed")]
     #[schemars(with = "Option<String>", example = &"bounded:50ms")]
+    #[schemars(pattern("^(strong|eventual|at-least:[0-9]{1,19}|bounded:[0-9]{1,9}(ns|us|ms|s|m|h))$"))]
     pub(super) consistency: Option<Consistency>,
     /// What the write waits for: `local`, `received:N`, `flushed:N` or `applied:N`. The default is the RW's setting.
     #[serde(default, deserialize_with = "parsed")]
     #[schemars(with = "Option<String>", example = &"local")]
+    #[schemars(pattern("^(local|(received|flushed|applied):([1-9]|1[0-6]))$"))]
     pub(super) commit: Option<CommitMode>,
     /// The time limit, from the end of the request. The default is the node's `deadline`.
-    #[schemars(range(min = 1, max = TIMEOUT_MS_MAX))]
+    #[schemars(range(min = 1, max = TIMEOUT_MS_MAX), example = 10_000)]
     pub(super) timeout_ms: Option<u32>,
 }
 

@@ -22,14 +22,15 @@ use crate::api::{ApiError, Result};
 pub(super) struct Feed {
     /// The prefix of the names; empty for all that the user can access.
     #[serde(default)]
+    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// Start after this position: an event's id.
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "Option<String>", pattern("^([0-9a-f]{2})+$"))]
     after: Option<FeedPosition>,
     /// Start after the LSN of a write or a read.
     after_lsn: Option<u64>,
     /// Start at an RFC 3339 time, or with the next change for `now`.
-    #[schemars(example = &"now")]
+    #[schemars(example = &"now", extend("anyOf" = [{ "const": "now" }, { "format": "date-time" }]))]
     since: Option<String>,
     /// Send a `gap` event and continue if entries were removed before the feed reached them, instead of failing.
     #[serde(default)]
@@ -42,6 +43,7 @@ pub(super) struct Feed {
 /// The changes of one commit.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Changes {
+    #[schemars(length(min = 1))]
     changes: Vec<ChangeJson>,
 }
 

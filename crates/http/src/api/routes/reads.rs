@@ -68,6 +68,7 @@ pub(super) async fn scan(call: Call, query: Scan, (): ()) -> Result<Json<Entries
 pub(super) struct ListShards {
     /// Only names with this prefix.
     #[serde(default)]
+    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// Only names after this one: the last of the previous page.
     #[serde(default)]
@@ -113,7 +114,7 @@ pub(super) struct GetHeads {}
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HeadsRequest {
-    #[schemars(length(max = HEADS_MAX))]
+    #[schemars(length(max = HEADS_MAX), example = ["orders-1", "orders-2"])]
     shards: Vec<Name>,
     /// False returns only the bounds.
     #[serde(default = "yes")]

@@ -18,6 +18,7 @@ use crate::api::{ApiError, Result};
 #[schemars(inline)]
 pub(super) struct Policy {
     /// The prefix of the names; empty for all.
+    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// The number of entries to keep.
     #[schemars(range(min = 1))]
@@ -69,6 +70,7 @@ pub(super) struct SetRetention {}
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveRetention {
     /// The policy's exact prefix.
+    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
     prefix: String,
 }
 

@@ -22,6 +22,7 @@ use crate::api::{ApiError, Result};
 #[serde(deny_unknown_fields)]
 pub(super) struct Watch {
     /// The first seqno. By default it starts with the next append.
+    #[schemars(example = 0)]
     from: Option<SeqnoJson>,
     /// False ends the stream after `caught-up`.
     #[serde(default = "yes")]

@@ -77,6 +77,7 @@ pub(super) struct Delete {}
 #[serde(deny_unknown_fields)]
 pub(super) struct Truncate {
     /// The lowest seqno to keep.
+    #[schemars(example = 0)]
     cut: SeqnoJson,
 }
 
