@@ -49,8 +49,9 @@ fn build(output_dir: &Path, ablations: bool) -> Result<(), String> {
         output_dir.parent().zip(output_dir.file_name()).ok_or("no target directory")?;
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
-    // Selecting an example makes Cargo unify features as `cargo test --workspace` does, and reuse that build.
-    cargo.args(["build", "--workspace", "--example=commit", "--target-dir"]).arg(target_dir);
+    // A test runs this example. Selecting it also makes Cargo unify features as `cargo test --workspace` does, and
+    // reuse that build.
+    cargo.args(["build", "--workspace", "--example=leader_election", "--target-dir"]).arg(target_dir);
     if profile != "debug" {
         cargo.arg("--profile").arg(profile);
     }

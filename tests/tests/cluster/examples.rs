@@ -1,0 +1,185 @@
+//! Runs the programs in `client/examples`.
+
+use std::fs;
+use std::process::{Child, Command};
+
+use headwater_client::{Client, Consistency, Promotion, Seqno, ShardName};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::promotion::{hand_over, promote};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::http::http_address;
+
+const API: [(&str, &str); 2] = [("http-listen", "127.0.0.1:0"), ("http-api", "on")];
+
+/// A running example. It is killed when dropped.
+struct Example {
+    process: Child,
+    stdout: NamedTempFile,
+}
+
+impl Example {
+    fn start(command: &mut Command) -> Example {
+        let stdout = NamedTempFile::new().unwrap();
+        let process = command.stdout(stdout.reopen().unwrap()).spawn();
+        Example { process: process.unwrap_or_else(|error| panic!("cannot run {command:?}: {error}")), stdout }
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(&self.stdout).unwrap()
+    }
+
+    async fn printed(&self, line: &str) {
+        eventually(line, async || self.output().lines().any(|other| other == line).then_some(())).await;
+    }
+
+    /// Returns its output.
+    async fn exits_with(mut self, code: i32) -> String {
+        let status = eventually("the example exits", async || self.process.try_wait().unwrap()).await;
+        assert_eq!(status.code(), Some(code));
+        self.output().trim().into()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).unwrap();
+    }
+}
+
+impl Drop for Example {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+fn config_store(nodes: &[&str], command: &str) -> Example {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../client/examples/config-store.mjs");
+    let urls = format!("http://{}", nodes.join(",http://"));
+    Example::start(Command::new("node").args([script, &urls]).args(command.split(' ')))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_config_store_continues_through_a_switchover_and_a_crash() {
+    let mut cluster =
+        Cluster::start_of_equals(&[API[0], API[1], ("commit", "flushed 1")], &["tcp", "tcp"]).await;
+    let client = cluster.client().await;
+    let addresses = futures_util::future::join_all(cluster.nodes().map(http_address)).await;
+    let nodes = Vec::from_iter(addresses.iter().map(String::as_str));
+    let (watch, mut changes) = (config_store(&nodes, "watch"), Vec::new());
+    for (command, result) in [("set n \"é\"", "n = \"é\""), ("delete n", "n is unset"), ("set n 0", "n = 0")]
+    {
+        assert_eq!(config_store(&nodes, command).exits_with(0).await, result);
+        assert_eq!(config_store(&nodes[2..], "get n").exits_with(0).await, result);
+        watch.printed(result).await;
+        changes.push(result.to_owned());
+    }
+
+    let add = || [0, 0, 1, 2].map(|first| config_store(&nodes[first..], "add n 1"));
+    let during_switchover = add();
+    watch.printed("n = 1").await;
+    cluster.settled(hand_over(&client, "ro0").await.epoch).await;
+    let watch_on_victim = config_store(&nodes[1..], "watch");
+    watch_on_victim.printed("n = 4").await;
+    cluster.ros[0].kill();
+    let during_failover = add();
+    promote(&client, &Promotion::default()).await;
+
+    for writer in during_switchover.into_iter().chain(during_failover) {
+        changes.push(writer.exits_with(0).await);
+    }
+    changes[3..].sort();
+    assert_eq!(config_store(&nodes, "get n").exits_with(0).await, "n = 8");
+    watch.printed("n = 8").await;
+    assert_eq!(Vec::from_iter(watch.output().lines()), changes);
+    watch_on_victim.printed("n = 8").await;
+    // It started after the first value was deleted.
+    assert_eq!(Vec::from_iter(watch_on_victim.output().lines()), changes[1..]);
+}
+
+/// Relays a connection until either side sends `text`. Withholds that, and returns the client's socket.
+async fn relay_until(mut client: TcpStream, node: String, text: &str) -> Option<TcpStream> {
+    let mut node = TcpStream::connect(node).await.unwrap();
+    loop {
+        let (mut request, mut response) = (Vec::with_capacity(4096), Vec::with_capacity(4096));
+        let (bytes, to) = tokio::select! {
+            _ = client.read_buf(&mut request) => (request, &mut node),
+            _ = node.read_buf(&mut response) => (response, &mut client),
+        };
+        if String::from_utf8_lossy(&bytes).contains(text) {
+            return Some(client);
+        }
+        to.write_all(&bytes).await.ok().filter(|()| !bytes.is_empty())?;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_config_store_settles_unknown_outcomes() {
+    let cluster = Cluster::start(&API, &[]).await;
+    let node = http_address(&cluster.rw).await;
+    let (request, response) = ("\"operations\"", "\"effects\"");
+    for (command, lost, meanwhile, code, result) in [
+        ("add n 1", response, "add n 10", 0, "n = 11"),
+        ("add n 1", request, "add n 10", 0, "n = 22"),
+        ("delete n", response, "set n 5", 0, "n = 5"),
+        ("delete n", request, "set n 6", 0, "n is unset"),
+        ("set n 7", response, "delete n", 4, "n is unset"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let writer = config_store(&[&listener.local_addr().unwrap().to_string(), &node], command);
+        let mut relays = JoinSet::new();
+        let connection = loop {
+            tokio::select! {
+                client = listener.accept() => drop(relays.spawn(relay_until(client.unwrap().0, node.clone(), lost))),
+                Some(held) = relays.join_next() => if let Some(held) = held.unwrap() { break held },
+                () = tokio::time::sleep(PATIENCE) => panic!("`{command}` sent no commit"),
+            }
+        };
+        config_store(&[&node], meanwhile).exits_with(0).await;
+        drop(connection);
+        writer.exits_with(code).await;
+        assert_eq!(config_store(&[&node], "get n").exits_with(0).await, result, "`{command}` lost {lost}");
+    }
+}
+
+/// The candidate and the token of each write that a leader made.
+async fn leaders_writes(client: &Client) -> Vec<(usize, u64)> {
+    let output = ShardName::new("job/output").unwrap();
+    let scan = client.scan(&output, Seqno::ZERO, 100_000, Consistency::Strong).await.unwrap();
+    let fields =
+        scan.entries.iter().map(|entry| str::from_utf8(&entry.data).unwrap().split_once(' ').unwrap());
+    fields.map(|(candidate, token)| (candidate.parse().unwrap(), token.parse().unwrap())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_leader_is_replaced_and_its_write_is_rejected() {
+    let cluster = Cluster::start(&[], &["tcp"]).await;
+    let client = cluster.client().await;
+    let candidates = ["0", "1", "2"].map(|name| {
+        Example::start(Command::new(program("examples/leader_election")).args([cluster.rw.address(), name]))
+    });
+    let leader_except = async |excluded: &[usize]| {
+        let newest =
+            async || leaders_writes(&client).await.pop().filter(|(leader, _)| !excluded.contains(leader));
+        eventually("a new leader writes", newest).await
+    };
+
+    let (first, token) = leader_except(&[]).await;
+    candidates[first].signal(Signal::STOP);
+    leader_except(&[first]).await;
+    candidates[first].signal(Signal::CONT);
+    candidates[first].printed(&format!("write rejected with token {token}")).await;
+
+    // The stale leader is a candidate again.
+    let others = [(first + 1) % 3, (first + 2) % 3];
+    for other in others {
+        candidates[other].signal(Signal::KILL);
+    }
+    leader_except(&others).await;
+
+    let mut terms = leaders_writes(&client).await;
+    terms.dedup();
+    assert!(terms.is_sorted_by(|earlier, later| earlier.1 < later.1), "a stale or shared token: {terms:?}");
+}

@@ -1,0 +1,72 @@
+//! Schemathesis generates requests from the OpenAPI document, and checks the responses against it.
+//!
+//! `openapi/` has its settings, and the reason for each exception. For a longer run, set `SCHEMATHESIS_ARGS` to
+//! `--seed 2 --max-examples 200`. It covers neither TLS, restricted users nor streams that stay open.
+
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+use headwater_client::ShardName;
+use headwater_tests::cluster::{Cluster, program};
+use serde_json::Value;
+
+use crate::http::{get, http_address};
+
+/// Returns the output of a command that must succeed.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{stdout}{stderr}");
+    stdout.trim().into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_with_authentication_conforms_to_its_document() {
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("schemathesis");
+    assert!(installed.exists(), "Schemathesis is missing: run scripts/install-deps --schemathesis");
+    let settings = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/openapi");
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+
+    let (secret_file, users) = (path("secret"), path("users.toml"));
+    fs::write(&secret_file, "the secret of the test cluster").unwrap();
+    let secret =
+        run(Command::new(program("headwater")).args(["user", "ann", "--role", "admin", "--file", &users]));
+    let flags = [
+        ("http-listen", "127.0.0.1:0"),
+        ("http-api", "on"),
+        ("secret-file", &secret_file),
+        ("users", &users),
+        // A busy machine must not cause a 503.
+        ("lease", "10s"),
+        ("deadline", "30s"),
+    ];
+    let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    let example = ShardName::new("orders-1").unwrap();
+    cluster.client().await.append(&example, "placed".into()).await.unwrap();
+    let ro = http_address(&cluster.ros[0]).await;
+
+    // Given a URL, Schemathesis would skip the operation that serves the document.
+    let (_, document) =
+        get(&ro, "/v1/openapi.json", &format!("Authorization: Bearer ann:{secret}\r\n")).await;
+    fs::write(path("openapi.json"), &document).unwrap();
+    let report = run(Command::new("python3")
+        .args(["-B", "-m", "schemathesis.cli", "--config-file"])
+        .arg(settings.join("schemathesis.toml"))
+        .args(["run", "openapi.json", "--url", &format!("http://{ro}")])
+        .args(env::var("SCHEMATHESIS_ARGS").unwrap_or_default().split_whitespace())
+        .env("PYTHONPATH", env::join_paths([installed, settings]).unwrap())
+        .envs([("SECRET", &*secret), ("PYTHONHASHSEED", "0"), ("no_proxy", "127.0.0.1")])
+        .current_dir(&dir));
+    println!("{report}");
+
+    let succeeded = fs::read_to_string(path("succeeded")).unwrap();
+    let document: Value = serde_json::from_str(&document).unwrap();
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for method in operations.as_object().unwrap().keys() {
+            let operation = format!("{} {path}", method.to_uppercase());
+            assert!(succeeded.lines().any(|line| line == operation), "{operation} never returned data");
+        }
+    }
+}
