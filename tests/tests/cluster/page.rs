@@ -79,8 +79,9 @@ async fn the_page_says_what_is_wrong_and_where() {
 
     let mut load = cluster.load(8);
     load.pace(Duration::from_millis(2));
+    // Even on a busy machine, they write more than the slow link below carries.
     for _ in 0..4 {
-        load.writer(&cluster.rw, 200).await;
+        load.writer(&cluster.rw, 2000).await;
     }
     for node in [&cluster.ros[0], &far] {
         load.reader(node).await;
