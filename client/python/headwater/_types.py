@@ -1,0 +1,153 @@
+"""Results and options. The extension passes the fields of results by position."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Literal, TypeVar
+
+T = TypeVar("T")
+
+
+class _Timed:
+    __slots__ = ()
+    time_ms: int | None
+
+    @property
+    def time(self) -> datetime | None:
+        """The commit time, in UTC."""
+        return None if self.time_ms is None else datetime.fromtimestamp(self.time_ms / 1000, UTC)
+
+
+@dataclass(slots=True)
+class Entry(_Timed):
+    """An entry. Watches and reads with `meta=True` set its LSN, its step within its commit, and its time."""
+
+    seqno: int
+    data: bytes
+    lsn: int | None = None
+    step: int | None = None
+    time_ms: int | None = None
+
+
+@dataclass(slots=True)
+class Shard:
+    """A shard that holds the seqnos from `lo` to `head`, or a tombstone if `deleted`."""
+
+    name: str
+    lo: int
+    head: int
+    lsn: int
+    """The LSN of its last append, truncate or deletion."""
+    data_bytes: int
+    deleted: bool
+    entry: Entry | None
+    """The entry at `head`. Only `heads` returns it."""
+
+
+class Page(list[T]):
+    """The items of a read, the `lsn` that it reflects, and whether a limit left out `more`."""
+
+    def __init__(self, items: Iterable[T], lsn: int, more: bool) -> None:
+        super().__init__(items)
+        self.lsn = lsn
+        self.more = more
+
+
+@dataclass(slots=True)
+class Written:
+    """A committed entry. A read at `lsn` or later sees it."""
+
+    seqno: int
+    lsn: int
+    repeated: bool = False
+    """Whether an earlier attempt of `append_once` wrote it."""
+
+
+@dataclass(slots=True)
+class Removed:
+    """A truncate or deletion that removed `count` entries."""
+
+    count: int
+    lsn: int
+
+
+@dataclass(slots=True)
+class Committed:
+    """An atomic commit."""
+
+    lsn: int
+    effects: list[int]
+    """For each operation, the seqno that it wrote or the number of entries that it removed."""
+
+
+@dataclass(slots=True)
+class Change(_Timed):
+    """A change in a feed or a prefix watch."""
+
+    kind: Literal["append", "truncate", "delete"]
+    shard: str
+    seqno: int
+    """The added entry, or the last removed one."""
+    data: bytes
+    lsn: int | None
+    step: int | None
+    time_ms: int | None
+
+
+@dataclass(slots=True)
+class Batch:
+    """Whole commits of a feed, in order. It may be empty."""
+
+    changes: list[Change]
+    position: str
+    """Store it atomically with the results, and resume with `feed(after=position)`."""
+    caught_up: bool
+    """Whether the feed has passed every change that preceded its start."""
+
+
+@dataclass(slots=True)
+class Complete:
+    """A prefix watch has delivered exactly the changes up to `lsn`."""
+
+    lsn: int
+
+
+@dataclass(slots=True)
+class RetentionPolicy:
+    """The limits of each shard under a prefix."""
+
+    prefix: str
+    max_entries: int | None = None
+    max_bytes: int | None = None
+    max_age: timedelta | None = None
+
+
+@dataclass(slots=True, kw_only=True)
+class ReplicaOptions:
+    """What an embedded replica keeps, and how it replicates. By default, it keeps everything."""
+
+    prefixes: Sequence[str] = ()
+    newest: int | None = None
+    """How many of each shard's newest entries to keep."""
+    memory_bytes_max: int = 1 << 30
+    transport: Literal["auto", "shm", "verbs", "tcp"] = "auto"
+    read_lease: bool = False
+    name: str | None = None
+    """Its name in the cluster's status."""
+    rdma: str = "auto"
+    rdma_tos: int | None = None
+
+
+@dataclass(slots=True)
+class ReplicaStatus:
+    """An embedded replica's state and counters."""
+
+    problem: str | None
+    """Why reads go to a node. None while the replica is attached and current."""
+    rw: str
+    transport: str
+    read_lease: str
+    applied: int
+    memory_bytes: int
+    local_reads: int
+    remote_reads: int

@@ -1,0 +1,87 @@
+"""A cluster of real node processes on loopback, for tests and benchmarks."""
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Self
+
+
+def program(name: str) -> Path:
+    if "TEST_PROGRAMS" not in os.environ:
+        raise RuntimeError("set TEST_PROGRAMS to the directory with rw-node, ro-node and headwater")
+    return Path(os.environ["TEST_PROGRAMS"], name).resolve()
+
+
+def wait_until(condition: Callable[[], object], what: str) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting until {what}")
+        time.sleep(0.01)
+
+
+class Cluster:
+    """One RW and some ROs. Every node gets `flags`, and logs to `directory`."""
+
+    def __init__(self, directory: Path, *flags: str, replicas: int = 2) -> None:
+        self.nodes: list[str] = []
+        self._directory = directory
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._rw = 0
+        try:
+            self._start("rw-node", *flags)
+            for _ in range(replicas):
+                self._start("ro-node", "--rw", self.nodes[0], *flags)
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def _start(self, role: str, *flags: str) -> None:
+        name = f"node-{len(self.nodes)}"
+        ready, log = self._directory / f"{name}.ready", self._directory / f"{name}.log"
+        command = [str(program(role)), "--name", name, "--data-dir", name, "--ready-file", ready.name, *flags]
+        command += ["--listen", "127.0.0.1:0", "--pg-listen", "off", "--http-listen", "off"]
+        with log.open("wb") as output:
+            process = subprocess.Popen(command, cwd=self._directory, stdout=output, stderr=output)
+        self._processes.append(process)
+        wait_until(lambda: process.poll() is not None or (ready.exists() and ready.read_text()), f"{name} serves")
+        if process.returncode is not None:
+            raise RuntimeError(f"{name} exited: {log.read_text()}")
+        self.nodes.append(ready.read_text().strip())
+
+    @property
+    def rw(self) -> str:
+        """The address of the current RW."""
+        return self.nodes[self._rw]
+
+    def cli(self, *arguments: str) -> str:
+        """Runs the `headwater` command against the cluster, and returns its output."""
+        return subprocess.check_output([program("headwater"), "--nodes", ",".join(self.nodes), *arguments], text=True)
+
+    def switchover(self) -> None:
+        """Makes the next node the RW."""
+        self._rw = (self._rw + 1) % len(self.nodes)
+        self.cli("switchover", "--to", f"node-{self._rw}")
+
+    @contextmanager
+    def frozen_rw(self) -> Iterator[None]:
+        """Suspends the RW, so that writes stay in flight."""
+        process = self._processes[self._rw]
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        try:
+            yield
+        finally:
+            process.send_signal(signal.SIGCONT)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for process in self._processes:
+            process.kill()
+            process.wait()
