@@ -1,0 +1,469 @@
+//! The client's methods. Each returns a result on a `Client`, and a coroutine on an `AsyncClient`.
+#![allow(clippy::too_many_arguments, reason = "most are keyword arguments")]
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_client::{
+    self as rust, Bytes, Cas, CommitMode, FeedStart, Lsn, Options, RetentionPolicy, Seqno, ShardName,
+};
+use headwater_embedded::Replica;
+use pyo3::prelude::*;
+use pyo3::types::{PyTuple, PyType};
+
+use crate::arguments::{Arg, feed_start, level, prefix_cursor, seconds};
+use crate::call::{Kind, Operation, Runner};
+use crate::commit::{self, Commit};
+use crate::connect;
+use crate::errors::{ClosedError, Failure, HeadwaterError, invalid};
+use crate::process::{Process, Resource};
+use crate::reads::Backend;
+use crate::results::{Object, Output};
+use crate::source::{Source, WatchState};
+use crate::stream::BaseStream;
+
+type Name = Arg<ShardName>;
+type Data = Arg<Bytes>;
+
+/// The methods of `Client` and `AsyncClient`.
+#[pyclass(frozen, subclass, module = "headwater._native")]
+pub(crate) struct BaseClient {
+    runner: Runner,
+    backend: Resource<Arc<Backend>>,
+}
+
+impl BaseClient {
+    fn new(runner: Runner, backend: Backend) -> BaseClient {
+        BaseClient { runner, backend: Resource::new(runner.process, Arc::new(backend)) }
+    }
+
+    fn backend(&self) -> PyResult<Arc<Backend>> {
+        self.backend
+            .with(|backend| backend.clone())?
+            .ok_or_else(|| ClosedError::new_err("the client is closed"))
+    }
+
+    fn read<'py, T: Output, F: Operation<T>>(
+        &self,
+        py: Python<'py>,
+        read: impl FnOnce(Arc<Backend>) -> F,
+    ) -> Object<'py> {
+        let backend = self.backend()?;
+        let kind = if backend.replica.is_some() { Kind::Local } else { Kind::Remote };
+        self.runner.run(py, kind, read(backend))
+    }
+
+    fn write<'py, T: Output, F: Operation<T>>(
+        &self,
+        py: Python<'py>,
+        write: impl FnOnce(rust::Client) -> F,
+    ) -> Object<'py> {
+        self.runner.run(py, Kind::Write, write(self.backend()?.client.clone()))
+    }
+
+    fn stream<'py>(&self, py: Python<'py>, start: impl FnOnce(rust::Client) -> Source) -> Object<'py> {
+        let client = self.backend()?.client.clone();
+        let _runtime = self.runner.process.runtime.enter();
+        BaseStream::new(self.runner, start(client)).into_python(py)
+    }
+
+    fn derive<'py>(
+        &self,
+        py: Python<'py>,
+        remote: impl FnOnce(&rust::Client) -> rust::Client,
+        embedded: impl FnOnce(&Replica) -> PyResult<Replica>,
+    ) -> Object<'py> {
+        let backend = self.backend()?;
+        let derived = match &backend.replica {
+            Some(replica) => Backend::embedded(embedded(replica)?).map_err(invalid)?,
+            None => Backend::remote(remote(&backend.client)),
+        };
+        BaseClient::new(self.runner, derived).into_python(py)
+    }
+}
+
+#[pymethods]
+impl BaseClient {
+    /// Connects to `nodes`, a list or a comma-separated string of addresses, and discovers the other nodes.
+    ///
+    /// `timeout` limits each request in seconds, including retries. `replica` starts an embedded replica.
+    #[classmethod]
+    #[pyo3(signature = (
+        nodes, *, user=None, secret=None, secret_file=None, tls_ca=None, timeout=5.0, read_from="replicas",
+        forward_to_rw=true, replica=None
+    ))]
+    fn connect<'py>(
+        class: &Bound<'py, PyType>,
+        nodes: &Bound<'py, PyAny>,
+        user: Option<&str>,
+        secret: Option<&str>,
+        secret_file: Option<PathBuf>,
+        tls_ca: Option<PathBuf>,
+        timeout: f64,
+        read_from: &str,
+        forward_to_rw: bool,
+        replica: Option<connect::Replica>,
+    ) -> Object<'py> {
+        let options = Options {
+            nodes: connect::nodes(nodes)?,
+            identity: connect::identity(user, secret, secret_file, tls_ca)?,
+            deadline: seconds(timeout)?,
+            read_from: connect::read_from(read_from)?,
+            forward_to_rw,
+        };
+        let replica = replica.map(connect::Replica::options).transpose()?;
+        let runner = Runner {
+            process: Process::current(class.py())?,
+            is_async: class.is_subclass_of::<AsyncClient>()?,
+        };
+        runner.run(class.py(), Kind::Remote, async move {
+            let backend = match replica {
+                Some(replica) => Backend::embedded(Replica::open(options, replica).await?)?,
+                None => Backend::remote(rust::Client::connect(options).await?),
+            };
+            Ok(BaseClient::new(runner, backend))
+        })
+    }
+
+    /// Closes this client. Derived clients, streams and operations in progress continue.
+    fn close<'py>(&self, py: Python<'py>) -> Object<'py> {
+        let Some(backend) = self.backend.take().filter(|backend| backend.replica.is_some()) else {
+            return self.runner.ready(py, ());
+        };
+        // Stopping a replica joins its threads.
+        let stopped = self.runner.process.runtime.spawn_blocking(|| drop(backend));
+        self.runner.run(py, Kind::Remote, async {
+            stopped.await.map_err(|error| HeadwaterError::new_err(error.to_string()).into())
+        })
+    }
+
+    /// The highest LSN that this session has seen. No later read reflects a lower one.
+    #[getter]
+    fn position(&self) -> PyResult<u64> {
+        Ok(self.backend()?.client.position().get())
+    }
+
+    /// Raises the position to that of another session.
+    fn observe(&self, lsn: Arg<Lsn>) -> PyResult<()> {
+        self.backend().map(|backend| backend.client.observe(lsn.0))
+    }
+
+    /// A client with the same connections and a new session.
+    fn session<'py>(&self, py: Python<'py>) -> Object<'py> {
+        self.derive(py, rust::Client::session, |replica| Ok(replica.session()))
+    }
+
+    /// A client in the same session with a commit mode such as "flushed:1". None selects the cluster's default.
+    fn with_commit<'py>(&self, py: Python<'py>, mode: Option<Arg<CommitMode>>) -> Object<'py> {
+        let mode = mode.map(|mode| mode.0);
+        self.derive(py, |client| client.with_commit(mode), |replica| Ok(replica.with_commit(mode)))
+    }
+
+    /// A client in the same session with another timeout. An embedded replica's cannot be changed.
+    fn with_timeout<'py>(&self, py: Python<'py>, timeout: f64) -> Object<'py> {
+        let (timeout, fixed) =
+            (seconds(timeout)?, "an embedded replica's timeout is fixed; pass it to `connect`");
+        self.derive(py, |client| client.with_deadline(timeout), |_| Err(invalid(fixed)))
+    }
+
+    /// The embedded replica's state and counters.
+    fn replica_status<'py>(&self, py: Python<'py>) -> Object<'py> {
+        let status = self.backend()?.replica.as_ref().map(Replica::status);
+        status
+            .ok_or_else(|| invalid("this client has no embedded replica; pass `replica` to `connect`"))?
+            .into_python(py)
+    }
+
+    /// The newest entry, or None if the shard is deleted or was never written.
+    #[pyo3(signature = (shard, *, consistency="strong", meta=false))]
+    fn head<'py>(&self, py: Python<'py>, shard: Name, consistency: &str, meta: bool) -> Object<'py> {
+        let level = level(consistency)?;
+        self.read(py, |backend| async move { backend.head(shard.0, level, meta).await })
+    }
+
+    /// Each shard with its newest entry, all at one LSN. None stands for a shard that was never written.
+    #[pyo3(signature = (shards, *, consistency="strong", meta=false))]
+    fn heads<'py>(&self, py: Python<'py>, shards: Vec<Name>, consistency: &str, meta: bool) -> Object<'py> {
+        let (shards, level) = (shards.into_iter().map(|shard| shard.0).collect(), level(consistency)?);
+        self.read(py, |backend| async move { backend.heads(shards, level, meta).await })
+    }
+
+    /// Like `heads`, without the entries.
+    #[pyo3(signature = (shards, *, consistency="strong"))]
+    fn bounds<'py>(&self, py: Python<'py>, shards: Vec<Name>, consistency: &str) -> Object<'py> {
+        let (shards, level) = (shards.into_iter().map(|shard| shard.0).collect(), level(consistency)?);
+        self.read(py, |backend| async move { backend.bounds(shards, level).await })
+    }
+
+    /// The entries from the seqno `start` on, without gaps: `limit` of them, or all.
+    #[pyo3(
+        signature = (shard, start=Arg(Seqno::ZERO), limit=None, *, consistency="strong", meta=false),
+        text_signature = "($self, shard, start=0, limit=None, *, consistency='strong', meta=False)"
+    )]
+    fn scan<'py>(
+        &self,
+        py: Python<'py>,
+        shard: Name,
+        start: Arg<Seqno>,
+        limit: Option<Arg<u64>>,
+        consistency: &str,
+        meta: bool,
+    ) -> Object<'py> {
+        let (limit, level) = (limit.map(|limit| limit.0), level(consistency)?);
+        self.read(py, |backend| async move { backend.scan(shard.0, start.0, limit, level, meta).await })
+    }
+
+    /// The last `limit` entries, ascending, as far as they fit one response. `more` says whether others precede them.
+    #[pyo3(signature = (shard, limit, *, consistency="strong", meta=false))]
+    fn tail<'py>(
+        &self,
+        py: Python<'py>,
+        shard: Name,
+        limit: Arg<u64>,
+        consistency: &str,
+        meta: bool,
+    ) -> Object<'py> {
+        let level = level(consistency)?;
+        self.read(py, |backend| async move { backend.tail(shard.0, limit.0, level, meta).await })
+    }
+
+    /// The names with this prefix that follow `after`, in order: `limit` of them, or all.
+    #[pyo3(signature = (prefix="", *, after="", limit=None, consistency="strong"))]
+    fn names<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &str,
+        after: &str,
+        limit: Option<Arg<u64>>,
+        consistency: &str,
+    ) -> Object<'py> {
+        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        let (limit, level) = (limit.map(|limit| limit.0), level(consistency)?);
+        self.read(py, |backend| async move { backend.names(&prefix, after, limit, level).await })
+    }
+
+    /// Like `names`, with bounds and sizes. `deleted` includes tombstones.
+    #[pyo3(signature = (prefix="", *, after="", limit=None, deleted=false, consistency="strong"))]
+    fn shards<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &str,
+        after: &str,
+        limit: Option<Arg<u64>>,
+        deleted: bool,
+        consistency: &str,
+    ) -> Object<'py> {
+        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        let (limit, level) = (limit.map(|limit| limit.0), level(consistency)?);
+        self.read(py, |backend| async move { backend.shards(&prefix, after, limit, deleted, level).await })
+    }
+
+    /// Appends if the head is `expected`, or with None if the shard was never written. Raises `ConflictError` otherwise.
+    fn compare_and_set<'py>(
+        &self,
+        py: Python<'py>,
+        shard: Name,
+        expected: Option<Arg<Seqno>>,
+        data: Data,
+    ) -> Object<'py> {
+        self.write(py, |client| async move {
+            match client.compare_and_set(&shard.0, expected.map(|seqno| seqno.0), data.0).await? {
+                Cas::Committed(seqno, lsn) => Ok((seqno, lsn)),
+                Cas::Mismatch { head, .. } => Err(Failure::Conflict {
+                    condition: 0,
+                    shard: shard.0.as_str().into(),
+                    head,
+                    deleted: false,
+                }),
+            }
+        })
+    }
+
+    /// Adds an entry after the head, or at 0 in a new shard.
+    fn append<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.append(&shard.0, data.0).await?) })
+    }
+
+    /// Appends at most once for this producer and sequence number, so it is safe to repeat after any error.
+    ///
+    /// `producer` names a shard for one writer's receipts. Each sequence number is the previous one plus 1.
+    #[pyo3(signature = (shard, data, *, producer, sequence))]
+    fn append_once<'py>(
+        &self,
+        py: Python<'py>,
+        shard: Name,
+        data: Data,
+        producer: Name,
+        sequence: Arg<u64>,
+    ) -> Object<'py> {
+        self.write(py, |client| async move {
+            Ok(client.append_once(&producer.0, sequence.0, &shard.0, data.0).await?)
+        })
+    }
+
+    /// Like `append`, but also recreates a deleted shard.
+    fn put<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.put(&shard.0, data.0).await?) })
+    }
+
+    /// Creates a shard with its first entry at `seqno`.
+    fn begin<'py>(&self, py: Python<'py>, shard: Name, seqno: Arg<Seqno>, data: Data) -> Object<'py> {
+        self.write(py, |client| async move { Ok((seqno.0, client.begin(&shard.0, seqno.0, data.0).await?)) })
+    }
+
+    /// Reuses the name of a deleted shard, at the seqno after its last head.
+    fn recreate<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.recreate(&shard.0, data.0).await?) })
+    }
+
+    /// Removes the entries below the seqno `before`, never the head.
+    fn truncate<'py>(&self, py: Python<'py>, shard: Name, before: Arg<Seqno>) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.truncate(&shard.0, before.0).await?) })
+    }
+
+    /// Removes all entries, and leaves a tombstone.
+    fn delete<'py>(&self, py: Python<'py>, shard: Name) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.delete(&shard.0).await?) })
+    }
+
+    /// Applies all operations at one LSN if every condition holds. Raises `ConflictError` otherwise.
+    fn commit<'py>(&self, py: Python<'py>, commit: &Bound<'py, Commit>) -> Object<'py> {
+        let commit = commit.try_borrow()?.0.clone();
+        self.write(py, |client| commit::send(client, commit))
+    }
+
+    /// The retention policies, sorted by prefix.
+    #[pyo3(signature = (*, consistency="strong"))]
+    fn retention<'py>(&self, py: Python<'py>, consistency: &str) -> Object<'py> {
+        let level = level(consistency)?;
+        self.read(py, |backend| async move { Ok(backend.client.retention(level).await?.policies) })
+    }
+
+    /// Replaces the policy for a prefix, and returns whether that changed it. Entries beyond its limits are removed.
+    #[pyo3(signature = (prefix, *, max_entries=None, max_bytes=None, max_age=None))]
+    fn set_retention<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &str,
+        max_entries: Option<Arg<u64>>,
+        max_bytes: Option<Arg<u64>>,
+        max_age: Option<Duration>,
+    ) -> Object<'py> {
+        let mut policy = RetentionPolicy::new(prefix);
+        policy.max_entries = max_entries.map(|limit| limit.0);
+        policy.max_bytes = max_bytes.map(|limit| limit.0);
+        if let Some(age) = max_age {
+            policy = policy.with_max_age(age);
+        }
+        self.write(py, |client| async move { Ok(client.set_retention(&policy).await?) })
+    }
+
+    /// Removes the policy for exactly this prefix, and returns whether there was one.
+    fn remove_retention<'py>(&self, py: Python<'py>, prefix: String) -> Object<'py> {
+        self.write(py, |client| async move { Ok(client.remove_retention(&prefix).await?) })
+    }
+
+    /// The changes under a prefix in commit order, in batches. Unless `follow` is set, it ends once it has caught up.
+    ///
+    /// It starts at the beginning, `after` a position or LSN, or `since` a time. With "now", it starts at its first
+    /// batch, which is empty.
+    #[pyo3(signature = (prefix="", *, after=None, since=None, follow=true, consistency="strong"))]
+    fn feed<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &str,
+        after: Option<Bound<'py, PyAny>>,
+        since: Option<Bound<'py, PyAny>>,
+        follow: bool,
+        consistency: &str,
+    ) -> Object<'py> {
+        let (start, level) = (feed_start(after, since)?, level(consistency)?);
+        let position = if let FeedStart::After(position) = &start { Some(position.clone()) } else { None };
+        self.stream(py, |client| Source::Feed {
+            feed: client.feed(prefix, start, level),
+            follow,
+            caught_up: false,
+            position,
+        })
+    }
+
+    /// A shard's present and future entries, from the seqno `start` on.
+    #[pyo3(signature = (shard, start=Arg(Seqno::ZERO)), text_signature = "($self, shard, start=0)")]
+    fn watch<'py>(&self, py: Python<'py>, shard: Name, start: Arg<Seqno>) -> Object<'py> {
+        self.stream(py, |client| Source::Shard {
+            client,
+            shard: shard.0,
+            state: WatchState::Starting(start.0),
+        })
+    }
+
+    /// Reads the head, and watches the entries after it.
+    fn watch_next<'py>(&self, py: Python<'py>, shard: Name) -> Object<'py> {
+        let runner = self.runner;
+        self.read(py, |backend| async move {
+            let state = WatchState::Running(backend.client.watch_next_with_meta(&shard.0).await?);
+            Ok(BaseStream::new(
+                runner,
+                Source::Shard { client: backend.client.clone(), shard: shard.0, state },
+            ))
+        })
+    }
+
+    /// The appends and deletions under a prefix, in order within each shard. `Complete` marks consistent points.
+    #[pyo3(signature = (prefix="", *, after=None, since=None))]
+    fn watch_prefix<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &str,
+        after: Option<&str>,
+        since: Option<&str>,
+    ) -> Object<'py> {
+        let cursor = prefix_cursor(prefix, after, since)?;
+        self.stream(py, |client| Source::Prefix { watch: client.watch_prefix_with_meta(cursor), error: None })
+    }
+}
+
+impl Output for BaseClient {
+    fn into_python(self, py: Python<'_>) -> Object<'_> {
+        let (is_async, base) = (self.runner.is_async, PyClassInitializer::from(self));
+        if is_async {
+            Bound::new(py, base.add_subclass(AsyncClient)).map(Bound::into_any)
+        } else {
+            Bound::new(py, base.add_subclass(Client)).map(Bound::into_any)
+        }
+    }
+}
+
+/// A blocking client, from `Client.connect`. Threads can share it.
+#[pyclass(frozen, extends = BaseClient, module = "headwater")]
+pub(crate) struct Client;
+
+#[pymethods]
+impl Client {
+    fn __enter__(this: Py<Self>) -> Py<Self> {
+        this
+    }
+
+    #[pyo3(signature = (*_args))]
+    fn __exit__(this: Bound<'_, Self>, _args: Py<PyTuple>) -> Object<'_> {
+        this.as_super().get().close(this.py())
+    }
+}
+
+/// An asyncio client, from `await AsyncClient.connect`. Tasks and event loops can share it.
+#[pyclass(frozen, extends = BaseClient, module = "headwater")]
+pub(crate) struct AsyncClient;
+
+#[pymethods]
+impl AsyncClient {
+    fn __aenter__(this: Bound<'_, Self>) -> Object<'_> {
+        let runner = this.as_super().get().runner;
+        runner.ready(this.py(), this.into_any().unbind())
+    }
+
+    #[pyo3(signature = (*_args))]
+    fn __aexit__(this: Bound<'_, Self>, _args: Py<PyTuple>) -> Object<'_> {
+        this.as_super().get().close(this.py())
+    }
+}

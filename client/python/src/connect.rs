@@ -1,0 +1,80 @@
+//! Converts the options of `connect`.
+
+use std::path::PathBuf;
+
+use headwater_client::{Identity, ReadFrom};
+use headwater_embedded::{Choice, ReplicaOptions};
+use pyo3::prelude::*;
+
+use crate::arguments::Arg;
+use crate::errors::invalid;
+
+pub(crate) fn nodes(nodes: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
+    match nodes.extract::<&str>() {
+        Ok(list) => Ok(list.split(',').map(|node| node.trim().into()).collect()),
+        Err(_) => nodes.extract(),
+    }
+}
+
+pub(crate) fn identity(
+    user: Option<&str>,
+    secret: Option<&str>,
+    secret_file: Option<PathBuf>,
+    tls_ca: Option<PathBuf>,
+) -> PyResult<Identity> {
+    let identity = match (user, secret, secret_file) {
+        (None, None, None) => Identity::default(),
+        (Some(user), Some(secret), None) => Identity::default().user(user, secret),
+        (Some(user), None, Some(file)) => Identity::default().user_from_file(user, &file).map_err(invalid)?,
+        _ => return Err(invalid("authentication needs `user`, and either `secret` or `secret_file`")),
+    };
+    match tls_ca {
+        Some(file) => identity.trusting(&file).map_err(invalid),
+        None => Ok(identity),
+    }
+}
+
+pub(crate) fn read_from(text: &str) -> PyResult<ReadFrom> {
+    match text {
+        "replicas" => Ok(ReadFrom::Replicas),
+        "rw" => Ok(ReadFrom::Rw),
+        "named" => Ok(ReadFrom::Named),
+        _ => Err(invalid(format!("`read_from` must be replicas, rw or named, not {text:?}"))),
+    }
+}
+
+/// The attributes of `headwater.ReplicaOptions`.
+#[derive(FromPyObject)]
+pub(crate) struct Replica {
+    prefixes: Vec<String>,
+    newest: Option<Arg<u64>>,
+    memory_bytes_max: Arg<u64>,
+    transport: String,
+    read_lease: bool,
+    name: Option<String>,
+    rdma: String,
+    rdma_tos: Option<u8>,
+}
+
+impl Replica {
+    pub(crate) fn options(self) -> PyResult<ReplicaOptions> {
+        let mut options = ReplicaOptions::default();
+        options.prefixes = self.prefixes;
+        options.newest = self.newest.map(|count| count.0);
+        options.memory_bytes_max = self.memory_bytes_max.0;
+        options.transport = match &*self.transport {
+            "auto" => Choice::Auto,
+            "shm" => Choice::Shm,
+            "verbs" => Choice::Verbs,
+            "tcp" => Choice::Tcp,
+            other => {
+                return Err(invalid(format!("`transport` must be auto, shm, verbs or tcp, not {other:?}")));
+            }
+        };
+        options.read_lease = self.read_lease;
+        options.name = self.name.unwrap_or(options.name);
+        options.rdma = self.rdma;
+        options.rdma_tos = self.rdma_tos;
+        Ok(options)
+    }
+}
