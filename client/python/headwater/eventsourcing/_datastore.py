@@ -1,0 +1,79 @@
+"""An application's connection, and reads that span several responses."""
+
+import os
+from collections.abc import Callable, Iterator
+from weakref import WeakValueDictionary
+
+from eventsourcing.persistence import ApplicationRecorder, InterfaceError, Subscription
+
+from headwater import Client, Entry
+
+from ._errors import translated
+from ._format import SEQNO_MAX
+
+PAGE_ENTRIES = 1000
+
+
+class HeadwaterDatastore:
+    """The shards of one application or view, all under `prefix`."""
+
+    @translated
+    def __init__(self, connect: Callable[[], Client], prefix: str, settle_timeout: float) -> None:
+        self.prefix = prefix
+        self.settle_timeout = settle_timeout
+        self._connect = connect
+        self._client = connect()
+        self._pid = os.getpid()
+        self._closed = False
+        self._subscriptions: WeakValueDictionary[int, Subscription[ApplicationRecorder]] = WeakValueDictionary()
+
+    @property
+    def client(self) -> Client:
+        """This process's client. A forked worker connects at its first use."""
+        if self._closed:
+            raise InterfaceError("the application is closed")
+        if self._pid != os.getpid():
+            self._client = self._connect()
+            self._pid = os.getpid()
+        return self._client
+
+    def stop_at_close(self, subscription: Subscription[ApplicationRecorder]) -> None:
+        self._subscriptions[id(subscription)] = subscription
+
+    def close(self) -> None:
+        self._closed = True
+        for reference in self._subscriptions.valuerefs():
+            if subscription := reference():
+                subscription.stop()
+        self._client.close()
+
+    def ascending(self, shard: str, first: int, last: int, needed: int | None = None) -> Iterator[Entry]:
+        """The entries from `first` to `last`. `needed` sizes the first request, and later ones grow."""
+        size = needed or PAGE_ENTRIES
+        while first <= last:
+            page = self.client.scan(shard, first, min(size, PAGE_ENTRIES, last - first + 1))
+            if page and page[-1].seqno > last:
+                yield from (entry for entry in page if entry.seqno <= last)
+                return
+            yield from page
+            if not page.more:
+                return
+            first, size = page[-1].seqno + 1, 4 * len(page)
+
+    def descending(self, shard: str, first: int = 0, last: int = SEQNO_MAX) -> Iterator[Entry]:
+        """The entries from `last` down to `first`. The head takes one request."""
+        [found] = self.client.heads([shard])
+        if found is None or found.entry is None:
+            return
+        if first <= found.head <= last:
+            yield found.entry
+        first, last, size = max(first, found.lo), min(last, found.head - 1), 4
+        while first <= last:
+            start = max(first, last - size + 1)
+            yield from reversed(list(self.ascending(shard, start, last)))
+            last, size = start - 1, min(4 * size, PAGE_ENTRIES)
+
+
+class HeadwaterRecorder:
+    def __init__(self, datastore: HeadwaterDatastore) -> None:
+        self.datastore = datastore
