@@ -1,6 +1,6 @@
-"""Results and options. The extension passes the fields of results by position."""
+"""Results and options. The extension fills the slots of a result in order, without calling `__init__`."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Literal, TypeVar
@@ -47,10 +47,9 @@ class Shard:
 class Page(list[T]):
     """The items of a read, the `lsn` that it reflects, and whether a limit left out `more`."""
 
-    def __init__(self, items: Iterable[T], lsn: int, more: bool) -> None:
-        super().__init__(items)
-        self.lsn = lsn
-        self.more = more
+    __slots__ = ("lsn", "more")
+    lsn: int
+    more: bool
 
 
 @dataclass(slots=True)

@@ -85,27 +85,22 @@ impl Runner {
             if let Ok(result) = py.detach(|| self.process.runtime.block_on(wait)) {
                 return result;
             }
-            let is_main = py.check_signals().and_then(|()| is_main_thread(py));
+            let signals = py.check_signals();
             // A signal handler can fork.
             if let Err(error) = self.process.check() {
                 std::mem::forget(operation);
-                return Err(is_main.err().unwrap_or(error).into());
+                return Err(signals.err().unwrap_or(error).into());
             }
-            match is_main {
-                Ok(true) => {}
-                Ok(false) => interval = Duration::MAX,
-                Err(cause) => {
-                    kind.abandon(cause.value(py))?;
-                    return Err(cause.into());
-                }
+            if let Err(cause) = signals {
+                kind.abandon(cause.value(py))?;
+                return Err(cause.into());
+            }
+            // Only the main thread handles signals.
+            if rustix::thread::gettid() != rustix::process::getpid() {
+                interval = Duration::MAX;
             }
         }
     }
-}
-
-fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
-    let threading = py.import("threading")?;
-    threading.call_method0("main_thread")?.getattr("ident")?.eq(threading.call_method0("get_ident")?)
 }
 
 pub(crate) fn poll<F: Future + ?Sized>(

@@ -10,6 +10,7 @@ use headwater_embedded::ReplicaStatus;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
+use pyo3::types::PyString;
 
 use crate::errors::HeadwaterError;
 
@@ -39,10 +40,40 @@ pub(crate) enum Item {
     Complete(Lsn),
 }
 
+/// A class whose instances are created by filling their slots.
+///
+/// Its `__init__` would run bytecode, which can yield the GIL. At exit, CPython before 3.14 ends a daemon thread at that
+/// point by unwinding its stack, and that aborts the process if the stack has Rust frames.
+struct Class {
+    class: Py<PyAny>,
+    allocate: Py<PyAny>,
+    slots: Vec<Py<PyString>>,
+}
+
+impl Class {
+    fn import(py: Python<'_>, name: &str) -> PyResult<Class> {
+        let class = py.import("headwater._types")?.getattr(name)?;
+        let slots = class.getattr("__slots__")?.try_iter()?.map(|slot| Ok(slot?.cast_into()?.unbind()));
+        Ok(Class {
+            slots: slots.collect::<PyResult<_>>()?,
+            allocate: class.getattr("__new__")?.unbind(),
+            class: class.unbind(),
+        })
+    }
+
+    fn instantiate<'py>(&self, py: Python<'py>, fields: &[Bound<'py, PyAny>]) -> Object<'py> {
+        debug_assert_eq!(fields.len(), self.slots.len());
+        let object = self.allocate.bind(py).call1((&self.class,))?;
+        self.slots.iter().zip(fields).try_for_each(|(slot, field)| object.setattr(slot, field))?;
+        Ok(object)
+    }
+}
+
 macro_rules! new {
     ($py:ident, $class:ident($($field:expr),* $(,)?)) => {{
-        static CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        CLASS.import($py, "headwater._types", stringify!($class))?.call1(($($field,)*))
+        static CLASS: PyOnceLock<Class> = PyOnceLock::new();
+        let class = CLASS.get_or_try_init($py, || Class::import($py, stringify!($class)))?;
+        class.instantiate($py, &[$($field.into_bound_py_any($py)?),*])
     }};
 }
 
@@ -66,7 +97,11 @@ outputs! { py:
     [T] items: Vec<T> => {
         items.into_iter().map(|item| item.into_python(py)).collect::<PyResult<Vec<_>>>()?.into_bound_py_any(py)
     },
-    [T] page: Page<T> => new!(py, Page(page.items.into_python(py)?, page.lsn.get(), page.more)),
+    [T] page: Page<T> => {
+        let list = new!(py, Page(page.lsn.get(), page.more))?;
+        list.call_method1("extend", (page.items.into_python(py)?,))?;
+        Ok(list)
+    },
     timed: TimedEntry => {
         let (entry, (lsn, step, time_ms)) = (timed.0, fields(timed.1));
         new!(py, Entry(entry.seqno.get(), &*entry.data, lsn, step, time_ms))
@@ -76,7 +111,7 @@ outputs! { py:
         let entry = head_data.map(|data| (Entry { seqno: head, data }, meta)).into_python(py)?;
         new!(py, Shard(name.as_str(), lo.get(), head.get(), lsn.get(), data_bytes, deleted, entry))
     },
-    written: (Seqno, Lsn) => new!(py, Written(written.0.get(), written.1.get())),
+    written: (Seqno, Lsn) => new!(py, Written(written.0.get(), written.1.get(), false)),
     written: Appended => new!(py, Written(written.seqno.get(), written.lsn.get(), written.repeated)),
     result: Truncated => new!(py, Removed(result.removed, result.lsn.get())),
     commit: Committed => new!(py, Committed(commit.0.get(), commit.1.into_python(py)?)),

@@ -53,6 +53,7 @@ def test_scan_tail_and_truncate(api, prefix):
     whole, part, tail = api.scan(prefix), api.scan(prefix, 6, 1), api.tail(prefix, 2)
     assert (whole, whole.more, whole.lsn >= last.lsn) == (entries, False, True)
     assert (part, part.more, tail, tail.more) == (entries[1:2], True, entries[1:], True)
+    assert pickle.loads(pickle.dumps(whole)).lsn == whole.lsn
     assert api.scan(prefix, limit=0) == []
     assert api.truncate(prefix, 7).count == 2
     assert api.scan(prefix) == entries[2:]

@@ -68,11 +68,14 @@ def test_the_interpreter_exits_with_operations_pending(script):
         def write():
             while True:
                 client.append(shard, b"")
+        def read():
+            while True:
+                client.head(shard), client.scan(shard)
         async def follow():
             async for _ in (await connect(hw.AsyncClient)).feed(shard):
                 following.set()
         following = threading.Event()
-        for work in (write, write, client.watch(shard + "idle").next, lambda: asyncio.run(follow())):
+        for work in (write, read, read, client.watch(shard + "idle").next, lambda: asyncio.run(follow())):
             threading.Thread(target=work, daemon=True).start()
         print(following.wait(), next(client.watch(shard, 20)).seqno)
     """)
