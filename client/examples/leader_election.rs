@@ -15,7 +15,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use headwater_client::{
-    Client, ClientError, Commit, Condition, Consistency, ErrorKind, Lsn, Options, Outcome, ShardName,
+    Client, ClientError, Commit, Consistency, ErrorKind, Lsn, Options, Outcome, ShardName,
 };
 use tokio::time::sleep;
 
@@ -35,8 +35,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("elected with token {token}");
         loop {
             // The work doubles as the heartbeat.
-            let mut work = Commit::new().append(&output, format!("{name} {token}"));
-            work.conditions.push(Condition::Version { shard: leader.clone(), lsn: token });
+            let work = Commit::new().if_version(&leader, token).append(&output, format!("{name} {token}"));
             if let Some(Outcome::Conflict { .. }) = tolerate_outage(client.commit(&work).await)? {
                 break;
             }
@@ -52,8 +51,8 @@ async fn campaign(client: &Client, leader: &ShardName, name: &str) -> Result<Lsn
         let seen = tolerate_outage(client.head(leader, Consistency::Strong).await)?;
         sleep(TIMEOUT).await;
         let Some(seen) = seen else { continue };
-        let mut claim = Commit::new().append(leader, name.to_owned());
-        claim.conditions.push(Condition::PrefixUnchanged { prefix: "job/".into(), since: seen.reflects.lsn });
+        let claim =
+            Commit::new().if_prefix_unchanged("job/", seen.reflects.lsn).append(leader, name.to_owned());
         // If a claim with an unknown outcome has committed, it times out like any silent leader.
         if let Some(Outcome::Committed { lsn, .. }) = tolerate_outage(client.commit(&claim).await)? {
             return Ok(lsn);

@@ -54,7 +54,14 @@ impl Browser {
         let profile = tempfile::tempdir().expect("a temporary directory can be made");
         // It takes requests on 3 and answers on 4.
         let mut process = Command::new("sh")
-            .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#, "chromium"])
+            .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#])
+            // As root, Chromium would raise its priority above that of other tests' nodes.
+            .args(
+                ["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"]
+                    .iter()
+                    .filter(|_| geteuid().is_root()),
+            )
+            .arg("chromium")
             .args(FLAGS)
             // Chromium's sandbox refuses to run as root.
             .args(geteuid().is_root().then_some("--no-sandbox"))

@@ -147,6 +147,18 @@ impl Commit {
         self
     }
 
+    /// Adds a [`Condition::Version`].
+    pub fn if_version(mut self, shard: &ShardName, lsn: Lsn) -> Commit {
+        self.conditions.push(Condition::Version { shard: shard.clone(), lsn });
+        self
+    }
+
+    /// Adds a [`Condition::PrefixUnchanged`].
+    pub fn if_prefix_unchanged(mut self, prefix: impl Into<String>, since: Lsn) -> Commit {
+        self.conditions.push(Condition::PrefixUnchanged { prefix: prefix.into(), since });
+        self
+    }
+
     /// Adds an [`Operation::Append`].
     pub fn append(self, shard: &ShardName, data: impl Into<Bytes>) -> Commit {
         self.then(Operation::Append { shard: shard.clone(), data: data.into() })

@@ -162,7 +162,8 @@ impl From<ClientError> for ApiError {
             Refused(Error::DiskFull) => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        ApiError::new(status, cause.code(), &cause).with(|error| {
+        let message = cause.to_string();
+        ApiError::new(status, cause.code(), message.trim_start_matches("invalid argument: ")).with(|error| {
             error.reason = cause.reason();
             match cause {
                 Refused(Error::CutAboveHead { head } | Error::NotEmpty { head }) => {

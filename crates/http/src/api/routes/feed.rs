@@ -57,7 +57,7 @@ impl Feed {
             (None, None, Some(time)) => {
                 let unix_ms =
                     time.parse::<Timestamp>().ok().and_then(|time| time.as_millisecond().try_into().ok());
-                let expected = "`since` must be `now` or a time such as 2026-12-31T23:59:59Z; write + as %2B";
+                let expected = "`since` must be `now` or a time from 1970 on, such as 2026-12-31T23:59:59Z; write + as %2B";
                 FeedStart::Since(unix_ms.ok_or_else(|| ApiError::invalid(expected))?)
             }
             _ => return Err(ApiError::invalid("give at most one of `after`, `after_lsn` and `since`")),
