@@ -9,7 +9,8 @@ from weakref import WeakValueDictionary
 from ._native import Call, Wakeups
 
 # A loop of local reads never waits, so it would starve other tasks and its own cancellation.
-_CALLS_PER_YIELD = 128
+_CALLS_PER_YIELD = 256
+_calls_without_wait = 0
 
 
 class _Dispatcher:
@@ -18,7 +19,6 @@ class _Dispatcher:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.wakeups = Wakeups()
         self.waiters: dict[int, asyncio.Future[None]] = {}
-        self.calls_without_wait = 0
         loop.add_reader(self.wakeups.fileno(), self._wake)
 
     def _wake(self) -> None:
@@ -32,25 +32,33 @@ _dispatchers: WeakValueDictionary[asyncio.AbstractEventLoop, _Dispatcher] = Weak
 
 
 async def run(call: Call) -> object:
+    global _calls_without_wait
+    _calls_without_wait += 1
+    if _calls_without_wait > _CALLS_PER_YIELD:
+        _calls_without_wait = 0
+        await asyncio.sleep(0)
+    try:
+        if (result := call.poll(None, 0)) is None:
+            _calls_without_wait = 0
+            result = await _wait(call)
+    except BaseException as cause:
+        call.cancel(cause)
+        raise
+    return result[0]
+
+
+async def _wait(call: Call) -> tuple[object]:
     loop, key = asyncio.get_running_loop(), id(call)
     dispatcher = _dispatchers.get(loop)
     if dispatcher is None:
         dispatcher = _dispatchers[loop] = _Dispatcher(loop)
-    dispatcher.calls_without_wait += 1
-    if dispatcher.calls_without_wait > _CALLS_PER_YIELD:
-        dispatcher.calls_without_wait = 0
-        await asyncio.sleep(0)
     try:
         while (result := call.poll(dispatcher.wakeups, key)) is None:
-            dispatcher.calls_without_wait = 0
             waiter = dispatcher.waiters[key] = loop.create_future()
             await waiter
-    except BaseException as cause:
-        call.cancel(cause)
-        raise
     finally:
         dispatcher.waiters.pop(key, None)
-    return result[0]
+    return result
 
 
 async def ready(value: object) -> object:

@@ -47,10 +47,13 @@ impl Call {
     fn poll<'py>(
         &self,
         py: Python<'py>,
-        wakeups: &Wakeups,
+        wakeups: Option<&Wakeups>,
         key: u64,
     ) -> PyResult<Option<(Bound<'py, PyAny>,)>> {
-        let waker = Arc::new(Waker { queue: Arc::downgrade(&wakeups.0), key }).into();
+        let waker = match wakeups {
+            Some(wakeups) => Arc::new(Waker { queue: Arc::downgrade(&wakeups.0), key }).into(),
+            None => std::task::Waker::noop().clone(),
+        };
         match self.future.with(|future| call::poll(self.process, future.as_mut(), &waker))? {
             Some(Poll::Ready(conversion)) => {
                 self.future.take();
