@@ -112,7 +112,9 @@ impl System {
 impl Connection {
     /// Connects to one Headwater node, and sends it every request.
     pub async fn to_node(address: &str, reads: Reads) -> Result<Connection, Failure> {
-        headwater::Connection::open(address, address, reads).await.map(Connection::Headwater)
+        headwater::Connection::open(&Default::default(), address, address, reads)
+            .await
+            .map(Connection::Headwater)
     }
 
     /// Appends an entry if the head is `expected`; `None` expects a new shard. Returns false on a mismatch.

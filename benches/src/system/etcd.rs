@@ -51,6 +51,21 @@ impl Etcd {
         Ok(())
     }
 
+    /// A member's client address, which also serves the JSON gateway.
+    pub fn address(&self, member: usize) -> &str {
+        self.endpoints[member].trim_start_matches("http://")
+    }
+
+    /// The members' process ids.
+    pub fn pids(&self) -> Vec<u32> {
+        self.processes.iter().map(Child::id).collect()
+    }
+
+    /// The key of a shard's first entry.
+    pub fn first_key(shard: &str) -> String {
+        key(shard, 0)
+    }
+
     async fn launch(dirs: Dirs<'_>, nodes: usize, remote: Option<Duration>) -> Result<Etcd, Failure> {
         let addresses =
             || (0..nodes).map(|_| format!("http://127.0.0.1:{}", free_port())).collect::<Vec<_>>();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_client::Identity;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{CommitMode, Consistency, Seqno, ShardName};
@@ -31,7 +32,7 @@ impl Headwater {
                 self.ros().next().ok_or("Headwater: there is no RO to read from")?
             }
         };
-        Connection::open(self.rw().address(), reader.address(), reads).await
+        Connection::open(&self.rw().identity(), self.rw().address(), reader.address(), reads).await
     }
 }
 
@@ -53,9 +54,16 @@ fn seqno(number: u64) -> Result<Seqno, Failure> {
 }
 
 impl Connection {
-    pub(crate) async fn open(writer: &str, reader: &str, reads: Reads) -> Result<Connection, Failure> {
+    pub(crate) async fn open(
+        identity: &Identity,
+        writer: &str,
+        reader: &str,
+        reads: Reads,
+    ) -> Result<Connection, Failure> {
         let open = async |address| {
-            headwater_client::Connection::open(address, DEADLINE).await.map_err(|e| e.to_string())
+            headwater_client::Connection::open_as(identity, address, DEADLINE)
+                .await
+                .map_err(|e| e.to_string())
         };
         let rw = open(writer).await?;
         let reader = if reader == writer { rw.clone() } else { open(reader).await? };

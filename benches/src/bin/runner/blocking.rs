@@ -38,7 +38,7 @@ pub(crate) struct BlockingReader {
 }
 
 impl BlockingReader {
-    /// Opens a reader of `shards`, which Headwater must already have. Redis gets them as plain keys.
+    /// Opens a reader of `shards`, which Headwater and etcd must already have. Redis gets them as plain keys.
     pub(crate) async fn open(
         servers: &Running,
         driver: Driver,
@@ -58,6 +58,17 @@ impl BlockingReader {
             (Driver::Pipeline { depth, consistency }, _) => {
                 let ro = servers.cluster()?.node(1).address();
                 let pipeline = Pipeline::open(ro, Protocol::Head(consistency), load, depth, &shards)?;
+                Self::spawn(|| Ok(pipeline), Pipeline::run).await
+            }
+            (Driver::Http { call, node }, system) => {
+                let address = match system {
+                    System::Etcd(etcd) => etcd.check_roles().await.map(|()| etcd.address(node))?,
+                    _ => {
+                        system.nodes()[node].listeners.http.as_ref().ok_or("the node has no HTTP listener")?
+                    }
+                };
+                let pipeline =
+                    Pipeline::open(address, Protocol::http(call, load.entry_bytes), load, 1, &shards)?;
                 Self::spawn(|| Ok(pipeline), Pipeline::run).await
             }
             (Driver::Embedded { read_lease }, _) => {
@@ -111,6 +122,7 @@ impl BlockingReader {
     pub(crate) async fn measure(&self, servers: &Running, schedule: Schedule) -> Result<Value> {
         let pids = match &servers.system {
             System::Redis(redis) => vec![redis.pid()],
+            System::Etcd(etcd) => etcd.pids(),
             system => system.nodes().iter().map(|member| &member.node).map(Node::pid).collect(),
         };
         self.run(schedule.warmup).await?;

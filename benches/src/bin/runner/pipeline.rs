@@ -1,6 +1,8 @@
-//! A closed-loop load generator for Headwater and Redis that costs far less than either server.
+//! A closed-loop load generator for Headwater, Redis and etcd that costs less than the servers.
 //!
-//! One thread sends pre-encoded reads. Each connection sends a batch, and waits for all its responses.
+//! One thread sends pre-encoded requests. Each connection sends a batch, and waits for all its responses.
+
+mod http;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,6 +18,8 @@ use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
 use serde_json::{Value, json};
 
+pub(crate) use self::http::Call;
+use self::http::Http;
 use crate::Result;
 use crate::workload::Load;
 
@@ -23,17 +27,22 @@ const TIMEOUT: Timespec = Timespec { tv_sec: 30, tv_nsec: 0 };
 /// The message kind of a successful head read.
 const HEAD_RESPONSE: u8 = 129;
 /// More than a response adds to its entry.
-const OVERHEAD_BYTES_MAX: usize = 256;
+const OVERHEAD_BYTES_MAX: usize = 1024;
 
 pub(crate) enum Protocol {
     Head(Consistency),
     /// With the header of the expected bulk string.
     RedisGet(String),
+    Http(Box<Http>),
 }
 
 impl Protocol {
     pub(crate) fn redis(entry_bytes: usize) -> Protocol {
         Protocol::RedisGet(format!("${entry_bytes}\r\n"))
+    }
+
+    pub(crate) fn http(call: Call, entry_bytes: usize) -> Protocol {
+        Protocol::Http(Http::new(call, entry_bytes).into())
     }
 
     fn encode(&self, id: u64, name: &str, out: &mut BytesMut) -> Result {
@@ -42,6 +51,7 @@ impl Protocol {
                 let request = Request::Head { shard: ShardName::new(name)?, consistency };
                 RequestFrame { id, deadline_ms: 0, request }.encode(out);
             }
+            Protocol::Http(ref http) => out.extend(http.request(name).bytes()),
             Protocol::RedisGet(_) => {
                 out.extend(format!("*2\r\n$3\r\nGET\r\n${}\r\n{name}\r\n", name.len()).bytes())
             }
@@ -57,6 +67,10 @@ impl Protocol {
                 (kind == HEAD_RESPONSE && bytes > entry_bytes, bytes)
             }
             (Protocol::Head(_), _) => return Ok(None),
+            (Protocol::Http(http), _) => match http.check(input)? {
+                Some(checked) => checked,
+                None => return Ok(None),
+            },
             (Protocol::RedisGet(header), _) => {
                 (header.bytes().zip(input).all(|(a, &b)| a == b), header.len() + entry_bytes + 2)
             }
@@ -163,9 +177,13 @@ impl Pipeline {
                 if now - began < duration { self.send(index)? } else { busy -= 1 }
             }
         }
-        let mut reads = json!(Summary::of(&latencies, began.elapsed()));
-        reads["min_us"] = json!(latencies.highest_equivalent(latencies.min()) as f64 / 1e3);
-        Ok(json!({ "reads": reads, "operations": latencies.len() }))
+        let mut summary = json!(Summary::of(&latencies, began.elapsed()));
+        summary["min_us"] = json!(latencies.highest_equivalent(latencies.min()) as f64 / 1e3);
+        let kind = match &self.protocol {
+            Protocol::Http(http) if http.call == Call::Append => "writes",
+            _ => "reads",
+        };
+        Ok(json!({ kind: summary, "operations": latencies.len() }))
     }
 }
 
@@ -196,6 +214,16 @@ mod tests {
                 out.copy_to_bytes(out.remaining())
             });
         check(Protocol::Head(Consistency::Strong), &found, [&missing, &other]);
+    }
+
+    #[test]
+    fn only_a_complete_http_success_with_the_value_counts() {
+        for (call, body) in [(Call::Head, "abc"), (Call::EtcdRange, "YWJj"), (Call::Append, "\"seqno\":1")] {
+            let [found, failed, empty] = [(200, body), (503, body), (200, "{}")].map(|(status, body)| {
+                format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+            });
+            check(Protocol::http(call, 3), &found, [&failed, &empty]);
+        }
     }
 
     #[test]

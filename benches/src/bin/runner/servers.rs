@@ -40,8 +40,11 @@ pub(crate) struct Setup {
     pub(crate) flags: &'static [(&'static str, &'static str)],
     /// Whether the nodes are those of `--baseline`.
     pub(crate) is_baseline: bool,
+    /// Whether the nodes require authentication, with [`SECRET`].
+    pub(crate) has_secret: bool,
 }
 
+pub(crate) const SECRET: &str = "secret-of-a-benchmark-cluster";
 pub(crate) const READ_LEASE: &[(&str, &str)] = &[("read-lease", "on")];
 
 pub(crate) const fn headwater(ros: usize, transport: &'static str) -> Setup {
@@ -52,6 +55,7 @@ pub(crate) const fn headwater(ros: usize, transport: &'static str) -> Setup {
         transport,
         flags: &[],
         is_baseline: false,
+        has_secret: false,
     }
 }
 
@@ -142,6 +146,11 @@ impl Servers {
         let programs = if setup.is_baseline { &self.baseline } else { &self.programs }.as_deref();
         let cluster = Headwater::new(dirs, setup.ros, setup.transport, programs)?;
         let mut cluster = setup.flags.iter().fold(cluster, |cluster, (flag, value)| cluster.set(flag, value));
+        if setup.has_secret {
+            let file = dirs.primary.join("secret");
+            std::fs::write(&file, SECRET)?;
+            cluster = cluster.set("secret-file", &file.to_string_lossy());
+        }
         if setup.transport == "verbs" {
             // An emulated CPU under load misses the default deadlines.
             cluster.node_mut(0).set("lease", "2s").set("read-lease-duration", "2s");

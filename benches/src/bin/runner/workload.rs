@@ -7,6 +7,8 @@ use benches::system::{Connection, Failure, Stream};
 use headwater_protocol::{CommitMode, Consistency};
 use tokio::sync::Mutex;
 
+use crate::pipeline::Call;
+
 pub(crate) const SCAN_ENTRIES: u32 = 10;
 
 /// Where the clients' reads go. Writes go to the primary.
@@ -19,7 +21,7 @@ pub(crate) enum Access {
     Remote,
     Strong,
     Eventual,
-    /// Head reads that bypass the client libraries.
+    /// Requests that bypass the client libraries.
     Blocking(Driver),
 }
 
@@ -27,6 +29,8 @@ pub(crate) enum Access {
 pub(crate) enum Driver {
     /// Batches of pre-encoded requests to the first RO, or to Redis across the link.
     Pipeline { depth: usize, consistency: Consistency },
+    /// The same over HTTP, with one request in flight on each connection. Node 0 is the primary.
+    Http { call: Call, node: usize },
     /// One embedded replica on the setup's transport, with a thread for each client.
     Embedded { read_lease: bool },
     /// A `DashMap`, with a thread for each client.

@@ -3,6 +3,7 @@
 use headwater_protocol::Consistency::{self, Eventual, Strong};
 
 use crate::embedded::LEASES_ALLOWED;
+use crate::pipeline::Call;
 use crate::report::{Column, Column::*, LOAD, SERVED, Table};
 use crate::results::{Figure::*, *};
 use crate::servers::{Product, READ_LEASE, Setup, headwater, peer};
@@ -39,6 +40,20 @@ const fn over_sockets(connections: usize, depth: usize) -> [Contender; 4] {
         ("Redis", peer(Product::RedisInMemory), strong),
     ]
 }
+
+const fn http(call: Call, node: usize) -> Load {
+    reading(64, Driver::Http { call, node })
+}
+
+const API: Setup = Setup { flags: &[("http-api", "on")], ..headwater(1, "tcp") };
+const HTTP_HEADS: &[Contender] = &[
+    ("etcd", peer(Product::Etcd3), http(Call::EtcdRange, 1)),
+    ("JSON", API, http(Call::Head, 1)),
+    ("native", API, pipelined(64, 1, Strong)),
+    ("raw", API, http(Call::RawHead, 1)),
+    ("JSON, authenticated", Setup { has_secret: true, ..API }, http(Call::AuthenticatedHead, 1)),
+];
+const HTTP_APPENDS: &[Contender] = &[("RW", API, http(Call::Append, 0)), ("RO", API, http(Call::Append, 1))];
 
 const SHM: Setup = headwater(0, "shm");
 const LEASE: Setup = Setup { flags: LEASES_ALLOWED, ..headwater(0, "tcp") };
@@ -81,6 +96,8 @@ const SCENARIOS: &[(&str, &[Contender], &[Writes])] = &[
     ("pipelined", &over_sockets(8, 64), BOTH),
     ("64 connections", &over_sockets(64, 1), BOTH),
     ("one client", &over_sockets(1, 1), BOTH),
+    ("HTTP heads", HTTP_HEADS, &[NO_WRITES]),
+    ("HTTP appends", HTTP_APPENDS, &[("no other writes", IDLE)]),
     ("embedded latency", EMBEDDED, BOTH),
     ("embedded threads, shm", &threads(SHM, FETCHING), &[NO_WRITES]),
     ("embedded threads, lease", &threads(LEASE, LEASED), &[NO_WRITES]),
@@ -106,6 +123,14 @@ const CPU: &[Column] = &[
     Median("the RO's part", Per("/servers_cpu_us/1", "/reads/count")),
     Median("client CPU µs/read", Field("/cpu_us/generator")),
 ];
+const HTTP: &[Column] = &[
+    Range("requests/s", Computed(|row| row.get(READ_RATE).max(row.get(WRITE_RATE)))),
+    Range("/ native", Ratio(READ_RATE, "native")),
+    Range("/ RW", Ratio(WRITE_RATE, "RW")),
+    Median("p99 µs", Computed(|row| row.get(READ_P99).max(row.get(WRITE_P99)))),
+    Median("server CPU µs/request", Per("/servers_cpu_us", "/operations")),
+    Median("client CPU µs/request", Field("/cpu_us/generator")),
+];
 const SCALING: Figure = Ratio(READ_RATE, "one");
 /// These use the mean latency of embedded reads, because the median of batches would hide their stalls.
 const REDIS_OVER: Figure = Computed(|row| row.of("Redis").get(READ_P50) * row.get(READ_RATE) / 1e6);
@@ -125,6 +150,7 @@ const COST: &[Column] = &[
 
 pub(super) const TABLES: &[Table] = &[
     Table("Reads over sockets", "(pipelined|64 connections|one client),.*", &[LOAD, CPU, SERVED]),
+    Table("HTTP API", "HTTP.*", &[HTTP]),
     Table("Embedded reads", "embedded.*", &[LOAD, &[Range("rate / one thread", SCALING)], SERVED]),
     Table("What embedded replicas cost the RW", "cost.*", &[LOAD, COST]),
 ];
@@ -141,4 +167,6 @@ pub(crate) const TARGETS: &[Target] = &[
     at_least(0.9, "64 connections' rate: fetching / eventual").on("64 c.*", "fetching", Ratio(READ_RATE, "eventual")),
     at_most(2.1, "one client's p50: fetching / eventual").on("one client.*", "fetching", Ratio(READ_P50, "eventual")),
     at_least(1.5, "pipelined rate: lease / Redis GET").on("pipelined.*", "lease", Ratio(READ_RATE, "Redis")),
+    at_least(0.6, "rate of heads: HTTP / native").on("HTTP heads.*", "JSON", Ratio(READ_RATE, "native")),
+    at_least(5.0, "rate of heads: HTTP / etcd's JSON gateway").on("HTTP heads.*", "JSON", Ratio(READ_RATE, "etcd")),
 ];
