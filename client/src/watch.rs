@@ -17,7 +17,7 @@ use subscription::Subscription;
 /// An ordered stream of a shard's entries.
 ///
 /// - Entries come without gaps and without repeats, also across nodes.
-/// - An error ends the stream, as does dropping it.
+/// - An error ends the stream, as does dropping it. [`Watch::resume`] continues after an outage.
 /// - If the shard is deleted and recreated at the next seqno before the watch sees the tombstone, it delivers
 ///   the new entry without reporting the deletion.
 /// - At most two messages are buffered, so a slow consumer causes backpressure.
@@ -43,10 +43,12 @@ use subscription::Subscription;
 ///
 /// `META` says whether it requests entry metadata, as [`Client::watch_with_meta`] does.
 pub struct Watch<const META: bool = false> {
-    batches: mpsc::Receiver<Result<Batch, ClientError>>,
+    batches: mpsc::Receiver<Result<Batch, Stopped>>,
     entries: VecDeque<(Entry, Option<EntryMeta>)>,
     /// Whose session sees what is given out.
     client: Option<Client>,
+    /// Where a cluster's watch failed.
+    stopped_at: Option<Cursor>,
     task: JoinHandle<()>,
 }
 
@@ -56,7 +58,8 @@ struct Batch {
     lsn: Lsn,
 }
 
-type Batches = mpsc::Sender<Result<Batch, ClientError>>;
+type Stopped = (ClientError, Option<Cursor>);
+type Batches = mpsc::Sender<Result<Batch, Stopped>>;
 
 impl<const META: bool> Drop for Watch<META> {
     fn drop(&mut self) {
@@ -79,6 +82,14 @@ impl<const META: bool> Watch<META> {
         Some(self.receive().await?.map(|(entry, _)| entry))
     }
 
+    /// Restarts a [`Client`]'s watch after it has returned an error, with the history check of a change of nodes.
+    /// Returns false, and does nothing, if the watch has not failed or belongs to a single connection.
+    pub fn resume(&mut self) -> bool {
+        let (Some(client), Some(cursor)) = (&self.client, self.stopped_at.take()) else { return false };
+        *self = Watch::on_cluster(client.clone(), cursor);
+        true
+    }
+
     async fn receive(&mut self) -> Option<Result<(Entry, Option<EntryMeta>), ClientError>> {
         while self.entries.is_empty() {
             match self.batches.recv().await? {
@@ -88,7 +99,10 @@ impl<const META: bool> Watch<META> {
                     }
                     self.entries.extend(batch.entries.into_iter().zip(batch.metas));
                 }
-                Err(error) => return Some(Err(error)),
+                Err((error, cursor)) => {
+                    self.stopped_at = cursor;
+                    return Some(Err(error));
+                }
             }
         }
         self.entries.pop_front().map(Ok)
@@ -107,21 +121,21 @@ impl<const META: bool> Watch<META> {
         let (out, batches) = mpsc::channel(1);
         let task = tokio::spawn(async move {
             loop {
-                let batch = subscription.next_batch(&mut cursor).await;
+                let batch = subscription.next_batch(&mut cursor).await.map_err(|error| (error, None));
                 let is_last = batch.is_err();
                 if out.send(batch).await.is_err() || is_last {
                     return;
                 }
             }
         });
-        Ok(Watch { batches, entries: VecDeque::new(), client: None, task })
+        Ok(Watch { batches, entries: VecDeque::new(), client: None, stopped_at: None, task })
     }
 
     /// A watch on whichever node can be read from, resumed on the next one when that is lost.
     pub(crate) fn on_cluster(client: Client, cursor: Cursor) -> Self {
         let (out, batches) = mpsc::channel(1);
         let task = tokio::spawn(follow::run(client.clone(), cursor, META, out));
-        Watch { batches, entries: VecDeque::new(), client: Some(client), task }
+        Watch { batches, entries: VecDeque::new(), client: Some(client), stopped_at: None, task }
     }
 }
 

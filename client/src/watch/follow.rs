@@ -13,7 +13,7 @@ pub(super) async fn run(client: Client, cursor: Cursor, with_meta: bool, out: Ba
     let mut follower = Follower { cursor, out };
     if let Err(error) = Failover::run(client, with_meta, &mut follower).await {
         // The consumer may be gone.
-        let _ = follower.out.send(Err(error)).await;
+        let _ = follower.out.send(Err((error, Some(follower.cursor)))).await;
     }
 }
 
