@@ -1,10 +1,12 @@
 //! Runs an operation's future for the blocking or the asyncio API.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use pyo3::prelude::*;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::asyncio;
@@ -22,6 +24,8 @@ impl<T, F: Future<Output = Result<T, Failure>> + Send + 'static> Operation<T> fo
 pub(crate) enum Kind {
     /// It often completes at once, so it is first tried with the GIL. Regaining a contended GIL takes milliseconds.
     Local,
+    /// It is polled only with the GIL, after signal handlers have run, so an interrupted wait consumes no item.
+    Stream,
     Remote,
     Write,
 }
@@ -73,6 +77,15 @@ impl Runner {
         }
     }
 
+    fn wait<T: Send>(
+        self,
+        py: Python<'_>,
+        limit: Duration,
+        future: impl Future<Output = T> + Send,
+    ) -> Option<T> {
+        py.detach(|| self.process.runtime.block_on(async { timeout(limit, future).await.ok() }))
+    }
+
     fn block_on<T: Output>(
         self,
         py: Python<'_>,
@@ -81,8 +94,20 @@ impl Runner {
     ) -> Result<T, Failure> {
         let mut interval = SIGNAL_INTERVAL;
         loop {
-            let wait = async { timeout(interval, &mut operation).await };
-            if let Ok(result) = py.detach(|| self.process.runtime.block_on(wait)) {
+            if kind == Kind::Stream {
+                let wakeup = Arc::new(Wakeup(Notify::new()));
+                if let Poll::Ready(result) = poll(self.process, operation.as_mut(), &wakeup.clone().into()) {
+                    return result;
+                }
+                self.wait(py, interval, wakeup.0.notified());
+            } else if let Some(result) = self.wait(py, interval, &mut operation) {
+                // Python would run the handlers on return, and discard the result without a note.
+                if kind == Kind::Write
+                    && let Err(cause) = py.check_signals()
+                {
+                    kind.abandon(cause.value(py))?;
+                    return Err(cause.into());
+                }
                 return result;
             }
             let signals = py.check_signals();
@@ -100,6 +125,14 @@ impl Runner {
                 interval = Duration::MAX;
             }
         }
+    }
+}
+
+struct Wakeup(Notify);
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 

@@ -20,7 +20,7 @@ use crate::errors::{ClosedError, Failure, HeadwaterError, invalid};
 use crate::process::{Process, Resource};
 use crate::reads::Backend;
 use crate::results::{Object, Output};
-use crate::source::{Source, WatchState};
+use crate::source::{FeedSource, Source, WatchState};
 use crate::stream::BaseStream;
 
 type Name = Arg<ShardName>;
@@ -62,10 +62,18 @@ impl BaseClient {
         self.runner.run(py, Kind::Write, write(self.backend()?.client.clone()))
     }
 
-    fn stream<'py>(&self, py: Python<'py>, start: impl FnOnce(rust::Client) -> Source) -> Object<'py> {
+    fn stream<'py>(
+        &self,
+        py: Python<'py>,
+        from_now: bool,
+        start: impl FnOnce(rust::Client) -> Source,
+    ) -> Object<'py> {
         let client = self.backend()?.client.clone();
-        let _runtime = self.runner.process.runtime.enter();
-        BaseStream::new(self.runner, start(client)).into_python(py)
+        let stream = {
+            let _runtime = self.runner.process.runtime.enter();
+            BaseStream::new(self.runner, start(client))
+        };
+        if from_now { stream.start_now(py) } else { stream.into_python(py) }
     }
 
     fn derive<'py>(
@@ -103,7 +111,7 @@ impl BaseClient {
         timeout: f64,
         read_from: &str,
         forward_to_rw: bool,
-        replica: Option<connect::Replica>,
+        replica: Option<Bound<'py, PyAny>>,
     ) -> Object<'py> {
         let options = Options {
             nodes: connect::nodes(nodes)?,
@@ -112,7 +120,7 @@ impl BaseClient {
             read_from: connect::read_from(read_from)?,
             forward_to_rw,
         };
-        let replica = replica.map(connect::Replica::options).transpose()?;
+        let replica = replica.map(connect::replica).transpose()?;
         let runner = Runner {
             process: Process::current(class.py())?,
             is_async: class.is_subclass_of::<AsyncClient>()?,
@@ -366,8 +374,8 @@ impl BaseClient {
 
     /// The changes under a prefix in commit order, in batches. Unless `follow` is set, it ends once it has caught up.
     ///
-    /// It starts at the beginning, `after` a position or LSN, or `since` a time. With "now", it starts at its first
-    /// batch, which is empty.
+    /// It starts at the beginning, `after` a position or LSN, or `since` a time. "now" is fixed when this call
+    /// returns, or in asyncio on entering `async with`. The first batch is then empty.
     #[pyo3(signature = (prefix="", *, after=None, since=None, follow=true, consistency="strong"))]
     fn feed<'py>(
         &self,
@@ -379,19 +387,24 @@ impl BaseClient {
         consistency: &str,
     ) -> Object<'py> {
         let (start, level) = (feed_start(after, since)?, level(consistency)?);
-        let position = if let FeedStart::After(position) = &start { Some(position.clone()) } else { None };
-        self.stream(py, |client| Source::Feed {
-            feed: client.feed(prefix, start, level),
-            follow,
-            caught_up: false,
-            position,
+        self.stream(py, start == FeedStart::Now, |client| {
+            let feed = Some(client.feed(prefix, start.clone(), level));
+            Source::Feed(FeedSource {
+                client,
+                prefix: prefix.into(),
+                start,
+                level,
+                follow,
+                caught_up: false,
+                feed,
+            })
         })
     }
 
     /// A shard's present and future entries, from the seqno `start` on.
     #[pyo3(signature = (shard, start=Arg(Seqno::ZERO)), text_signature = "($self, shard, start=0)")]
     fn watch<'py>(&self, py: Python<'py>, shard: Name, start: Arg<Seqno>) -> Object<'py> {
-        self.stream(py, |client| Source::Shard {
+        self.stream(py, false, |client| Source::Shard {
             client,
             shard: shard.0,
             state: WatchState::Starting(start.0),
@@ -420,7 +433,11 @@ impl BaseClient {
         since: Option<&str>,
     ) -> Object<'py> {
         let cursor = prefix_cursor(prefix, after, since)?;
-        self.stream(py, |client| Source::Prefix { watch: client.watch_prefix_with_meta(cursor), error: None })
+        self.stream(py, since.is_some(), |client| Source::Prefix {
+            watch: client.watch_prefix_with_meta(cursor),
+            client,
+            error: None,
+        })
     }
 }
 

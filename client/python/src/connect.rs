@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use headwater_client::{Identity, ReadFrom};
 use headwater_embedded::{Choice, ReplicaOptions};
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 
 use crate::arguments::Arg;
@@ -43,9 +44,17 @@ pub(crate) fn read_from(text: &str) -> PyResult<ReadFrom> {
     }
 }
 
+pub(crate) fn replica(value: Bound<'_, PyAny>) -> PyResult<ReplicaOptions> {
+    if !value.is_instance(&value.py().import("headwater._types")?.getattr("ReplicaOptions")?)? {
+        let message = format!("`replica` must be a ReplicaOptions or None, not {}", value.get_type().name()?);
+        return Err(PyTypeError::new_err(message));
+    }
+    value.extract::<Replica>()?.options()
+}
+
 /// The attributes of `headwater.ReplicaOptions`.
 #[derive(FromPyObject)]
-pub(crate) struct Replica {
+struct Replica {
     prefixes: Vec<String>,
     newest: Option<Arg<u64>>,
     memory_bytes_max: Arg<u64>,
@@ -57,7 +66,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn options(self) -> PyResult<ReplicaOptions> {
+    fn options(self) -> PyResult<ReplicaOptions> {
         let mut options = ReplicaOptions::default();
         options.prefixes = self.prefixes;
         options.newest = self.newest.map(|count| count.0);

@@ -22,19 +22,45 @@ use crate::source::Source;
 pub(crate) struct BaseStream {
     runner: Runner,
     shared: Arc<Shared>,
+    /// Whether the source starts "now", which its first item fixes. That item has no changes.
+    from_now: bool,
     position_at_close: OnceLock<Option<String>>,
 }
 
 struct Shared {
     source: Resource<Source>,
     /// Queues concurrent readers, because a source wakes only one.
-    reader: Mutex<()>,
+    reader: Mutex<Reader>,
     closed: Notify,
 }
 
+#[derive(Default)]
+struct Reader {
+    started: bool,
+    /// The item that `start` received.
+    first: Option<Item>,
+}
+
 impl Shared {
+    async fn start(&self) -> Result<(), Failure> {
+        let mut reader = self.reader.lock().await;
+        if !reader.started {
+            *reader = Reader { first: self.receive(&mut None).await?, started: true };
+        }
+        Ok(())
+    }
+
     async fn next(&self) -> Result<Option<Item>, Failure> {
-        let _reader = self.reader.lock().await;
+        let mut reader = self.reader.lock().await;
+        let item = self.receive(&mut reader.first).await?;
+        reader.started = true;
+        Ok(item)
+    }
+
+    async fn receive(&self, first: &mut Option<Item>) -> Result<Option<Item>, Failure> {
+        if first.is_some() {
+            return Ok(self.source.with(|_| first.take())?.flatten());
+        }
         // The source is locked only during a poll, so that other threads can close it. Its channel keeps the waker.
         let next = poll_fn(|context| {
             self.source.with(|source| pin!(source.next()).poll(context))?.unwrap_or(Poll::Ready(Ok(None)))
@@ -50,10 +76,27 @@ impl BaseStream {
     pub(crate) fn new(runner: Runner, source: Source) -> BaseStream {
         let shared = Shared {
             source: Resource::new(runner.process, source),
-            reader: Mutex::new(()),
+            reader: Mutex::default(),
             closed: Notify::new(),
         };
-        BaseStream { runner, shared: Arc::new(shared), position_at_close: OnceLock::new() }
+        BaseStream { runner, shared: Arc::new(shared), from_now: false, position_at_close: OnceLock::new() }
+    }
+
+    /// Returns a stream that starts "now". A blocking one waits for its start here, and the other in `__aenter__`.
+    pub(crate) fn start_now(mut self, py: Python<'_>) -> Object<'_> {
+        self.from_now = true;
+        if !self.runner.is_async {
+            self.after_start(py, ())?;
+        }
+        self.into_python(py)
+    }
+
+    fn after_start<'py>(&self, py: Python<'py>, value: impl Output) -> Object<'py> {
+        if !self.from_now {
+            return self.runner.ready(py, value);
+        }
+        let shared = self.shared.clone();
+        self.runner.run(py, Kind::Stream, async move { shared.start().await.map(|()| value) })
     }
 }
 
@@ -65,7 +108,7 @@ impl BaseStream {
         self.runner.process.check()?;
         let (shared, is_async, timeout) =
             (self.shared.clone(), self.runner.is_async, timeout.map(seconds).transpose()?);
-        self.runner.run(py, Kind::Local, async move {
+        self.runner.run(py, Kind::Stream, async move {
             let item = match timeout {
                 Some(timeout) => tokio::time::timeout(timeout, shared.next())
                     .await
@@ -149,8 +192,7 @@ impl AsyncStream {
     }
 
     fn __aenter__(this: Bound<'_, Self>) -> Object<'_> {
-        let runner = this.as_super().get().runner;
-        runner.ready(this.py(), this.into_any().unbind())
+        this.as_super().get().after_start(this.py(), this.clone().into_any().unbind())
     }
 
     #[pyo3(signature = (*_args))]

@@ -31,27 +31,31 @@ class Cluster:
         self.nodes: list[str] = []
         self._directory = directory
         self._processes: list[subprocess.Popen[bytes]] = []
+        self._flags = flags
         self._rw = 0
         try:
-            self._start("rw-node", *flags)
+            self._add("rw-node", *flags)
             for _ in range(replicas):
-                self._start("ro-node", "--rw", self.nodes[0], *flags)
+                self._add("ro-node", "--rw", self.nodes[0], *flags)
         except BaseException:
             self.__exit__()
             raise
 
-    def _start(self, role: str, *flags: str) -> None:
-        name = f"node-{len(self.nodes)}"
+    def _add(self, role: str, *flags: str) -> None:
+        self.nodes.append(self._start(role, f"node-{len(self.nodes)}", "127.0.0.1:0", *flags))
+
+    def _start(self, role: str, name: str, address: str, *flags: str) -> str:
         ready, log = self._directory / f"{name}.ready", self._directory / f"{name}.log"
         command = [str(program(role)), "--name", name, "--data-dir", name, "--ready-file", ready.name, *flags]
-        command += ["--listen", "127.0.0.1:0", "--pg-listen", "off", "--http-listen", "off"]
-        with log.open("wb") as output:
+        command += ["--listen", address, "--pg-listen", "off", "--http-listen", "off"]
+        ready.unlink(missing_ok=True)
+        with log.open("ab") as output:
             process = subprocess.Popen(command, cwd=self._directory, stdout=output, stderr=output)
         self._processes.append(process)
         wait_until(lambda: process.poll() is not None or (ready.exists() and ready.read_text()), f"{name} serves")
         if process.returncode is not None:
             raise RuntimeError(f"{name} exited: {log.read_text()}")
-        self.nodes.append(ready.read_text().strip())
+        return ready.read_text().strip()
 
     @property
     def rw(self) -> str:
@@ -77,6 +81,15 @@ class Cluster:
             yield
         finally:
             process.send_signal(signal.SIGCONT)
+
+    @contextmanager
+    def outage(self) -> Iterator[None]:
+        """Kills a cluster's only node, and restarts it at the same address."""
+        [address] = self.nodes
+        self.__exit__()
+        self._processes.clear()
+        yield
+        self._start("rw-node", "node-0", address, *self._flags)
 
     def __enter__(self) -> Self:
         return self

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 from eventsourcing.persistence import IntegrityError, OperationalError, Tracking
 from eventsourcing_support import Counters, events, shop
-from local_cluster import wait_until
+from local_cluster import Cluster, wait_until
 
 from headwater import ConflictError, UnknownOutcomeError
 from headwater.eventsourcing import HeadwaterDatastore, UnsettledWriteError
@@ -121,11 +121,26 @@ def test_a_condition_that_never_holds_times_out(cluster, prefix):
     assert view.max_tracking_id("Stock") is None
 
 
+def with_short_timeout(cluster, aggregate, settle_timeout):
+    """A recorder with a timeout of 1 s. A patient client has opened its connections, and saved the first event."""
+    factory = shop(cluster)
+    factory.application_recorder().insert_events(events(aggregate, 1))
+    client = factory.datastore.client.with_timeout(1)
+    factory.datastore = HeadwaterDatastore(lambda: client, factory.datastore.prefix, settle_timeout)
+    return factory.application_recorder()
+
+
+def test_a_subscription_continues_after_an_outage(tmp_path):
+    with Cluster(tmp_path, replicas=0) as cluster, with_short_timeout(cluster, "a", 30).subscribe() as subscription:
+        assert next(subscription).id == 1
+        with cluster.outage(), pytest.raises(OperationalError):
+            next(subscription)
+        shop(cluster).application_recorder().insert_events(events("a", 2))
+        assert next(subscription).id == 2
+
+
 def test_a_frozen_rw(own_cluster):
-    patient = shop(own_cluster, PERSISTENCE_TIMEOUT="1").application_recorder()
-    hasty = shop(own_cluster, PERSISTENCE_TIMEOUT="1", PERSISTENCE_SETTLE_TIMEOUT="0.1").application_recorder()
-    patient.insert_events(events("a", 1))
-    hasty.insert_events(events("b", 1))
+    patient, hasty = with_short_timeout(own_cluster, "a", 30), with_short_timeout(own_cluster, "b", 0.1)
     with ThreadPoolExecutor() as pool, own_cluster.frozen_rw():
         saved = pool.submit(patient.insert_events, events("a", 2))
         with pytest.raises(UnsettledWriteError) as raised:

@@ -37,6 +37,12 @@ def test_a_bad_variable_is_named(cluster, name, value):
         shop(cluster, **{name: value}).application_recorder()
 
 
+@pytest.mark.parametrize("name", ["USER", "SECRET", "SECRET_FILE", "TLS_CA"])
+def test_an_empty_variable_is_named(cluster, name):
+    with pytest.raises(InfrastructureFactoryError, match=f"HEADWATER_{name} is empty"):
+        shop(cluster, **{f"HEADWATER_{name}": ""})
+
+
 def test_names_cannot_overlap(cluster, prefix):
     with pytest.raises(InfrastructureFactoryError, match="must not contain"):
         HeadwaterFactory(Environment("shop/events", settings(cluster, prefix)))

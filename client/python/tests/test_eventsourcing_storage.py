@@ -3,6 +3,7 @@
 import itertools
 import random
 from contextlib import closing
+from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
@@ -30,8 +31,8 @@ def test_the_layout_is_stable(factory, recorder, client, prefix, monkeypatch):
     factory.tracking_recorder(Counters).increment("sold", Tracking("Stock", 25))
 
     start = b'{"format":1,"write":"abababababababab",'
-    first = start + b'"uuid":"%s","version":1,"topic":"topic"}\n\xff\n' % uuid.encode()
-    second = start + b'"id":"\\u00e9","version":7,"topic":"topic"}\n'
+    first = start + b'"uuid":"%s","version":1,"topic":"topic","first":true}\n\xff\n' % uuid.encode()
+    second = start + b'"id":"\\u00e9","version":7,"topic":"topic","first":true}\n'
     snapshot = start + b'"id":"\\u00e9","version":%d,"topic":"topic","highest":20}\nstate'
     stored = {name.removeprefix(prefix): {e.seqno: e.data for e in client.scan(name)} for name in client.names(prefix)}
     assert stored == {
@@ -126,6 +127,46 @@ def test_removed_data_is_reported(recorder, client, prefix):
     assert recorder.select_events("a") == recorder.select_events("a", desc=True) == []
     with pytest.raises(DataError, match="deleted"):
         recorder.insert_events(events("a", 4))
+
+
+@pytest.mark.parametrize("desc", [False, True])
+def test_removed_events_are_reported(recorder, client, prefix, desc):
+    recorder.insert_events(events("a", 1, 2, 3, 4, 5))
+    client.truncate(f"{prefix}shop/events/a", 4)
+    for gt, lte in itertools.product([None, 1, 2], [None, 3, 4]):
+        with pytest.raises(DataError, match="below 4 were truncated"):
+            recorder.select_events("a", gt=gt, lte=lte, desc=desc)
+    assert len(recorder.select_events("a", gt=3, desc=desc)) == 2
+    client.delete(f"{prefix}shop/events/a")
+    with pytest.raises(DataError, match="deleted"):
+        recorder.select_events("a", gt=2, desc=desc)
+
+
+def test_deleted_notifications_are_reported(recorder, client, prefix):
+    recorder.insert_events(events("a", 1, 2))
+    client.delete(f"{prefix}shop/notifications")
+    for start in (None, 2, 3):
+        with pytest.raises(DataError, match="deleted"):
+            recorder.select_notifications(start, 10)
+
+
+def test_common_reads_take_one_request(recorder):
+    recorder.insert_events(events("a", 1, 2))
+    spy = recorder.datastore._client = Mock(wraps=recorder.datastore.client)
+    reads = [recorder.select_events("a", gt=gt) for gt in (None, 1, 2)]
+    reads += [recorder.select_events(name, desc=desc, limit=1) for name in "ab" for desc in (False, True)]
+    reads += [recorder.select_notifications(start, 1) for start in (1, 2, 3)]
+    assert len(spy.method_calls) == len(reads)
+
+
+def test_a_subscription_stays_at_an_entry_that_it_cannot_decode(recorder, client, prefix):
+    client.append(f"{prefix}shop/notifications", b'{"format":2}')
+    recorder.insert_events(events("a", 1))
+    with recorder.subscribe() as subscription:
+        for _ in range(2):
+            with pytest.raises(DataError, match="format 2"):
+                next(subscription)
+    assert list(subscription) == []
 
 
 def test_a_subscription_can_start_beyond_the_head_and_ends_at_close(factory, recorder):

@@ -2,10 +2,11 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import threading
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import islice
 
 import pytest
@@ -17,12 +18,20 @@ import headwater as hw
 def test_writers_streams_and_replicas_follow_a_switchover(own_cluster):
     async def write_during_switchover():
         async with await hw.AsyncClient.connect(own_cluster.rw, timeout=60) as writer:
-            switchover = asyncio.create_task(asyncio.to_thread(own_cluster.switchover))
             count = 1
-            while not switchover.done():
-                await writer.append_once("log", b"%d" % count, producer="producer", sequence=count)
+
+            async def write():
+                nonlocal count
+                written = await writer.append_once("log", b"%d" % count, producer="producer", sequence=count)
+                assert written.seqno == count
                 count += 1
+
+            await write()
+            switchover = asyncio.create_task(asyncio.to_thread(own_cluster.switchover))
+            while not switchover.done():
+                await write()
             await switchover
+            await write()
             return count
 
     with hw.Client.connect(own_cluster.rw, timeout=60, read_from="rw", replica=hw.ReplicaOptions()) as client:
@@ -38,6 +47,71 @@ def test_writers_streams_and_replicas_follow_a_switchover(own_cluster):
         assert (client.head("log").seqno, client.replica_status().rw) == (count, own_cluster.rw)
 
 
+def next_data(stream):
+    for item in stream:
+        for change in getattr(item, "changes", [item]):
+            if not isinstance(change, hw.Complete):
+                return change.data
+
+
+@pytest.mark.parametrize("lose_history", [False, True])
+def test_streams_reopen_after_an_outage(tmp_path, lose_history):
+    with Cluster(tmp_path, replicas=0) as cluster, hw.Client.connect(cluster.nodes, timeout=60) as client:
+        with cluster.outage():
+            shutil.copytree(tmp_path / "node-0", tmp_path / "backup", ignore=shutil.ignore_patterns("*.sock"))
+        client.append_once("log", b"before", producer="producer", sequence=0)
+        hasty = client.with_timeout(1)
+        streams = [hasty.watch("log"), hasty.feed("log"), hasty.watch_prefix("log")]
+        assert [next_data(stream) for stream in streams] == [b"before"] * 3
+        with cluster.outage():
+            for stream in streams:
+                with pytest.raises(hw.UnavailableError):
+                    next_data(stream)
+            if lose_history:
+                shutil.rmtree(tmp_path / "node-0")
+                (tmp_path / "backup").rename(tmp_path / "node-0")
+        # A copied directory reuses the lost epoch's number. Another restart begins a new one, as a failover would.
+        with cluster.outage():
+            pass
+        hw.Client.connect(cluster.nodes, timeout=60).append("log", b"after")
+        if lose_history:
+            for stream in streams * 2:
+                with pytest.raises(hw.HistoryChangedError):
+                    next_data(stream)
+        else:
+            assert [next_data(stream) for stream in streams] == [b"after"] * 3
+
+
+def interrupt_then(action):
+    """Signals the main thread once it waits, and then ends its wait with `action`."""
+    # A background job inherits an ignored SIGINT.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    timer = threading.Timer(0.52, lambda: (os.kill(os.getpid(), signal.SIGINT), action()))
+    timer.start()
+    return timer
+
+
+@pytest.mark.parametrize("method", ["feed", "watch_prefix"])
+def test_a_signal_just_before_an_item_does_not_consume_it(client, prefix, method):
+    with getattr(client, method)(prefix, since="now") as stream:
+        next(stream)
+        with pytest.raises(KeyboardInterrupt):
+            writer = interrupt_then(lambda: client.append(prefix, b"a"))
+            next_data(stream)
+        writer.join()
+        client.append(prefix, b"b")
+        assert next_data(getattr(client, method)(prefix, after=stream.position)) == next_data(stream) == b"a"
+
+
+def test_a_signal_just_before_a_response_has_the_note(tmp_path):
+    with Cluster(tmp_path, replicas=0) as cluster, ExitStack() as frozen:
+        client = hw.Client.connect(cluster.nodes, timeout=60)
+        frozen.enter_context(cluster.frozen_rw())
+        with pytest.raises(KeyboardInterrupt, match="outcome is unknown"):
+            interrupt_then(frozen.close)
+            client.append("log", b"")
+
+
 def time_out(client, _):
     with pytest.raises(hw.UnknownOutcomeError, match="may have happened"):
         client.with_timeout(0.5).compare_and_set("log", 1, b"once")
@@ -46,9 +120,7 @@ def time_out(client, _):
 
 
 def interrupt(client, _):
-    # A background job inherits an ignored SIGINT.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGINT)).start()
+    interrupt_then(lambda: None)
     with pytest.raises(KeyboardInterrupt, match="outcome is unknown"):
         client.compare_and_set("log", 1, b"once")
 

@@ -203,3 +203,8 @@ def test_a_replica_serves_its_prefixes(cluster, client, prefix, transport, lease
 def test_bad_arguments_are_named(client, call, error, message):
     with pytest.raises(error, match=message):
         call(client)
+
+
+def test_replica_needs_its_options(cluster):
+    with pytest.raises(TypeError, match="ReplicaOptions or None, not bool"):
+        hw.Client.connect(cluster.nodes, replica=True)

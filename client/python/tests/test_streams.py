@@ -93,3 +93,24 @@ def test_cancelled_waits_lose_no_batch(cluster, client, prefix):
         assert [batch async for batch in feed] == []
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("method", ["feed", "watch_prefix"])
+def test_now_is_fixed_before_the_next_write(cluster, client, prefix, method):
+    def seqnos(item):
+        return [change.seqno for change in getattr(item, "changes", [item]) if isinstance(change, hw.Change)]
+
+    async def main():
+        reader = await hw.AsyncClient.connect(cluster.nodes, timeout=30)
+        async with reader, getattr(reader, method)(prefix, since="now") as stream:
+            position, written = stream.position, client.append(prefix, b"")
+            assert (seqnos(await stream.next(30)), stream.position) == ([], position)
+            while not (found := seqnos(await stream.next(30))):
+                pass
+            assert found == [written.seqno]
+
+    stream = getattr(client, method)(prefix, since="now")
+    position, written = stream.position, client.append(prefix, b"")
+    assert (seqnos(stream.next(30)), stream.position) == ([], position)
+    assert next(filter(None, map(seqnos, stream))) == [written.seqno]
+    asyncio.run(main())

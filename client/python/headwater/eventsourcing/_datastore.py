@@ -4,14 +4,14 @@ import os
 from collections.abc import Callable, Iterator
 from weakref import WeakValueDictionary
 
-from eventsourcing.persistence import ApplicationRecorder, InterfaceError, Subscription
+from eventsourcing.persistence import ApplicationRecorder, DataError, InterfaceError, Subscription
 
 from headwater import Client, Entry
 
 from ._errors import translated
 from ._format import SEQNO_MAX
 
-PAGE_ENTRIES = 1000
+PAGE_ENTRIES = 1024
 
 
 class HeadwaterDatastore:
@@ -49,9 +49,11 @@ class HeadwaterDatastore:
 
     def ascending(self, shard: str, first: int, last: int, needed: int | None = None) -> Iterator[Entry]:
         """The entries from `first` to `last`. `needed` sizes the first request, and later ones grow."""
-        size = needed or PAGE_ENTRIES
+        start, size = first, needed or PAGE_ENTRIES
         while first <= last:
             page = self.client.scan(shard, first, min(size, PAGE_ENTRIES, last - first + 1))
+            if not page and first > start:
+                raise DataError(f"{shard!r} was deleted during the read")
             if page and page[-1].seqno > last:
                 yield from (entry for entry in page if entry.seqno <= last)
                 return

@@ -26,6 +26,7 @@ from headwater import Commit
 from ._datastore import HeadwaterDatastore, HeadwaterRecorder
 from ._errors import DuplicateError, translated
 from ._format import SEQNO_MAX, decode, encode_event, to_event, to_notification
+from ._ranges import backward, forward
 from ._subscription import HeadwaterSubscription
 from ._tracking import HeadwaterTrackingRecorder, plan_tracking
 from ._write import Write, by_shard, reject_unused
@@ -53,8 +54,8 @@ class HeadwaterAggregateRecorder(HeadwaterRecorder, AggregateRecorder):
     ) -> Sequence[StoredEvent]:
         store, shard = self.datastore, f"{self.datastore.prefix}events/{originator_id}"
         first, last = 0 if gt is None else max(gt + 1, 0), SEQNO_MAX if lte is None else lte
-        entries = store.descending(shard, first, last) if desc else store.ascending(shard, first, last, limit)
-        return [to_event(decode(shard, entry)) for entry in islice(entries, limit)]
+        found = backward(store, shard, first, last) if desc else forward(store, shard, first, last, limit)
+        return [to_event(fields) for fields in islice(found, limit)]
 
 
 class HeadwaterApplicationRecorder(HeadwaterAggregateRecorder, ApplicationRecorder):
@@ -90,13 +91,8 @@ class HeadwaterApplicationRecorder(HeadwaterAggregateRecorder, ApplicationRecord
         return list(islice(self._notifications(first, end, limit, topics), limit))
 
     def _notifications(self, first: int, end: int, needed: int, topics: Sequence[str]) -> Iterator[Notification]:
-        shard = self._log
-        # The scan is not cut at `end`, so that it detects a truncate beyond it.
-        entries = self.datastore.ascending(shard, first, SEQNO_MAX, min(needed, end - first))
-        for seqno, entry in zip(range(first, end), entries, strict=False):
-            if entry.seqno != seqno:
-                raise DataError(f"notifications {seqno + 1} to {entry.seqno} were truncated from {shard!r}")
-            fields = decode(shard, entry)
+        found = forward(self.datastore, self._log, first, end - 1, needed, is_log=True)
+        for seqno, fields in enumerate(found, first):
             if not topics or fields["topic"] in topics:
                 yield to_notification(fields, seqno)
 
@@ -139,7 +135,7 @@ class _EventWrite(Write):
             self.first_versions[shard] = min(versions)
             for previous, version in pairwise(versions):
                 _check_follows(shard, previous, version)
-        self.entries = [(f"{prefix}{event.originator_id}", encode_event(self.id, event)) for event in events]
+        self.events = [(f"{prefix}{event.originator_id}", event) for event in events]
 
     def plan(self, first_attempt: bool) -> Commit:
         commit = Commit() if self.tracking is None else plan_tracking(self, self.tracking)
@@ -147,14 +143,18 @@ class _EventWrite(Write):
         new = {shard for shard, first in self.first_versions.items() if first <= 1} if first_attempt else self._new()
         for shard, first in self.first_versions.items():
             commit.if_head(shard, None if shard in new else first - 1)
-        for shard, data in self.entries:
+        entries = []
+        for shard, event in self.events:
             if shard in new:
                 new.remove(shard)
+                data = encode_event(self.id, event, first=True)
                 commit.begin(shard, self.first_versions[shard], data)
             else:
+                data = encode_event(self.id, event)
                 commit.append(shard, data)
+            entries.append(data)
         if self.log is not None:
-            for _, data in self.entries:
+            for data in entries:
                 commit.append(self.log, data)
         return commit
 

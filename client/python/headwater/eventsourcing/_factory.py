@@ -72,6 +72,9 @@ def _open(env: Environment) -> HeadwaterDatastore:
         raise InfrastructureFactoryError(f"{_variable(env, 'PERSISTENCE_PREFIX')} must end with '/', but is {prefix!r}")
     timeout = _seconds(env, "PERSISTENCE_TIMEOUT", "5")
     keys = ["HEADWATER_USER", "HEADWATER_SECRET", "HEADWATER_SECRET_FILE", "HEADWATER_TLS_CA"]
+    for key in keys:
+        if env.get(key) == "":
+            raise InfrastructureFactoryError(f"{_variable(env, key)} is empty; give it a value or unset it")
     user, secret, secret_file, tls_ca = map(env.get, keys)
 
     def connect() -> Client:

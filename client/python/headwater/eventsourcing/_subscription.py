@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 from eventsourcing.persistence import ApplicationRecorder, Notification, Subscription
 
+from headwater import Entry
+
 from ._datastore import HeadwaterDatastore
 from ._errors import translated
 from ._format import decode, to_notification
@@ -20,6 +22,7 @@ class HeadwaterSubscription(Subscription[ApplicationRecorder]):
     ) -> None:
         super().__init__(recorder, gt, topics)
         self._shard = shard
+        self._undecoded: Entry | None = None
         self._watch = datastore.client.watch(shard, max(gt or 0, 0))
         datastore.stop_at_close(self)
 
@@ -30,8 +33,13 @@ class HeadwaterSubscription(Subscription[ApplicationRecorder]):
 
     @translated
     def __next__(self) -> Notification:
-        for entry in self._watch:
+        while not self._has_been_stopped:
+            # An entry stays until it is decoded, so that an error repeats.
+            entry = self._undecoded = self._undecoded or next(self._watch)
             fields = decode(self._shard, entry)
-            if not self._topics or fields["topic"] in self._topics:
-                return to_notification(fields, entry.seqno)
+            wanted = not self._topics or fields["topic"] in self._topics
+            notification = to_notification(fields, entry.seqno) if wanted else None
+            self._undecoded = None
+            if notification is not None:
+                return notification
         raise StopIteration
