@@ -264,3 +264,15 @@ fn values_that_are_probably_mistakes_cause_a_warning() {
         assert_eq!(warned(file), setting, "{file}");
     }
 }
+
+#[test]
+fn http_settings_without_an_effect_are_refused() {
+    for (flags, setting) in [
+        (&["--http-api=on", "--http-listen=off"][..], "http_api"),
+        (&["--http-hosts=a"], "http_hosts"),
+        (&["--http-api=on", "--http-hosts=a", "--secret-file=secret"], "http_hosts"),
+    ] {
+        let error = load("", &[], flags).unwrap_err();
+        assert!(error.starts_with(setting), "{error}");
+    }
+}

@@ -39,11 +39,11 @@ async fn each_node_takes_writes_through_switchovers_on_one_connection() {
     let writers = join_all(cluster.nodes().map(async |node| {
         let (mut http, shard) = (Http::to(node).await, node.name());
         for seqno in (0..).take_while(|_| !done.get()) {
+            // So that writes also arrive while there is no RW.
+            tokio::time::sleep(Duration::from_millis(20)).await;
             let request =
                 format!("POST /shards/{shard}?timeout_ms=60000&producer=p/{shard}&sequence={seqno}");
             assert_eq!(http.call(&request, "x").await.ok()["seqno"], seqno);
-            // So that requests also arrive while there is no RW.
-            tokio::time::sleep(Duration::from_millis(20)).await;
             written.set(written.get() + 1);
             // A node between roles serves no read, but none is ever stale.
             let head = http.get(&format!("/shards/{shard}")).await;

@@ -70,7 +70,7 @@ pub(super) fn examples(markdown: &str) -> Vec<Example> {
                 ("console", _) => {
                     *examples.last_mut().unwrap().output.as_mut().unwrap() += &format!("{line}\n")
                 }
-                ("text" | "toml" | "yaml" | "json" | "sql" | "rust,no_run" | "rust", _)
+                ("text" | "toml" | "yaml" | "json" | "sql" | "python" | "rust,no_run" | "rust", _)
                     if !line.starts_with("headwater ") => {}
                 _ => panic!("mark this block as `sh` or `console`, or add its language `{language}`: {line}"),
             }
