@@ -1,4 +1,4 @@
-// Preloaded into a node (LD_PRELOAD) to make its wall clock jump, and its disk hang or fail.
+// Preloaded into a node (LD_PRELOAD) to make its clocks jump, and its disk hang or fail.
 // `faulty_host.rs` controls it through the file that `FAULTS` names.
 
 #define _GNU_SOURCE
@@ -25,11 +25,14 @@ static struct {
     _Atomic int64_t disk_hangs;     // 0: it does not
     _Atomic int64_t flushes_to_fail;
     _Atomic int64_t history_hangs;
+    _Atomic int64_t tick_ns;        // of the monotonic clock; 0: unchanged
 } *faults;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int failed = syscall(SYS_clock_gettime, clock, time);
     if (!failed && clock == CLOCK_REALTIME && faults) time->tv_sec += faults->seconds;
+    int64_t tick_ns = faults ? faults->tick_ns : 0;
+    if (!failed && clock == CLOCK_MONOTONIC && tick_ns) time->tv_nsec -= time->tv_nsec % tick_ns;
     return failed;
 }
 

@@ -1,4 +1,4 @@
-//! Injects host faults into one node: its wall clock jumps, and its disk hangs or fails.
+//! Injects host faults into one node: its clocks jump, and its disk hangs or fails.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,7 @@ impl FaultyHost {
         let mut compiler = Command::new("cc");
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
-        fs::write(&words, [0; 32]).expect("a file can be written");
+        fs::write(&words, [0; 40]).expect("a file can be written");
         node.set_variable("LD_PRELOAD", library).set_variable("FAULTS", &words);
         FaultyHost(File::options().write(true).open(words).expect("it was just made"))
     }
@@ -34,6 +34,11 @@ impl FaultyHost {
     /// library. Nodes bypass it only for monotonic clocks.
     pub fn set_clock_off_by(&self, seconds: i64) {
         self.set(0, seconds);
+    }
+
+    /// Makes `Instant` advance in steps, as with Linux's clock source `jiffies`. Call it before the node starts.
+    pub fn set_clock_tick_ms(&self, ms: i64) {
+        self.set(4, ms * 1_000_000);
     }
 
     /// Makes the disk hang, or lets the blocked calls proceed.

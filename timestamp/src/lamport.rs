@@ -31,6 +31,7 @@ pub struct Stamp {
 ///   read                                                             | arrives, must see 60
 ///   ```
 ///
+/// - A clock can return one value twice, so pass the value that follows the arrival's as `arrival`.
 /// - The cached value and its send time are replaced together, after the value has arrived (R2). The send
 ///   time never decreases.
 ///

@@ -5,7 +5,7 @@
 //! pages, its shard and the whole log ([`Table`], W3). An RO serves a strong read that arrived at time `a` as
 //! follows:
 //!
-//! 1. Get the global timestamp from a fetch sent at or after `a` ([`Lamport`], R1). If it is applied,
+//! 1. Get the global timestamp from a fetch sent after `a` ([`Lamport`], R1). If it is applied,
 //!    respond.
 //! 2. Otherwise get the shard's timestamp in the same way. If it is applied, respond.
 //! 3. Otherwise get the timestamps of all pages that the read can touch ([`Layout::scan_pages`]). If all are

@@ -168,10 +168,10 @@ impl Upstream {
         self.lamports[word].publish(stamp);
     }
 
-    /// The timestamp in `word` from a network fetch that was sent at or after `arrival` (R1).
+    /// The timestamp in `word` from a network fetch that was sent after `arrival` (R1).
     #[inline]
     pub(crate) fn fetched_since(&self, word: usize, arrival: Nanos) -> Option<Lsn> {
-        self.validate(self.lamports[word].cached_since(arrival)?.lsn)
+        self.validate(self.lamports[word].cached_since(after(arrival))?.lsn)
     }
 
     /// Over shared memory: the calling thread's cache of the global timestamp.
@@ -190,4 +190,11 @@ impl Upstream {
     pub(crate) fn validate(&self, sampled: Lsn) -> Option<Lsn> {
         (self.lease_left_us() > 0).then_some(sampled)
     }
+}
+
+/// The earliest send time of a fetch that can serve a read (R1). A fetch with the same clock value may have come first,
+/// and a whole write fits into one tick of a coarse clock.
+#[inline]
+pub(crate) fn after(arrival: Nanos) -> Nanos {
+    Nanos(arrival.0.saturating_add(1))
 }

@@ -2,8 +2,9 @@
 //!
 //! `tests/mutants` has faults that this finds.
 
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
+use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::proxy::Mode;
 
 /// W3, W4, R1, R3, S3: again and again the network holds up what an RO should hear: a timestamp on its way back; then everything; then only the log,
@@ -47,4 +48,29 @@ async fn however_late_an_ro_hears_the_history_is_linearizable() {
     }
     let counts = load.stop().await.assert_linearizable();
     assert!(counts.committed > 900 && counts.mismatched > 50 && counts.strong_reads > 100, "{counts:?}");
+}
+
+/// R1: a fetch, a write and the next read can all happen before the RO's clock advances.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_strong_read_sees_a_write_from_the_same_clock_tick() {
+    let (cluster, proxy) = Cluster::start_behind_proxy(&[("lease", "30s")]).await;
+    let (dir, mut node) = (tempfile::tempdir().unwrap(), cluster.ro("coarse", proxy.address(), "tcp"));
+    FaultyHost::of(&mut node, dir.path()).set_clock_tick_ms(100);
+    node.start().await;
+    node.attached().await;
+    let log = proxy.accepted() - 2;
+    let (rw, ro, shard) = (cluster.rw.connect().await, node.connect().await, ShardName::new("a").unwrap());
+    let mut head = None;
+    for seqno in 0..10 {
+        proxy.set(Mode::HeldFromUpstream(log));
+        let _ = rw.compare_and_set(&shard, head, "x".into(), PATIENCE).await.unwrap();
+        head = Seqno::new(seqno).ok();
+        let release = async {
+            // The RO handles this after the read, because both use one connection.
+            ro.status(PATIENCE).await.unwrap();
+            proxy.set(Mode::Open);
+        };
+        let (read, ()) = tokio::join!(ro.head(&shard, Consistency::Strong, PATIENCE), release);
+        assert_eq!(read.unwrap().entry.map(|entry| entry.seqno), head);
+    }
 }
