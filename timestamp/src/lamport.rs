@@ -22,7 +22,7 @@ pub struct Stamp {
 /// A linear Lamport timestamp: one word's value on an RO, shared by all reads. Only the deprecated
 /// `Lamport::get` uses `F`.
 ///
-/// - A fetch serves a read only if it was *sent* at or after the read's arrival (R1). When it *completed* is
+/// - A fetch serves a read only if it was *sent* after the read's arrival (R1). When it *completed* is
 ///   irrelevant:
 ///
 ///   ```text
@@ -31,7 +31,7 @@ pub struct Stamp {
 ///   read                                                             | arrives, must see 60
 ///   ```
 ///
-/// - A clock can return one value twice, so pass the value that follows the arrival's as `arrival`.
+/// - The methods accept a send time that equals `arrival`. If the clock can return one value twice, add 1 to `arrival`.
 /// - The cached value and its send time are replaced together, after the value has arrived (R2). The send
 ///   time never decreases.
 ///

@@ -171,7 +171,7 @@ impl Upstream {
     /// The timestamp in `word` from a network fetch that was sent after `arrival` (R1).
     #[inline]
     pub(crate) fn fetched_since(&self, word: usize, arrival: Nanos) -> Option<Lsn> {
-        self.validate(self.lamports[word].cached_since(after(arrival))?.lsn)
+        self.validate(self.lamports[word].cached_since(earliest_send_time(arrival))?.lsn)
     }
 
     /// Over shared memory: the calling thread's cache of the global timestamp.
@@ -195,6 +195,6 @@ impl Upstream {
 /// The earliest send time of a fetch that can serve a read (R1). A fetch with the same clock value may have come first,
 /// and a whole write fits into one tick of a coarse clock.
 #[inline]
-pub(crate) fn after(arrival: Nanos) -> Nanos {
+pub(crate) fn earliest_send_time(arrival: Nanos) -> Nanos {
     Nanos(arrival.0.saturating_add(1))
 }

@@ -194,3 +194,15 @@ fn c3_a_reader_applies_nothing_that_many_watches_make_expensive() {
     pipeline.help(&shards, &positions);
     assert_eq!(shards.entries(), 0);
 }
+
+#[test]
+fn proof_cases_of_the_apply_gate() {
+    let mut rw = Rw::new();
+    let ends = [rw.wal.recovered(), rw.append(0), rw.append(1), rw.append(2)];
+    for case in include_str!("../../../../tests/proof/generated/apply-gate.jsonl").lines() {
+        let [received, committed, applied]: [usize; 3] = serde_json::from_str(case).unwrap();
+        let mut applier = rw.applier(rw.wal.history());
+        applier.step(ends[received], ends[committed], false, &ShardLog::new()).unwrap();
+        assert_eq!(applier.applied().lsn, ends[applied], "{case}");
+    }
+}

@@ -131,6 +131,20 @@ mod tests {
     }
 
     #[test]
+    fn proof_cases_of_the_expiry() {
+        for case in include_str!("../../../../tests/proof/generated/lease-expiry.jsonl").lines() {
+            let [request, released, grant, duration_us, expiry]: [u64; 5] =
+                serde_json::from_str(case).unwrap();
+            let offer = Offer { duration_us, grant, suspended_until: 0 };
+            assert_eq!(
+                Requester { offer, request, released, ..Default::default() }.expiry(),
+                expiry,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
     fn l13_an_rw_without_leases_gets_no_request() {
         let mut requester = Requester::default();
         requester.step(Offer::default(), 1000);

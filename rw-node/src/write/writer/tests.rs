@@ -1,5 +1,6 @@
 mod commits;
 mod eviction;
+mod proof_cases;
 mod retention;
 
 use std::sync::atomic::AtomicU64;

@@ -1,5 +1,6 @@
 mod fetches;
 mod leases;
+mod proof_cases;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -143,3 +143,24 @@ fn l5_a_new_link_learns_of_the_running_suspension() {
     test.request(400);
     assert_eq!(test.holder.words(), [0, RO_AHEAD + 1000 * MS]);
 }
+
+/// The proof leaves out joining and suspension, which only delay commits and grants. These ROs are therefore prompt.
+#[test]
+fn proof_cases_of_grants_and_their_end() {
+    type Entry = (u64, Option<u64>);
+    for case in include_str!("../../../../../tests/proof/generated/holders.jsonl").lines() {
+        let (before, report, rw, after): (Entry, [u64; 3], [u64; 3], Entry) =
+            serde_json::from_str(case).unwrap();
+        let ([request, released, received], [committed, duration_us, now]) = (report, rw);
+        let phase = before.1.map_or(Phase::Idle, |until| Phase::Granted { until });
+        let mut holder = Holder { phase, grant: before.0, ..Holder::new(duration_us, Suspension::default()) };
+        let (received, committed) = (Lsn::new(received), Some(Lsn::new(committed)));
+        holder.step(
+            Report { request, released, received },
+            LogPositions { flushed: received, committed },
+            now,
+        );
+        let expiry = holder.gates_until().filter(|_| !matches!(holder.phase, Phase::Joining { .. }));
+        assert_eq!((holder.grant, expiry), after, "{case}");
+    }
+}

@@ -7,7 +7,7 @@ use super::*;
 
 impl Unflushed {
     /// The commit's result, and the LSN that it waits for.
-    fn commit(&self, commit: Commit) -> (Result<Outcome, Error>, Lsn) {
+    pub(super) fn commit(&self, commit: Commit) -> (Result<Outcome, Error>, Lsn) {
         let mut prefixes = match self.writer.prepare(&commit) {
             Ok(prefixes) => prefixes,
             Err(error) => return (Err(error), Lsn::ZERO),
