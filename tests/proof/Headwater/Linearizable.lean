@@ -5,7 +5,8 @@ import Headwater.Spec
 namespace Headwater
 open List
 
-/-- What clients observe. Each call has its own id, so any number of calls can be in progress. -/
+/-- What clients observe. Each call has its own id, so any number of calls can be in progress.
+In a history, an id has one request and then at most one response. -/
 inductive Event | request (id : Nat) (operation : Operation) | response (id : Nat) (result : Result)
   deriving DecidableEq
 

@@ -9,7 +9,7 @@ def storeAt (log : List Commit) (lsn : Nat) : Store := (log.take lsn).foldl (·.
 
 /-! ## What a response depends on (W4) -/
 
-/-- The shards that the RW looks at, up to the first invalid change. -/
+/-- The shards that the RW checks, up to the first invalid change. -/
 def examinedByChanges (shards : Nat → Shard) : List (Nat × Change) → List Nat
   | [] => []
   | (name, change) :: rest =>

@@ -30,23 +30,31 @@ structure Invariant (cfg : Config) (s : State) : Prop where
   /-- R2: a cached value has the send time of its own fetch. -/
   cached : ∀ i slot fetched, (s.ros i).cache slot = some fetched → (slot, fetched) ∈ (s.ros i).sampled
   requests : ∀ i, (s.ros i).released ≤ (s.ros i).request ∧ (s.ros i).request ≤ (s.ros i).leaseClock
-  /-- L1 to L7: while an RO may use its last grant, it has every committed record, and the RW's entry has 1.25
-  times the RO's remaining time left. The 3 allows for the rounding of `duration / 4`. -/
+  now : ∀ i, (s.rw.leaseClock, (s.ros i).leaseClock) ∈ (s.ros i).instants
+  /-- L1 to L7: while an RO may use its last grant, it has every committed record, and commits wait for it until
+  1.25 leases after an instant that followed its request. -/
   lease : ∀ i, let grant := (s.rw.holders i).grant
     (s.ros i).released < grant → (s.ros i).leaseClock < grant + cfg.leaseDuration →
-    i < cfg.holders ∧ s.rw.batchEnd ≤ (s.ros i).received ∧ ∃ expiry, (s.rw.holders i).expiry = some expiry ∧
-      4 * s.rw.leaseClock + 5 * (grant + cfg.leaseDuration - (s.ros i).leaseClock) ≤ 4 * expiry + 3
+    i < cfg.holderCount ∧ s.rw.batchEnd ≤ (s.ros i).received ∧
+      ∃ granted ∈ (s.ros i).instants, grant ≤ granted.2 ∧ granted.2 ≤ (s.ros i).leaseClock ∧
+        let expiry := granted.1 + cfg.leaseDuration + cfg.leaseDuration / 4
+        (s.rw.holders i).expiry = some expiry ∧ s.rw.leaseClock < expiry
 
 theorem provided_eq_some {α : Type} {condition : Prop} [Decidable condition] {a b : α} :
     provided condition a = some b ↔ condition ∧ a = b := by simp
 
 theorem Invariant.rwStep {action rw} (h : Invariant cfg s) (rules : cfg.dropped = none)
     (step : s.rw.step cfg s action = some rw) : Invariant cfg { s with rw } := by
-  cases h
+  obtain ⟨_, _, _, _, _, _, _, requests, now, lease⟩ := h
   cases action <;> obtain ⟨enabled, rfl⟩ := provided_eq_some.1 step <;> clear step <;>
     constructor <;> try assumption
   case takeBatch.rwTable => simp only [mem_flatMap, mem_map, mem_range'_1]; grind
-  all_goals dsimp only; grind [raise, Holder.renew, Holder.expire]
+  case grant.lease =>
+    intro j
+    have := lease j; have := now j; have := requests j
+    simp only [update, Holder.renew]
+    grind
+  all_goals dsimp only; grind [raise, Holder.expire]
 
 theorem Invariant.roStep {i action ro} (h : Invariant cfg s) (rules : cfg.dropped = none)
     (step : (s.ros i).step cfg s action = some ro) : Invariant cfg { s with ros := update s.ros i ro } := by
@@ -76,7 +84,10 @@ theorem Invariant.step {action} (h : Invariant cfg s) (rules : cfg.dropped = non
     constructor <;> simp only [rw, ros] <;> first | assumption | grind
   | elapse =>
     obtain ⟨rate, rfl⟩ := provided_eq_some.1 step
-    exact { h with requests := by have := h.requests; grind, lease := by have := h.lease; grind }
+    refine { h with requests := by have := h.requests; grind, now := by simp, lease := fun i valid early => ?_ }
+    have ⟨holder, received, granted, past, _⟩ := h.lease i valid (Nat.lt_of_add_right_lt early)
+    have := rate.resolve_left (by simp [rules]) i holder granted past
+    exact ⟨holder, received, granted, .tail _ past, by grind⟩
 
 theorem Invariant.init : Invariant cfg {} := by constructor <;> simp
 

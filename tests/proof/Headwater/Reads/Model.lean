@@ -2,7 +2,7 @@ import Headwater.Linearizable
 import Headwater.Reads.Decisions
 
 /-!
-One epoch of a cluster: an RW, its ROs and their clients.
+One epoch of a cluster, from an empty log: an RW, its ROs and their clients.
 
 A node that reads another's word may get any value up to the current one, which covers every delay and
 reordering. Fetches stay in the network forever, so they may be delayed, lost or delivered twice. A node that
@@ -13,12 +13,16 @@ namespace Headwater.Reads
 
 /-- The rules that a counterexample can drop. -/
 inductive Rule
-  | R1 | R1Ties | R4 | S3 | W3StampFirst | W3ApplyBeforePublish | W3ApplyBeforeAcknowledge | W4 | L1 | clockRate
+  | R1 | R4 | S3 | W4 | L1 | clockRate
+  /-- The part of R1 that rejects a fetch with the read's own clock value. -/
+  | R1Ties
+  /-- Each of these is one pair of steps in W3's order. -/
+  | W3StampBeforeApply | W3ApplyBeforePublish | W3ApplyBeforeAcknowledge
   deriving DecidableEq
 
 structure Config where
   /-- The ROs below this number may hold read leases. All others only fetch. -/
-  holders : Nat
+  holderCount : Nat
   /-- Any keys may share a slot, even those of different levels. -/
   hash : Key → Nat
   pageSize : Nat
@@ -29,7 +33,7 @@ structure Config where
 def Config.slots (cfg : Config) (log : List Commit) (index : Nat) : List Nat :=
   log[index]?.elim [] fun commit => (stamped cfg.pageSize (storeAt log index).shards commit.changes).map cfg.hash
 
-/-- The RW holds the commit lock while `published < batchEnd`. -/
+/-- `published` is the commit LSN. The RW holds the commit lock while `published < batchEnd`. -/
 structure Rw where
   flushed : Nat := 0
   batchEnd : Nat := 0
@@ -48,6 +52,8 @@ structure Ro extends Report where
   /-- The timestamps of the received records (L8). -/
   table : Nat → Nat := fun _ => 0
   leaseClock : Nat := 0
+  /-- The RW's lease clock and this one, at every instant so far. Only the clock assumption uses them. -/
+  instants : List (Nat × Nat) := [(0, 0)]
   fetchClock : Nat := 0
   /-- The send times of its fetches. -/
   sent : List Nat := []
@@ -95,7 +101,7 @@ def Rw.step (cfg : Config) (s : State) (rw : Rw) : RwAction → Option Rw
   -- A commit mode only delays this step.
   | .takeBatch lsn =>
     provided (rw.published = rw.batchEnd ∧ rw.published < lsn ∧ lsn ≤ rw.flushed ∧
-        (cfg.dropped = some .L1 ∨ ∀ i < cfg.holders, (rw.holders i).expiry.isSome → lsn ≤ (s.ros i).received))
+        (cfg.dropped = some .L1 ∨ ∀ i < cfg.holderCount, (rw.holders i).expiry.isSome → lsn ≤ (s.ros i).received))
       { rw with
         batchEnd := lsn
         unstamped := (List.range' rw.published (lsn - rw.published)).flatMap fun index =>
@@ -105,13 +111,15 @@ def Rw.step (cfg : Config) (s : State) (rw : Rw) : RwAction → Option Rw
       { rw with
         unstamped := rw.unstamped.filter (· ≠ (slot, lsn))
         table := if cfg.dropped = some .R4 then update rw.table slot lsn else raise rw.table [slot] lsn }
-  | .apply => provided (rw.applied < rw.batchEnd ∧ (rw.unstamped = [] ∨ cfg.dropped = some .W3StampFirst))
+  | .apply => provided (rw.applied < rw.batchEnd ∧ (rw.unstamped = [] ∨ cfg.dropped = some .W3StampBeforeApply))
       { rw with applied := rw.applied + 1 }
-  | .publish => provided (rw.applied = rw.batchEnd ∨ cfg.dropped = some .W3ApplyBeforePublish)
+  | .publish =>
+    provided (rw.applied = rw.batchEnd ∨ cfg.dropped = some .W3ApplyBeforePublish ∧ rw.unstamped = [])
       { rw with published := rw.batchEnd }
-  | .acknowledge => provided (rw.published = rw.batchEnd ∨ cfg.dropped = some .W3ApplyBeforeAcknowledge)
+  | .acknowledge =>
+    provided (rw.published = rw.batchEnd ∨ cfg.dropped = some .W3ApplyBeforeAcknowledge ∧ rw.unstamped = [])
       { rw with acknowledged := rw.batchEnd }
-  | .grant i report => provided (i < cfg.holders ∧ report.IsFrom (s.ros i) ∧ rw.published = rw.batchEnd)
+  | .grant i report => provided (i < cfg.holderCount ∧ report.IsFrom (s.ros i) ∧ rw.published = rw.batchEnd)
       { rw with
         holders := update rw.holders i ((rw.holders i).renew report rw.published cfg.leaseDuration rw.leaseClock) }
   | .expire i report => provided (report.IsFrom (s.ros i))
@@ -120,7 +128,7 @@ def Rw.step (cfg : Config) (s : State) (rw : Rw) : RwAction → Option Rw
 inductive RoAction
   | receive (extraSlots : List Nat) | apply (commitLsn : Nat)
   | sendFetch | sample (slot sentAt : Nat) | completeFetch (slot : Nat) (fetched : Fetched)
-  | requestLease | release | tick (fetchClock leaseClock : Nat)
+  | requestLease | release | tick
 
 def Ro.step (cfg : Config) (s : State) (ro : Ro) : RoAction → Option Ro
   -- The RW ships a record before it has flushed it (W2). An RO may stamp more slots than the RW does.
@@ -141,9 +149,10 @@ def Ro.step (cfg : Config) (s : State) (ro : Ro) : RoAction → Option Ro
       { ro with cache := update ro.cache slot (some (dated.cache (ro.cache slot))) }
   | .requestLease => some { ro with request := ro.leaseClock }
   | .release => some { ro with released := ro.request }
-  | .tick fetch lease => some { ro with fetchClock := ro.fetchClock + fetch, leaseClock := ro.leaseClock + lease }
+  | .tick => some { ro with fetchClock := ro.fetchClock + 1 }
 
-inductive ReadAction | reuseFetch (slot : Nat) | load (slot : Nat) | checkLease (grant : Nat) | loadOwn (slot : Nat)
+inductive ReadAction
+  | reuseFetch (slot : Nat) | load (slot : Nat) | checkLease (grant : Nat) | loadLeaseTable (slot : Nat)
 
 def Read.step (cfg : Config) (s : State) (read : Read) : ReadAction → Option Read
   | .reuseFetch slot => ((s.ros read.ro).cache slot).bind fun fetched =>
@@ -155,7 +164,7 @@ def Read.step (cfg : Config) (s : State) (read : Read) : ReadAction → Option R
         (s.ros read.ro).leaseClock < (s.ros read.ro).leaseExpiry grant cfg.leaseDuration)
       { read with sawLease := true }
   -- The lease may have ended since the check.
-  | .loadOwn slot => provided read.sawLease
+  | .loadLeaseTable slot => provided read.sawLease
       { read with timestamps := (slot, (s.ros read.ro).table slot) :: read.timestamps }
 
 inductive CallAction
@@ -188,19 +197,29 @@ def Phase.step (cfg : Config) (s : State) (id : Nat) : Phase → CallAction → 
       { s.set id .done with history := s.history ++ [.response id result] }
   | _, _ => none
 
+/-- The clock assumption, for any interval: if it is 1.25 leases long on the RW, it is a lease long on a holder. -/
+abbrev KeepsPace (duration onRw onRo : Nat) : Prop := duration + duration / 4 ≤ onRw → duration ≤ onRo
+
+/-- It holds if the RW's clock is at most 25 % faster. -/
+theorem keepsPace_of_rate {duration onRw onRo : Nat} (rate : 4 * onRw ≤ 5 * onRo) : KeepsPace duration onRw onRo := by
+  unfold KeepsPace; omega
+
 inductive Action
   | rw (action : RwAction) | ro (i : Nat) (action : RoAction) | call (id : Nat) (action : CallAction)
-  | elapse (onRw onRos : Nat)
+  | elapse (onRw : Nat) (onRo : Nat → Nat)
 
 def State.step (cfg : Config) (s : State) : Action → Option State
   | .rw action => (s.rw.step cfg s action).map fun rw => { s with rw }
   | .ro i action => ((s.ros i).step cfg s action).map fun ro => { s with ros := update s.ros i ro }
   | .call id action => (s.calls id).step cfg s id action
-  -- The clock assumption: the RW's lease clock is at most 25 % faster than an RO's. `tick` adds to that of one RO.
-  | .elapse onRw onRos => provided (4 * onRw ≤ 5 * onRos ∨ cfg.dropped = some .clockRate)
+  | .elapse onRw onRo =>
+    let rwNow := s.rw.leaseClock + onRw
+    let roNow i := (s.ros i).leaseClock + onRo i
+    provided (cfg.dropped = some .clockRate ∨ ∀ i < cfg.holderCount, ∀ earlier ∈ (s.ros i).instants,
+        KeepsPace cfg.leaseDuration (rwNow - earlier.1) (roNow i - earlier.2))
       { s with
-        rw.leaseClock := s.rw.leaseClock + onRw
-        ros := fun i => { s.ros i with leaseClock := (s.ros i).leaseClock + onRos } }
+        rw.leaseClock := rwNow
+        ros := fun i => { s.ros i with leaseClock := roNow i, instants := (rwNow, roNow i) :: (s.ros i).instants } }
 
 abbrev cluster (cfg : Config) : System State Action :=
   ⟨{}, fun s action => (s.step cfg action).isSome, fun s action => (s.step cfg action).getD s⟩

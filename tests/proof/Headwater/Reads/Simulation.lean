@@ -54,7 +54,7 @@ theorem Fresh.readStep {action read next floor} (h : Fresh cfg s.log (s.ros read
   case reuseFetch => have := nodes.cached; grind
   case load => have := nodes.rwTable; grind
   case checkLease => have := nodes.lease read.ro; grind [Report.leaseExpiry]
-  case loadOwn => have := nodes.roTable read.ro; grind
+  case loadLeaseTable => have := nodes.roTable read.ro; grind
 
 /-- R3: if the RO is behind `floor`, the records that it lacks do not affect the read. -/
 theorem Fresh.result {log ro read floor applied} (h : Fresh cfg log ro read floor)

@@ -135,8 +135,10 @@ theorem Effective.version (h : Effective log) (name : Nat) (bound : lsn ≤ log.
 theorem applyAll_congr {other : Nat → Shard} {effects}
     (same : ∀ name ∈ examinedByChanges shards changes, other name = shards name) :
     (applyAll other effects changes).1 = (applyAll shards effects changes).1 ∧
-      ∀ next, (applyAll other effects changes).2 = some next → (∀ change ∈ changes, change.1 ∈ examinedByChanges shards changes) ∧
-        ∃ own, (applyAll shards effects changes).2 = some own ∧ ∀ name, other name = shards name → next name = own name := by
+      ∀ next, (applyAll other effects changes).2 = some next →
+        (∀ change ∈ changes, change.1 ∈ examinedByChanges shards changes) ∧
+        ∃ own, (applyAll shards effects changes).2 = some own ∧
+          ∀ name, other name = shards name → next name = own name := by
   fun_induction applyAll shards effects changes generalizing other with
   | case1 | case2 => simp_all [applyAll, examinedByChanges]
   | case3 shards _ name change rest shard _ changed ih =>
