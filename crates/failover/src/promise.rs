@@ -31,6 +31,9 @@ pub enum Rejection {
     /// The node's log can still change.
     #[error("this node follows an RW")]
     Following,
+    /// The attempt chose this node for a position that it may no longer have.
+    #[error("this node has restarted since its promise, and may have lost records that it reported")]
+    Restarted,
 }
 
 /// The promises of one RO. The caller persists [`Promises::current`] before it responds.
@@ -39,6 +42,8 @@ pub struct Promises {
     /// Never empty, and ascending. The last one holds; releasing it restores the one before.
     stack: Vec<Pledge>,
     released: Option<Pledge>,
+    /// The promise that was read from disk, until its attempt asks again and so learns the recovered position.
+    recovered: Option<Pledge>,
     /// Once set, the current promise never changes.
     is_candidate: bool,
 }
@@ -46,7 +51,7 @@ pub struct Promises {
 impl Promises {
     /// The state of a node that starts with `persisted` on its disk.
     pub fn new(persisted: Pledge) -> Promises {
-        Promises { stack: vec![persisted], released: None, is_candidate: false }
+        Promises { stack: vec![persisted], released: None, recovered: Some(persisted), is_candidate: false }
     }
 
     /// The promise that holds.
@@ -73,6 +78,7 @@ impl Promises {
             return Err(Rejection::Aborted);
         }
         if self.current() == attempt && followed < attempt.epoch {
+            self.recovered.take_if(|recovered| *recovered == attempt);
             return Ok(());
         }
         let latest = self.current().epoch.max(followed);
@@ -100,12 +106,18 @@ impl Promises {
     }
 
     /// Makes the node the candidate of `attempt`. `followed` is as for [`Promises::promise`].
+    ///
+    /// A reported position includes unflushed records. After a restart, the attempt must therefore ask for the
+    /// promise again.
     pub fn accept_promotion(&mut self, attempt: Pledge, followed: Epoch) -> Result<(), Rejection> {
         if self.current() != attempt {
             return Err(Rejection::NotPromised);
         }
         if followed >= attempt.epoch {
             return Err(Rejection::Outbid(followed));
+        }
+        if self.recovered == Some(attempt) {
+            return Err(Rejection::Restarted);
         }
         self.is_candidate = true;
         Ok(())

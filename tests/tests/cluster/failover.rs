@@ -6,6 +6,7 @@ mod commands;
 mod disks;
 mod gate;
 mod handshakes;
+mod restarted_candidate;
 mod slow_nodes;
 
 use headwater_protocol::{Consistency, ShardName};

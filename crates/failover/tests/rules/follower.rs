@@ -91,6 +91,7 @@ fn f12_a_promise_comes_either_before_a_link_or_after_it() {
 
     assert_eq!(follower.handshake(&promised(0), log(&own, 300), &rw, true), Verdict::Follow(Lsn::new(300)));
     let attempt = promises.current();
+    promises.promise(attempt, follower.epoch()).unwrap();
     assert_eq!(follower.report(attempt.epoch), Report::Pending);
     assert_eq!(follower.accept_promotion(&mut promises, attempt), Err(Rejection::Following));
     follower.detach();
