@@ -64,9 +64,13 @@ impl Quorum {
             && node.log.as_ref().is_some_and(|log| log.catching_up)
     }
 
-    /// Whether two disjoint quorums could each promote an RW that can commit without the other.
+    /// Whether two disjoint quorums could each promote an RW, so that they must use different terms (F5).
+    ///
+    /// That holds even if a commit needs every member: an RO could confirm a write to one RW, and drop it for
+    /// the other. Two members leave no such RO.
     pub fn can_split(&self) -> bool {
-        self.size() >= 2 && 2 * self.size() <= self.members.nodes.len()
+        let members = self.members.nodes.len();
+        members > 2 && self.size() > 0 && 2 * self.size() <= members
     }
 
     /// The members that are not among `nodes`. Copies of one member count once.

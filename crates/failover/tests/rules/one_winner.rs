@@ -58,6 +58,17 @@ fn f5_late_requests_are_rejected() {
 }
 
 #[test]
+fn f5_a_restarted_node_is_promoted_only_after_it_has_reported_again() {
+    let mut restarted = Promises::new(pledge(1, 0));
+    assert!(restarted.accept_promotion(pledge(1, 0), FIRST).is_err());
+    restarted.promise(pledge(2, 1), FIRST).unwrap();
+    restarted.release(pledge(2, 1)).unwrap();
+    assert!(restarted.accept_promotion(pledge(1, 0), FIRST).is_err(), "it reported to another attempt");
+    restarted.promise(pledge(1, 0), FIRST).unwrap();
+    assert_eq!(restarted.accept_promotion(pledge(1, 0), FIRST), Ok(()));
+}
+
+#[test]
 fn f5_an_rw_steps_down_for_one_attempt() {
     assert!(may_step_down(FIRST, None, pledge(1, 0)));
     assert!(may_step_down(FIRST, Some(pledge(1, 0)), pledge(1, 0)));
@@ -83,8 +94,8 @@ fn f5_a_command_sees_each_stage_of_another_attempt() {
 
 #[test]
 fn f5_disjoint_quorums_never_win_the_same_term() {
-    // With k = n - 1, a commit needs every member, including the other winner.
-    for (n, k) in sizes().filter(|(n, k)| k + 1 < *n) {
+    // Of two members, a winner commits only once the other has given up its own role.
+    for (n, k) in sizes().filter(|(n, _)| *n > 2) {
         let mut nodes = cluster(n, k);
         nodes[0].role = NodeRole::Ro;
         let (request, all) = (Request::new(Mode::Failover, None, Epoch::NONE), promises(&nodes));
