@@ -326,7 +326,10 @@ impl Attempt {
         lossless: bool,
     ) -> Result<(), Refusal> {
         let members = quorum.members.nodes.len();
-        let is_handover = lossless && self.cooperating_rw().is_some() && !self.survey.has_open_promise();
+        // Another attempt could win a skipped term after the survey, and commit without these members.
+        let is_next_term = self.pledge.epoch == self.survey.epoch().next_term();
+        let is_handover =
+            lossless && is_next_term && self.cooperating_rw().is_some() && !self.survey.has_open_promise();
         let needed = match self.mode {
             // No operator has accepted the loss of what an absent successor acknowledged.
             Mode::Recovery | Mode::Switchover if self.may_have_successor(quorum) => members,
