@@ -11,6 +11,7 @@ mod log_summary;
 mod membership;
 mod nomination;
 mod one_winner;
+mod proof_cases;
 mod quorum;
 mod restarted;
 mod serving;

@@ -40,9 +40,7 @@ inductive Record
 abbrev Log := List Record
 
 structure EpochStart where
-  epoch : Nat
-  rw : Nat
-  previousEnd : Nat
+  (epoch rw previousEnd : Nat)
   deriving DecidableEq
 
 abbrev History := List EpochStart
@@ -57,11 +55,11 @@ def newest (history : History) : EpochStart := history.getLast?.getD ⟨0, 0, 0�
 def lastEpoch (log : Log) : Nat := (newest (historyOf log)).epoch
 def lastRw (log : Log) : Nat := (newest (historyOf log)).rw
 
+/-- The last record of a log, and the node that wrote it. -/
 structure Position where
-  epoch : Nat
-  lsn : Nat
+  (epoch lsn rw : Nat)
 
-def endOf (log : Log) : Position := ⟨lastEpoch log, log.length⟩
+def endOf (log : Log) : Position := ⟨lastEpoch log, log.length, lastRw log⟩
 
 abbrev Position.AtMost (p q : Position) : Prop := p.epoch < q.epoch ∨ p.epoch = q.epoch ∧ p.lsn ≤ q.lsn
 
@@ -130,13 +128,19 @@ abbrev Config.CanSplit (c : Config) : Prop := 2 < c.n ∧ 2 * c.quorum ≤ c.n �
 
 abbrev Config.AreMembers (c : Config) (nodes : List Nat) : Prop := nodes.Nodup ∧ ∀ i ∈ nodes, i < c.n
 
-/-- F4 and F5: the promises of `voters` suffice to start `epoch`. -/
-abbrev Config.IsQuorum (c : Config) (epoch : Nat) (voters : List Nat) : Prop :=
-  c.AreMembers voters ∧ c.quorum ≤ voters.length ∧ (c.CanSplit → epoch / TERM % c.n ∈ voters)
+/-- The node that reported this position was the RW of the term just before `epoch`. -/
+abbrev Position.HandsOver (p : Position) (node epoch : Nat) : Prop :=
+  0 < p.lsn ∧ p.rw = node ∧ p.epoch / TERM + 1 = epoch / TERM
+
+/-- F4 and F5: the promises of `voters` suffice to start `epoch`. A switchover needs only `k + 1`. -/
+abbrev Config.IsQuorum (c : Config) (epoch : Nat) (voters : List Nat) (position : Nat → Position) : Prop :=
+  c.AreMembers voters ∧ (c.CanSplit → epoch / TERM % c.n ∈ voters) ∧
+  (c.quorum ≤ voters.length ∨ c.k < voters.length ∧ ∃ j ∈ voters, (position j).HandsOver j epoch)
 
 /-- `Attempt::choose`, with any way to break a tie. -/
 abbrev MayChoose (c : Config) (epoch : Nat) (voters : List Nat) (position : Nat → Position) (i : Nat) : Prop :=
-  epoch % TERM = 0 ∧ c.IsQuorum epoch voters ∧ i ∈ voters ∧ ∀ j ∈ voters, (position j).AtMost (position i)
+  epoch % TERM = 0 ∧ c.IsQuorum epoch voters position ∧ i ∈ voters ∧
+  ∀ j ∈ voters, (position j).AtMost (position i)
 
 /-! ### The handshake -/
 
@@ -149,7 +153,8 @@ def forkPoint : History → History → Option Nat
 /-- `shared_before`. -/
 def sharedBefore (dropped : Option Rule) (rejected : Nat) (own rw : History) : Nat :=
   match (forkPoint own rw).filter (· < rejected) with
-  | some fork => if dropped = some .forkPoint then (newest (rw.filter (·.previousEnd ≤ fork))).previousEnd else fork
+  | some fork =>
+    if dropped = some .forkPoint then (newest (rw.filter (·.previousEnd ≤ fork))).previousEnd else fork
   | none => (newest (own.filter (·.previousEnd < rejected))).previousEnd
 
 /-- The RW's response. It ships from the offered LSN if it `hasOffer`, and otherwise from `applied`. -/

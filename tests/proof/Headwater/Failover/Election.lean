@@ -1,7 +1,7 @@
 import Headwater.Failover.Model
 import Headwater.Failover.Lemmas
 
-/-! Promises fence earlier epochs, and each term has one winner (F5). -/
+/-! Promises fence earlier epochs, and a candidate has the log that it reported (F5). -/
 
 namespace Headwater.Failover
 variable {n k : Nat} {s : State} {action : Action}
@@ -45,16 +45,6 @@ structure Election (c : Config) (s : State) : Prop where
   candidate : ∀ i, let node := s.node i; let a := node.promises.current
     node.promises.isCandidate → (s.driver a).phase = .accepted ∧ (s.driver a).candidate = i ∧
       ¬node.IsActive ∧ node.epoch < a.epoch ∧ a ∈ node.requests
-
-/-- F5: at most one attempt per epoch has a promotion in flight or accepted. -/
-theorem Election.one_winner (h : Election ⟨n, k, none⟩ s) (size : 2 < n) (a b : Attempt)
-    (first : (s.driver a).HasChosen) (second : (s.driver b).HasChosen) (same : a.epoch = b.epoch) : a = b := by
-  obtain ⟨reportedA, _, quorumA, _⟩ := h.chosen a first
-  obtain ⟨reportedB, _, quorumB, _⟩ := h.chosen b second
-  obtain ⟨i, inA, inB⟩ := quorums_intersect rfl size quorumA (same ▸ quorumB)
-  have binding := h.binding i a (by grind)
-  have promisedB := ((h.binding i b (by grind)).fenced (reportedB i inB)).1
-  exact binding.once b (binding.fenced (reportedA i inA)).1 promisedB (by grind) same
 
 theorem Election.init {c} : Election c init := by
   refine ⟨?_, fun _ _ _ => ⟨?_, ?_, ?_, ?_, ?_, ?_⟩, ?_, ?_⟩ <;>

@@ -37,6 +37,12 @@ theorem can_fail_over_twice : ∃ s, (system { n := 3, k := 1 }).Reachable s ∧
   by_running (fork ++ [.welcome 1 0 0, .decline 1 (some (⟨2 * TERM, 0, 3⟩, 2))] ++ follow 1 0 2 ++
     write 0 9 ++ copy 1 ++ [.acknowledge 0 5 [1]])
 
+/-- Two of five members complete a switchover. -/
+theorem can_switch_over : ∃ s, (system { n := 5, k := 1 }).Reachable s ∧
+    [.start 1 0, .write 7, .start TERM 1, .write 8] ∈ s.acknowledged :=
+  by_running (commit ++ [.restart 0 (attempt 1)] ++ promote 1 (attempt 1) [0, 1] ++ write 1 8 ++ follow 0 1 2 ++
+    copy 0 ++ [.acknowledge 1 4 [0]])
+
 /-- An RW resumes without a record that it has shipped. Its RO follows, once released from an aborted attempt. -/
 theorem can_resume : ∃ s, (system { n := 3, k := 1 }).Reachable s ∧
     [.start 1 0, .write 7, .start 2 0, .write 9] ∈ s.acknowledged :=

@@ -15,12 +15,14 @@ theorem members_intersect {c : Config} {xs ys : List Nat} (hx : c.AreMembers xs)
   have := distinct.length_le_of_subset (l₂ := range c.n) (by intro i; grind)
   grind
 
-/-- F5: two quorums for one epoch share a member. -/
-theorem quorums_intersect {c : Config} {epoch xs ys} (rules : c.dropped = none) (size : 2 < c.n)
-    (hx : c.IsQuorum epoch xs) (hy : c.IsQuorum epoch ys) : ∃ i ∈ xs, i ∈ ys := by
-  by_cases split : c.CanSplit
-  · exact ⟨_, hx.2.2 split, hy.2.2 split⟩
-  · exact members_intersect hx.1 hy.1 (by grind)
+/-- F5: two quorums for one epoch share a member, given that the previous term had one RW. -/
+theorem quorums_intersect {c : Config} {epoch xs ys p q} (rules : c.dropped = none) (size : 2 < c.n)
+    (hx : c.IsQuorum epoch xs p) (hy : c.IsQuorum epoch ys q)
+    (oneRw : ∀ i ∈ xs, ∀ j ∈ ys, (p i).HandsOver i epoch → (q j).HandsOver j epoch → i = j) :
+    ∃ i ∈ xs, i ∈ ys := by
+  have := members_intersect hx.1 hy.1
+  have : c.n ≤ c.quorum + c.k := by grind [Config.quorum]
+  obtain ⟨-, _, _ | ⟨_, i, _⟩⟩ := hx <;> obtain ⟨-, _, _ | ⟨_, j, _⟩⟩ := hy <;> grind
 
 /-! ### Promises -/
 
@@ -106,7 +108,8 @@ theorem first_difference {own rw : Log} (h : ¬own <+: rw) :
       exact ⟨x :: shared, y, xs, ys, rfl, rfl, differ⟩
     · exact ⟨[], x, xs, rw, rfl, rfl, same⟩
 
-theorem forkPoint_append (shared own rw : History) : forkPoint (shared ++ own) (shared ++ rw) = forkPoint own rw := by
+theorem forkPoint_append (shared own rw : History) :
+    forkPoint (shared ++ own) (shared ++ rw) = forkPoint own rw := by
   induction shared <;> simp_all [forkPoint]
 
 /-- F12: the histories alone show where two logs fork, because one of the two starts an epoch there. -/

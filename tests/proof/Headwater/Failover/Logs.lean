@@ -31,6 +31,7 @@ structure Node.Matches (node : Node) (written : Nat → Log) : Prop where
     ¬node.IsActive ∧ written rw.epoch ≠ [] ∧ KeepsShared node.log (written rw.epoch) lsn
 
 structure Logs (n k : Nat) (s : State) : Prop extends Election ⟨n, k, none⟩ s where
+  /-- Of two members, both can start the same epoch. -/
   size : 2 < n
   /-- Logs that share an epoch agree up to where one of them ends it. -/
   tree : IsTree s.written
@@ -48,6 +49,22 @@ structure Logs (n k : Nat) (s : State) : Prop extends Election ⟨n, k, none⟩ 
   /-- The attempt that started a term has used up its promotion. -/
   winner : ∀ term a, s.winner term = some a → a.epoch = term * TERM ∧ (s.driver a).phase = .accepted ∧
     ∀ i, (s.node i).promises.isCandidate → (s.node i).promises.current ≠ a
+  /-- A report names the RW of its last record's term. -/
+  position : ∀ a, ∀ i ∈ (s.driver a).reported, let p := (s.driver a).position i
+    0 < p.lsn → s.written p.epoch ≠ [] ∧ p.rw = s.termRw (p.epoch / TERM)
+
+/-- F5: at most one attempt per epoch has a promotion in flight or accepted. -/
+theorem Logs.one_winner (h : Logs n k s) (a b : Attempt)
+    (first : (s.driver a).HasChosen) (second : (s.driver b).HasChosen) (same : a.epoch = b.epoch) : a = b := by
+  obtain ⟨reportedA, _, quorumA, _⟩ := h.chosen a first
+  obtain ⟨reportedB, _, quorumB, _⟩ := h.chosen b second
+  obtain ⟨i, inA, inB⟩ := quorums_intersect rfl h.size quorumA (same ▸ quorumB) fun i inA j inB => by
+    have := h.position a i (reportedA i inA)
+    have := h.position b j (reportedB j inB)
+    grind
+  have binding := h.binding i a (by grind)
+  have promisedB := ((h.binding i b (by grind)).fenced (reportedB i inB)).1
+  exact binding.once b (binding.fenced (reportedA i inA)).1 promisedB (by grind) same
 
 /-- E2: a new epoch is unused. A candidate's whole term is, and a resuming node's term is its own. -/
 theorem Logs.fresh {i e} (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s (.start i e)) :
@@ -62,7 +79,7 @@ theorem Logs.fresh {i e} (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s 
     have := (h.chosen _ (.inr candidate.1)).2.1
     have : s.winner (e / TERM) = none := Option.eq_none_iff_forall_ne_some.2 fun a won => by
       have winner := h.winner _ a won
-      exact winner.2.2 i isCandidate (h.one_winner h.size _ a (.inr candidate.1) (.inr winner.2.1) (by grind))
+      exact winner.2.2 i isCandidate (h.one_winner _ a (.inr candidate.1) (.inr winner.2.1) (by grind))
     have := h.started
     grind
   next =>
@@ -78,7 +95,8 @@ structure Grows (old new : Nat → Log) : Prop where
   /-- An appended record is new: no existing log has it. -/
   same : ∀ e f log, old e ≠ [] → log <+: old f → (log <+: new e ↔ log <+: old e)
 
-theorem Logs.grows (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) : Grows s.written (next s action).written := by
+theorem Logs.grows (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) :
+    Grows s.written (next s action).written := by
   cases action with
   | append i value =>
     have := (h.node i).rw enabled
@@ -108,12 +126,13 @@ theorem Node.Matches.grow {node : Node} {old new} (h : node.Matches old) (grows 
 theorem Logs.verdict (h : Logs n k s) {i} (attaching : (s.node i).role = .attaching) :
     let ro := s.node i; let rw := s.written ro.upstream.epoch
     (∀ keep, ro.verdict none = .follow keep → ro.log.take keep <+: rw ∧ KeepsShared ro.log rw keep) ∧
-    ∀ meant lsn, ro.verdict none = .close (some (meant, lsn)) → meant = ro.upstream ∧ KeepsShared ro.log rw lsn := by
+    ∀ meant lsn, ro.verdict none = .close (some (meant, lsn)) →
+      meant = ro.upstream ∧ KeepsShared ro.log rw lsn := by
   intro ro rw
   obtain ⟨started, history, applied, hasOffer⟩ : ro.HasTrueWelcome rw := (h.node i).welcome attaching
   have own : ro.Matches s.written := h.node i
-  have rejected (lacks : ¬ro.welcome.hasOffer) :
-      KeepsShared ro.log rw (sharedBefore none (offer ro.shorterOffer ro.log.length) ro.history (historyOf rw)) := by
+  have rejected (lacks : ¬ro.welcome.hasOffer) : KeepsShared ro.log rw
+      (sharedBefore none (offer ro.shorterOffer ro.log.length) ro.history (historyOf rw)) := by
     rcases own.history with ⟨_, described⟩ | ⟨_, described⟩ <;> rw [described]
     · exact sharedBefore_keeps h.tree prefix_rfl own.log (h.started _ started).1 (mt hasOffer.2 lacks)
     · exact sharedBefore_keeps h.tree own.log prefix_rfl (h.started _ started).1 (mt hasOffer.2 lacks)
@@ -132,7 +151,8 @@ local macro "by_fields" before:term "," enabled:ident : tactic => `(tactic| (
   obtain ⟨_, _, _, _, _, _, _⟩ := $before
   constructor <;> unfold_step $enabled <;> first | assumption | grind [Node.upstream]))
 
-theorem Logs.node_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) : ∀ j, ((next s action).node j).Matches (next s action).written := by
+theorem Logs.node_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) :
+    ∀ j, ((next s action).node j).Matches (next s action).written := by
   have changed {i} {node : Node} (own : node.Matches (next s action).written)
       (others : ∀ j ≠ i, (s.node j).role = .rw →
         (next s action).written (s.node j).epoch = s.written (s.node j).epoch) (j) :
@@ -183,11 +203,12 @@ theorem Logs.init (size : 2 < n) : Logs n k init := by
   have prefixes log := @prefix_concat_iff Record log [] (.start 1 0)
   have : lastEpoch [.start 1 0] = 1 ∧ lastRw [.start 1 0] = 0 := ⟨rfl, rfl⟩
   simp only [nil_append, prefix_nil] at prefixes
-  refine ⟨.init, size, ?_, fun _ => ⟨?_, ?_, ?_, ?_, ?_, ?_, ?_⟩, ?_, ?_, ?_, ?_, ?_⟩ <;>
+  refine ⟨.init, size, ?_, fun _ => ⟨?_, ?_, ?_, ?_, ?_, ?_, ?_⟩, ?_, ?_, ?_, ?_, ?_, ?_⟩ <;>
     dsimp only [Failover.init, IsTree] <;> grind
 
 /-- A step creates at most one log that the tree did not have: the whole log of an RW. -/
-theorem Logs.old_or_new (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) {e log} (has : log <+: (next s action).written e) :
+theorem Logs.old_or_new (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) {e log}
+    (has : log <+: (next s action).written e) :
     log <+: s.written (lastEpoch log) ∧ lastEpoch log ≤ e ∨
     lastEpoch log = e ∧ lastRw log = (next s action).termRw (e / TERM) := by
   have old := h.tree e log
@@ -203,8 +224,8 @@ theorem Logs.old_or_new (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s a
     revert has; unfold_step enabled; grind [prefix_concat_iff]
   | _ => exact .inl (old has)
 
-theorem Logs.termRw_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) (e) (started : s.written e ≠ []) :
-    (next s action).termRw (e / TERM) = s.termRw (e / TERM) := by
+theorem Logs.termRw_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) (e)
+    (started : s.written e ≠ []) : (next s action).termRw (e / TERM) = s.termRw (e / TERM) := by
   cases action with
   | start => have := h.fresh enabled; unfold_step enabled; grind
   | _ => rfl
@@ -244,6 +265,15 @@ theorem Logs.step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action)
       have := h.remembered (e - 1)
       unfold_step enabled; grind
     | _ => unfold_step enabled; grind [Promises.release]
+  position a j := by
+    have old := h.position a j
+    have own := (h.tree _ _ (h.node j).log).1
+    have := h.author _ _ own
+    cases action with
+    | append | start => exact fun reported nonempty =>
+      have ⟨started, rw⟩ := old reported nonempty
+      ⟨((h.grows enabled).history _ started).1, rw.trans (h.termRw_step enabled _ started).symm⟩
+    | _ => first | exact old | unfold_step enabled; (try unfold update); grind [endOf]
   winner term a := by
     have := h.winner term a
     cases action with unfold_step enabled

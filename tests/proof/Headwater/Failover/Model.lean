@@ -50,7 +50,7 @@ inductive Phase
 structure Driver where
   phase : Phase := .collecting
   reported : List Nat := []
-  position : Nat → Position := fun _ => ⟨0, 0⟩
+  position : Nat → Position := fun _ => endOf []
   voters : List Nat := []
   candidate : Nat := 0
 
@@ -152,7 +152,8 @@ def Enabled (c : Config) (s : State) : Action → Prop
   | .start i epoch => let ro := s.node i
     ro.role = .detached ∧
     if ro.promises.isCandidate then epoch = ro.promises.current.epoch
-    else MayResume i ro.log ro.listEpoch ro.promises.current.epoch ∧ epoch = lastEpoch ro.log + 1 ∧ epoch % TERM ≠ 0
+    else MayResume i ro.log ro.listEpoch ro.promises.current.epoch ∧
+      epoch = lastEpoch ro.log + 1 ∧ epoch % TERM ≠ 0
   | .restart i persisted => let held := (s.node i).promises.current
     persisted = held ∨ held.epoch < persisted.epoch
 

@@ -24,8 +24,8 @@ structure Commits (n k : Nat) (s : State) : Prop where
     ∀ log, log <+: s.written m.epoch → log.length ≤ m.lsn → lastEpoch log = m.epoch → s.Confirmed m.ro log
   /-- An acknowledged log was confirmed by its RW, and by `k + 1` members in all. -/
   acknowledged : ∀ log ∈ s.acknowledged, s.written (lastEpoch log) ≠ [] ∧
-    s.Confirmed (s.termRw (lastEpoch log / TERM)) log ∧
-    ∃ holders, Config.AreMembers ⟨n, k, none⟩ holders ∧ k < holders.length ∧ ∀ i ∈ holders, s.Confirmed i log
+    ∃ holders, s.termRw (lastEpoch log / TERM) ∈ holders ∧
+      Config.AreMembers ⟨n, k, none⟩ holders ∧ k < holders.length ∧ ∀ i ∈ holders, s.Confirmed i log
 
 theorem confirmed_stays {i} (h : s.Confirmed i log) : (next s action).Confirmed i log := by
   cases action <;> first | exact h | exact .inl h
@@ -48,13 +48,14 @@ theorem Commits.step (h : Commits n k s) (logs : Logs n k s) (enabled : Enabled 
     | confirm i =>
       obtain rfl := (mem_cons.1 sent).resolve_right old
       have disk := (logs.node i).disk.trans (logs.node i).log
-      exact ⟨disk.length_le, fun log has short epoch => .inr ⟨rfl, prefix_of_prefix_length_le has disk short, epoch⟩⟩
+      exact ⟨disk.length_le, fun log has short epoch =>
+        .inr ⟨rfl, prefix_of_prefix_length_le has disk short, epoch⟩⟩
     | _ => exact absurd sent old
   acknowledged log acked := by
     by_cases old : log ∈ s.acknowledged
-    · have ⟨started, rw, holders, members, enough, all⟩ := h.acknowledged log old
-      exact ⟨((logs.grows enabled).history _ started).1, logs.termRw_step enabled _ started ▸ confirmed_stays rw,
-        holders, members, enough, fun i holds => confirmed_stays (all i holds)⟩
+    · have ⟨started, holders, rw, members, enough, all⟩ := h.acknowledged log old
+      exact ⟨((logs.grows enabled).history _ started).1, holders, logs.termRw_step enabled _ started ▸ rw,
+        members, enough, fun i holds => confirmed_stays (all i holds)⟩
     cases action with
     | acknowledge i lsn ros =>
       have same := (mem_cons.1 acked).resolve_right old
@@ -68,7 +69,7 @@ theorem Commits.step (h : Commits n k s) (logs : Logs n k s) (enabled : Enabled 
         have ⟨m, sent, _⟩ := reports ro counted
         have := (h.progress m sent).2 log
         grind
-      refine ⟨?_, ?_, i :: ros, members, ?_⟩ <;> dsimp only [next, State.noteConfirmed] <;> grind
+      refine ⟨?_, i :: ros, ?_, members, ?_⟩ <;> dsimp only [next, State.noteConfirmed] <;> grind
     | _ => exact absurd acked old
 
 theorem commits_invariant (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s) : Commits n k s := by
@@ -81,6 +82,8 @@ structure Possible (log : Log) (holders : List Nat) (s : State) : Prop where
   /-- A holder that a later promotion has fenced had confirmed the log before. -/
   ros : ∀ i ∈ holders, ∀ a, (s.driver a).phase = .accepted → i ∈ (s.driver a).reported →
     lastEpoch log < a.epoch → s.Confirmed i log
+  /-- The RW of the log's term is a holder. -/
+  holds : ∀ e, s.written e ≠ [] → e / TERM = lastEpoch log / TERM → s.termRw (e / TERM) ∈ holders
   /-- The log's epoch did not end before the acknowledgement. -/
   rw : let rw := s.node (s.termRw (lastEpoch log / TERM))
     s.written (lastEpoch log) ≠ [] → log ∈ s.acknowledged ∨ rw.role = .rw ∧ rw.epoch = lastEpoch log
@@ -93,6 +96,7 @@ theorem Possible.before (h : Possible log holders (next s action)) (logs : Logs 
     have := confirmed_step enabled (h.ros i holds a still.1 still.2 later)
     have := (logs.binding i a (by grind)).fenced reported
     grind
+  holds e started := logs.termRw_step enabled e started ▸ h.holds e ((logs.grows enabled).history _ started).1
   rw started := by
     have after := h.rw ((logs.grows enabled).history _ started).1
     rw [logs.termRw_step enabled _ started] at after
@@ -102,6 +106,7 @@ theorem Possible.before (h : Possible log holders (next s action)) (logs : Logs 
     | acknowledge i => have := logs.serving i; unfold_step enabled; grind
     | _ => unfold_step enabled; grind
 
+/-- No step has endangered `log` so far. -/
 structure Protected (log : Log) (s : State) : Prop where
   /-- Every later epoch continues the log. -/
   later : ∀ e, lastEpoch log < e → s.written e ≠ [] → log <+: s.written e
@@ -120,7 +125,7 @@ theorem Logs.of_disk (logs : Logs n k s) {i} (has : log <+: (s.node i).disk) :
   have := own.length_le
   grind [endOf]
 
-/-- A node with a record of a later epoch has the log. -/
+/-- E4: a node whose position is at least the log's has the log. -/
 theorem Protected.of_later (h : Protected log s) (logs : Logs n k s) {i}
     (known : log <+: s.written (lastEpoch log) ∨ lastEpoch log < lastEpoch (s.node i).log)
     (ahead : (endOf log).AtMost (endOf (s.node i).log)) : log <+: (s.node i).log := by
@@ -138,24 +143,30 @@ theorem Protected.at_start {i e} (h : Protected log s) (logs : Logs n k s) (comm
     (possible : Possible log holders s) (members : Config.AreMembers ⟨n, k, none⟩ holders)
     (enough : k < holders.length) (enabled : Enabled ⟨n, k, none⟩ s (.start i e)) (later : lastEpoch log < e) :
     log <+: (s.node i).log := by
+  by_cases earlier : lastEpoch log < lastEpoch (s.node i).log
+  · exact h.of_later logs (.inr earlier) (.inl earlier)
   have fresh := (logs.fresh enabled).2.2
   obtain ⟨detached, guard⟩ := enabled
   split at guard
   next isCandidate =>
     obtain ⟨accepted, chosen, _, before, requested⟩ := logs.candidate i isCandidate
-    obtain ⟨reported, _, ⟨voters, quorum, _⟩, votes, best⟩ := logs.chosen _ (.inr accepted)
-    have := logs.size
-    obtain ⟨j, holds, voted⟩ := members_intersect members voters (by simp [Config.quorum] at quorum; grind)
+    obtain ⟨reported, startsTerm, ⟨voters, -, quorum⟩, votes, best⟩ := logs.chosen _ (.inr accepted)
+    rw [chosen] at votes best
+    rw [(logs.binding i _ (by simp [accepted])).frozen (reported i votes) requested before] at best
+    obtain ⟨j, holds, voted⟩ : ∃ j ∈ holders, j ∈ (s.driver (s.node i).promises.current).voters := by
+      rcases quorum with quorum | ⟨_, j, voted, nonempty, own, term⟩
+      · exact members_intersect members voters (by simp [Config.quorum] at quorum; grind)
+      · have ⟨started, author⟩ := logs.position _ j (reported j voted) nonempty
+        have := best j voted
+        have := possible.holds _ started (by dsimp only [Position.AtMost, endOf] at this; omega)
+        exact ⟨j, by rwa [← author, own] at this, voted⟩
     have confirmed := possible.ros j holds _ accepted (reported j voted) (guard ▸ later)
     have := h.reported j _ confirmed (by simp [accepted]) (reported j voted) (guard ▸ later)
-    rw [chosen] at votes best
-    have := (logs.binding i _ (by simp [accepted])).frozen (reported i votes) requested before ▸ best j voted
+    have := best j voted
     exact h.of_later logs (.inl (logs.of_disk (h.kept j confirmed)).1) (by grind)
   next =>
-    by_cases earlier : lastEpoch log < lastEpoch (s.node i).log
-    · exact h.of_later logs (.inr earlier) (.inl earlier)
     have : lastEpoch log = e - 1 := by omega
-    have := (commits.acknowledged log (by have := possible.rw; grind)).2.1
+    have := commits.acknowledged log (by have := possible.rw; grind)
     exact (h.kept i (by grind)).trans (logs.node i).disk
 
 theorem Protected.step (h : Protected log s) (logs : Logs n k s) (commits : Commits n k s)
@@ -190,10 +201,12 @@ theorem Protected.step (h : Protected log s) (logs : Logs n k s) (commits : Comm
 
 theorem acknowledged_protected (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s)
     (acked : log ∈ s.acknowledged) : Protected log s := by
-  obtain ⟨started, -, holders, members, enough, all⟩ := (commits_invariant size reachable).acknowledged log acked
-  have possible : Possible log holders s := ⟨fun i holds _ _ _ _ => all i holds, fun _ => .inl acked⟩
+  obtain ⟨started, holders, rw, members, enough, all⟩ :=
+    (commits_invariant size reachable).acknowledged log acked
+  have possible : Possible log holders s :=
+    ⟨fun i holds _ _ _ _ => all i holds, fun _ _ same => same ▸ rw, fun _ => .inl acked⟩
   have positive := ((logs_invariant size reachable).started _ started).2.2
-  clear acked all started
+  clear acked rw all started
   induction reachable with
   | refl => exact ⟨by grind [system, init], nofun, nofun⟩
   | step _ before enabled ih =>
@@ -201,14 +214,28 @@ theorem acknowledged_protected (size : 2 < n) (reachable : (system ⟨n, k, none
     have possible := possible.before logs enabled
     exact (ih possible).step logs (commits_invariant size before) possible members enough enabled
 
-/-- **No lost writes**, with any number of epochs, attempts and crashes. -/
+theorem in_later_epochs {e} (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s)
+    (acked : log ∈ s.acknowledged) (later : lastEpoch log ≤ e) (started : s.written e ≠ []) :
+    log <+: s.written e := by
+  have safe := acknowledged_protected size reachable acked
+  have ⟨_, _, rw, _, _, all⟩ := (commits_invariant size reachable).acknowledged log acked
+  rcases Nat.eq_or_lt_of_le later with rfl | later
+  · exact ((logs_invariant size reachable).of_disk (safe.kept _ (all _ rw))).1
+  · exact safe.later e later started
+
+/-- Every acknowledged record is in every later RW's log, after any number of epochs, attempts and crashes. -/
 theorem no_lost_writes (n k : Nat) (size : 2 < n) : NoLostWrites { n, k } := by
   intro s reachable log acked i isRw later
-  have logs := logs_invariant size reachable
-  have safe := acknowledged_protected size reachable acked
-  have := (logs.of_disk (safe.kept _ ((commits_invariant size reachable).acknowledged log acked).2.1)).1
-  have := (logs.node i).rw isRw
-  have := safe.later (s.node i).epoch
-  grind
+  have ⟨whole, nonempty⟩ := ((logs_invariant size reachable).node i).rw isRw
+  exact whole ▸ in_later_epochs size reachable acked later (whole ▸ nonempty)
+
+/-- All acknowledgements describe one log, including those of stale RWs. -/
+theorem one_log (n k : Nat) (size : 2 < n) (s) (reachable : (system { n, k }).Reachable s) :
+    ∀ x ∈ s.acknowledged, ∀ y ∈ s.acknowledged, x <+: y ∨ y <+: x := by
+  intro x first y second
+  have started log acked := ((commits_invariant size reachable).acknowledged log acked).1
+  have : s.written (max (lastEpoch x) (lastEpoch y)) ≠ [] := by grind
+  exact prefix_or_prefix_of_prefix (in_later_epochs size reachable first (Nat.le_max_left ..) this)
+    (in_later_epochs size reachable second (Nat.le_max_right ..) this)
 
 end Headwater.Failover
