@@ -94,7 +94,7 @@ impl Rw {
         }
         info!(epoch = %attempt.epoch, "stepping down for a promotion");
         if let Err(error) = self.persist(move |dir| dir.set_pledge(attempt)).await {
-            *self.handover.lock() = None;
+            self.handover.lock().take_if(|current| *current == attempt);
             return Err(Error::InvalidArgument(format!("cannot persist the promise: {error}")));
         }
         self.commit.writer.refuse();
@@ -111,8 +111,12 @@ impl Rw {
 
     /// Ends the role at once, even if the disk hangs. The promise keeps a restart from resuming it.
     pub(crate) async fn superseded(&self, epoch: Epoch) {
-        let pledge = self.handover.lock().filter(|attempt| attempt.epoch >= epoch);
-        let pledge = pledge.unwrap_or(Pledge { epoch, by: Uuid::new_v4() });
+        // No step-down may follow: this write could reach the disk after its promise, and lower it.
+        let pledge = {
+            let mut handover = self.handover.lock();
+            handover.take_if(|attempt| attempt.epoch < epoch);
+            *handover.get_or_insert_with(|| Pledge { epoch, by: Uuid::new_v4() })
+        };
         let persisted = self.persist(move |dir| dir.set_pledge(pledge));
         self.commit.writer.refuse();
         self.commit.give_up();
