@@ -14,6 +14,7 @@ mod attempt;
 mod candidate;
 mod refusal;
 mod survey;
+mod term;
 
 use std::time::Duration;
 

@@ -67,10 +67,9 @@ impl Quorum {
     /// Whether two disjoint quorums could each promote an RW, so that they must use different terms (F5).
     ///
     /// That holds even if a commit needs every member: an RO could confirm a write to one RW, and drop it for
-    /// the other. Two members leave no such RO.
+    /// the other.
     pub fn can_split(&self) -> bool {
-        let members = self.members.nodes.len();
-        members > 2 && self.size() > 0 && 2 * self.size() <= members
+        self.size() > 0 && 2 * self.size() <= self.members.nodes.len()
     }
 
     /// The members that are not among `nodes`. Copies of one member count once.

@@ -204,7 +204,11 @@ fn one_log_survives_restarts_and_promotions() {
     holds_and_reaches("--promotions failover,failover", "superseded,fenced,redirected");
     holds_and_reaches("--batched --promotions forced,failover", "failed-over");
     holds_and_reaches("--batched --replicas 2 --promotions failover,failover", "successor-committed");
-    holds_and_reaches("--batched --nodes 2 --crashes 1 --promotions failover,failover", "tie-broken");
+    holds_and_reaches(
+        "--batched --nodes 2 --crashes 1 --promotions failover,failover",
+        "successor-committed",
+    );
+    holds_and_reaches("--batched --promotions forced,forced", "tie-broken");
     holds_and_reaches(
         "--batched --nodes 4 --replicas 2 --promotions failover,failover",
         "successor-committed",

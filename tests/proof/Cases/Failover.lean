@@ -56,11 +56,14 @@ def handshakes : Gen Json := do
 def choice : Gen Json := do
   let n := 2 + (← below 6)
   let c : Config := { n, k := ← oneOf 1 (← listOf 2 (return 1 + (← below n))) }
-  let isSwitchover : Bool := ¬c.CanSplit ∧ c.k < n ∧ (← below 3) ≠ 0
-  let term := 1 + (← below (if isSwitchover then 2 else 9))
-  let voters ← (List.range n).filterM fun i => return (← below 5) < 3 || isSwitchover && i == 0
+  let isSwitchover : Bool := (c.CanSplit → c.quorum = 1) ∧ c.k < n ∧ (← below 3) ≠ 0
+  let term ← if isSwitchover ∧ c.CanSplit then pure n else (1 + ·) <$> below (if isSwitchover then 2 else 9)
+  let voters ← (List.range n).filterM fun _ => return (← below 5) < 3
   let ends : List Position ← listOf n (return ⟨1 + (← below 2), 1 + (← below 3), if isSwitchover then 0 else n⟩)
-  let candidates := (List.range n).filter (MayChoose c (term * TERM) voters (ends.getD · (endOf [])) ·)
+  -- An RW that has stepped down has promised and announced its position, even if it has not returned as an RO.
+  let promised := if isSwitchover then voters.insert 0 else voters
+  let candidates := voters.filter fun i =>
+    [voters, promised].any (MayChoose c (term * TERM) promised · (ends.getD · (endOf [])) i)
   return json% [$(c.k), $term, $isSwitchover, $ends, $voters, $(c.quorum), $(decide c.CanSplit), $candidates]
 
 /-- The files of node 0, and whether it may resume. -/
@@ -73,7 +76,7 @@ def resume : Gen Json := do
 def writeAll (directory : System.FilePath) : IO Unit := do
   write directory "failover-promises" 70 promises
   write directory "failover-handshakes" 400 handshakes
-  write directory "failover-choices" 300 choice
+  write directory "failover-choices" 500 choice
   write directory "failover-resumes" 100 resume
 
 end Cases.Failover

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use headwater_protocol::LastRecord;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Member;
-use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
 
-use super::{Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate};
+use super::{Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, term};
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -63,14 +63,22 @@ impl Attempt {
             (None, Some(former)) => Previous::Former(former.clone()),
             (None, None) => Previous::Absent(survey.silent_rw().map(str::to_owned)),
         };
-        let (epoch, term_owner) = next_term(&survey, request.after, id);
-        let (pledge, unfit) = (Pledge { epoch, by: id }, request.unfit.clone());
-        let attempt = Attempt { mode, pledge, survey, previous, target, term_owner, unfit };
+        let (pledge, unfit) = (Pledge { epoch: request.after, by: id }, request.unfit.clone());
+        let mut attempt = Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit };
+        attempt.advance_term();
         attempt.check_feasible()?;
         Ok(attempt)
     }
 
-    /// The new epoch and this attempt's id.
+    /// Moves to a later term. A rollback must not need the failed target as that term's owner (F7), so the previous RW
+    /// owns it in a switchover, and where its promise alone is a quorum.
+    fn advance_term(&mut self) {
+        let rw_owns = self.mode == Mode::Switchover || self.surveyed_quorum().size() == 1;
+        let rw = self.cooperating_rw().or(self.previous_rw()).filter(|_| rw_owns);
+        (self.pledge.epoch, self.term_owner) = term::next(&self.survey, self.pledge, rw, &self.unfit);
+    }
+
+    /// The new epoch and this attempt's id. [`Attempt::rw_unreachable`] can raise the epoch.
     pub fn pledge(&self) -> Pledge {
         self.pledge
     }
@@ -100,7 +108,11 @@ impl Attempt {
     /// The RW did not confirm that it steps down. Fails if the attempt cannot continue without it.
     pub fn rw_unreachable(&mut self) -> Result<(), Refusal> {
         if let Previous::Serving(rw) = &self.previous {
+            let owns_term = self.term_owner.as_ref().is_some_and(|owner| rw.is_member(owner));
             self.previous = Previous::Absent(Some(rw.address.clone()));
+            if owns_term {
+                self.advance_term();
+            }
         }
         self.check_feasible()
     }
@@ -194,8 +206,10 @@ impl Attempt {
             if !lossless {
                 self.check_restarts(&quorum, promised.clone())?;
             }
+            // Only the owner's promise matters here, not its log.
+            let stepped_down = self.cooperating_rw().and(self.previous_rw());
             if let Some(owner) = &self.term_owner
-                && !promised.clone().any(|node| node.is_member(owner))
+                && !promised.clone().chain(stepped_down).any(|node| node.is_member(owner))
             {
                 return Err(Refusal::Contested(owner.name.clone()));
             }
@@ -357,23 +371,4 @@ impl Attempt {
         let missing = missing.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
         Err(Refusal::NoQuorum { promised, needed, members, commit: quorum.commit, missing })
     }
-}
-
-/// The epoch to start, and the member that owns its term if quorums can be disjoint.
-///
-/// F5: the member at index *i* owns the terms that equal *i* modulo *n*, and promises each one only once.
-fn next_term(survey: &Survey, after: Epoch, random: Uuid) -> (Epoch, Option<Member>) {
-    let mut epoch = survey.epoch().max(survey.promised()).max(after).next_term();
-    let quorum = Quorum::of(survey.nodes.iter());
-    let members = &quorum.members.nodes;
-    let votes = |index: &usize| survey.ros().any(|ro| ro.is_member(&members[*index]));
-    let voters: Vec<_> = (0..members.len()).filter(votes).collect();
-    if !quorum.can_split() || voters.is_empty() {
-        return (epoch, None);
-    }
-    let owner = voters[(random.as_u128() % voters.len() as u128) as usize];
-    while epoch.get() / Epoch::TERM % members.len() as u64 != owner as u64 {
-        epoch = epoch.next_term();
-    }
-    (epoch, Some(members[owner].clone()))
 }

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use headwater_failover::NodeRole;
 use headwater_failover::promise::{Promises, Rejection};
-use headwater_failover::promotion::{Attempt, Contention, Mode, Refusal, Request, Survey};
+use headwater_failover::promotion::{Attempt, Contention, Mode, Promise, Refusal, Request, Survey};
 use headwater_failover::serving::may_step_down;
+use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;
 use proptest::collection::vec;
@@ -94,8 +94,7 @@ fn f5_a_command_sees_each_stage_of_another_attempt() {
 
 #[test]
 fn f5_disjoint_quorums_never_win_the_same_term() {
-    // Of two members, a winner commits only once the other has given up its own role.
-    for (n, k) in sizes().filter(|(n, _)| *n > 2) {
+    for (n, k) in sizes() {
         let mut nodes = cluster(n, k);
         nodes[0].role = NodeRole::Ro;
         let (request, all) = (Request::new(Mode::Failover, None, Epoch::NONE), promises(&nodes));
@@ -109,5 +108,70 @@ fn f5_disjoint_quorums_never_win_the_same_term() {
             assert!(!quorums.is_empty());
             assert!(quorums.iter().all(|one| quorums.iter().all(|other| one & other != 0)), "{n}, {k}");
         }
+    }
+}
+
+/// Every possible plan of `request` in clusters where one promise is a quorum, with the members' promises.
+fn plans(request: &Request, prepare: fn(&mut [NodeView])) -> Vec<(Attempt, Vec<Promise>)> {
+    let mut plans = Vec::new();
+    for (n, k) in [(2, 1), (3, 2), (4, 3)] {
+        let mut nodes = cluster(n, k);
+        prepare(&mut nodes);
+        for random in 0..n {
+            plans.push((
+                Attempt::plan(request, Survey::new(nodes.clone()), id(random)).unwrap(),
+                promises(&nodes),
+            ));
+        }
+    }
+    plans
+}
+
+#[test]
+fn f5_a_rollback_does_not_need_the_target_as_the_terms_owner() {
+    for mode in [Mode::Switchover, Mode::Failover] {
+        for (mut attempt, mut promised) in
+            plans(&Request::new(mode, Some(member(1).name), Epoch::NONE), |_| {})
+        {
+            attempt.stepped_down(promised[0].last);
+            promised.remove(1);
+            attempt.roll_back();
+            assert_eq!(attempt.choose(&promised).unwrap().candidate.node.id, id(0));
+        }
+    }
+}
+
+#[test]
+fn f5_a_failover_does_not_need_a_failing_rw_as_the_terms_owner() {
+    for (mut attempt, promised) in plans(&Request::new(Mode::Failover, None, Epoch::NONE), |_| {}) {
+        // It steps down, but neither ships its last records nor returns as an RO.
+        let (mut unshipped, mut end) = (attempt.clone(), promised[0].last);
+        end.lsn = end.lsn.advance(100);
+        unshipped.stepped_down(end);
+        assert!(!unshipped.choose(&promised[1..]).unwrap().lossless);
+
+        let asked = attempt.pledge().epoch;
+        attempt.rw_unreachable().unwrap();
+        assert!(attempt.pledge().epoch > asked, "the RW may give its own term to another attempt");
+        assert!(attempt.choose(&promised[1..]).unwrap().fenced);
+    }
+}
+
+#[test]
+fn f5_an_election_does_not_need_an_unfit_node_as_the_terms_owner() {
+    let mut request = Request::new(Mode::Election, Some(member(1).name), Epoch::NONE);
+    let slow = plans(&request, |nodes| (nodes[0].role, nodes[0].disk_slow) = (NodeRole::Ro, true));
+    request.unfit = vec![member(0).address];
+    for (attempt, promised) in slow.into_iter().chain(plans(&request, |nodes| nodes[0].role = NodeRole::Ro)) {
+        assert_eq!(attempt.choose(&promised[1..]).unwrap().candidate.node.id, id(1));
+    }
+}
+
+#[test]
+fn f5_the_rw_owns_the_term_of_a_switchover() {
+    let request = Request::new(Mode::Switchover, None, Epoch::NONE);
+    for random in 0..4 {
+        let attempt = Attempt::plan(&request, Survey::new(cluster(4, 2)), id(random)).unwrap();
+        assert_eq!(attempt.pledge().epoch, pledge(4, 0).epoch);
     }
 }

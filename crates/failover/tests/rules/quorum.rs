@@ -140,7 +140,7 @@ fn f3_the_list_of_a_node_with_a_new_id_does_not_apply() {
 
 #[test]
 fn f5_terms_are_skipped_only_where_quorums_can_split() {
-    for (n, k) in [(2, 1), (3, 0), (3, 1), (5, 2)] {
+    for (n, k) in [(2, 0), (3, 0), (3, 1), (5, 2)] {
         let nodes = cluster(n, k);
         assert!(!Quorum::of(nodes.iter()).can_split(), "{n}, {k}");
         assert_eq!(plan(Mode::Forced, None, &nodes[n - 1..]).unwrap().pledge().epoch, NEXT_TERM, "{n}, {k}");

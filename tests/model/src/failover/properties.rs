@@ -192,7 +192,9 @@ impl Event {
 
     /// An event counts only where every property is checked, unless it takes an undetected rollback.
     fn occurred(self, state: &State) -> bool {
-        let needs_rollback = matches!(self, Event::ForkRefused | Event::LogKept | Event::RollbackNoticed);
-        state.events & self.bit() != 0 && (needs_rollback || !state.oracle.beyond_limits)
+        // These need a rolled-back disk or a forced promotion.
+        let exceeds_limits =
+            matches!(self, Event::ForkRefused | Event::LogKept | Event::RollbackNoticed | Event::TieBroken);
+        state.events & self.bit() != 0 && (exceeds_limits || !state.oracle.beyond_limits)
     }
 }

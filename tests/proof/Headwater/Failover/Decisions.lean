@@ -124,7 +124,7 @@ def Config.quorum (c : Config) : Nat :=
   (if c.k < c.n then c.n - c.k else c.n) - if c.dropped = some .quorum then 1 else 0
 
 /-- `Quorum::can_split`. -/
-abbrev Config.CanSplit (c : Config) : Prop := 2 < c.n ∧ 2 * c.quorum ≤ c.n ∧ c.dropped ≠ some .termOwner
+abbrev Config.CanSplit (c : Config) : Prop := 2 * c.quorum ≤ c.n ∧ c.dropped ≠ some .termOwner
 
 abbrev Config.AreMembers (c : Config) (nodes : List Nat) : Prop := nodes.Nodup ∧ ∀ i ∈ nodes, i < c.n
 
@@ -132,14 +132,18 @@ abbrev Config.AreMembers (c : Config) (nodes : List Nat) : Prop := nodes.Nodup �
 abbrev Position.HandsOver (p : Position) (node epoch : Nat) : Prop :=
   0 < p.lsn ∧ p.rw = node ∧ p.epoch / TERM + 1 = epoch / TERM
 
-/-- F4 and F5: the promises of `voters` suffice to start `epoch`. A switchover needs only `k + 1`. -/
+/-- F4: the promises of `voters` suffice to start `epoch`. A switchover needs only `k + 1`. -/
 abbrev Config.IsQuorum (c : Config) (epoch : Nat) (voters : List Nat) (position : Nat → Position) : Prop :=
-  c.AreMembers voters ∧ (c.CanSplit → epoch / TERM % c.n ∈ voters) ∧
+  c.AreMembers voters ∧
   (c.quorum ≤ voters.length ∨ c.k < voters.length ∧ ∃ j ∈ voters, (position j).HandsOver j epoch)
 
+/-- F5: the term's owner has promised. It need not be among the voters, whose logs are compared. -/
+abbrev Config.HasOwner (c : Config) (epoch : Nat) (promised : List Nat) : Prop :=
+  c.CanSplit → epoch / TERM % c.n ∈ promised
+
 /-- `Attempt::choose`, with any way to break a tie. -/
-abbrev MayChoose (c : Config) (epoch : Nat) (voters : List Nat) (position : Nat → Position) (i : Nat) : Prop :=
-  epoch % TERM = 0 ∧ c.IsQuorum epoch voters position ∧ i ∈ voters ∧
+abbrev MayChoose (c : Config) (epoch : Nat) (promised voters : List Nat) (position : Nat → Position) (i : Nat) : Prop :=
+  epoch % TERM = 0 ∧ c.IsQuorum epoch voters position ∧ c.HasOwner epoch promised ∧ i ∈ voters ∧
   ∀ j ∈ voters, (position j).AtMost (position i)
 
 /-! ### The handshake -/

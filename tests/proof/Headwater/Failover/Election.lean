@@ -40,7 +40,7 @@ structure Election (c : Config) (s : State) : Prop where
   binding : ∀ i a, (s.driver a).phase ≠ .aborted → Binding s i a
   /-- The grounds for a choice remain true. -/
   chosen : ∀ a, let d := s.driver a
-    d.HasChosen → (∀ j ∈ d.voters, j ∈ d.reported) ∧ MayChoose c a.epoch d.voters d.position d.candidate
+    d.HasChosen → (∀ j ∈ d.voters, j ∈ d.reported) ∧ MayChoose c a.epoch d.reported d.voters d.position d.candidate
   /-- A candidate is detached, and was chosen for the log that it has. -/
   candidate : ∀ i, let node := s.node i; let a := node.promises.current
     node.promises.isCandidate → (s.driver a).phase = .accepted ∧ (s.driver a).candidate = i ∧

@@ -15,14 +15,14 @@ theorem members_intersect {c : Config} {xs ys : List Nat} (hx : c.AreMembers xs)
   have := distinct.length_le_of_subset (l₂ := range c.n) (by intro i; grind)
   grind
 
-/-- F5: two quorums for one epoch share a member, given that the previous term had one RW. -/
-theorem quorums_intersect {c : Config} {epoch xs ys p q} (rules : c.dropped = none) (size : 2 < c.n)
+/-- F5: without term owners, two quorums for one epoch share a member, given that the previous term had one RW. -/
+theorem quorums_intersect {c : Config} {epoch xs ys p q} (rules : c.dropped = none) (large : ¬c.CanSplit)
     (hx : c.IsQuorum epoch xs p) (hy : c.IsQuorum epoch ys q)
     (oneRw : ∀ i ∈ xs, ∀ j ∈ ys, (p i).HandsOver i epoch → (q j).HandsOver j epoch → i = j) :
     ∃ i ∈ xs, i ∈ ys := by
   have := members_intersect hx.1 hy.1
   have : c.n ≤ c.quorum + c.k := by grind [Config.quorum]
-  obtain ⟨-, _, _ | ⟨_, i, _⟩⟩ := hx <;> obtain ⟨-, _, _ | ⟨_, j, _⟩⟩ := hy <;> grind
+  obtain ⟨-, _ | ⟨_, i, _⟩⟩ := hx <;> obtain ⟨-, _ | ⟨_, j, _⟩⟩ := hy <;> grind
 
 /-! ### Promises -/
 

@@ -31,8 +31,6 @@ structure Node.Matches (node : Node) (written : Nat → Log) : Prop where
     ¬node.IsActive ∧ written rw.epoch ≠ [] ∧ KeepsShared node.log (written rw.epoch) lsn
 
 structure Logs (n k : Nat) (s : State) : Prop extends Election ⟨n, k, none⟩ s where
-  /-- Of two members, both can start the same epoch. -/
-  size : 2 < n
   /-- Logs that share an epoch agree up to where one of them ends it. -/
   tree : IsTree s.written
   /-- Every node's log lies in that tree. -/
@@ -56,15 +54,18 @@ structure Logs (n k : Nat) (s : State) : Prop extends Election ⟨n, k, none⟩ 
 /-- F5: at most one attempt per epoch has a promotion in flight or accepted. -/
 theorem Logs.one_winner (h : Logs n k s) (a b : Attempt)
     (first : (s.driver a).HasChosen) (second : (s.driver b).HasChosen) (same : a.epoch = b.epoch) : a = b := by
-  obtain ⟨reportedA, _, quorumA, _⟩ := h.chosen a first
-  obtain ⟨reportedB, _, quorumB, _⟩ := h.chosen b second
-  obtain ⟨i, inA, inB⟩ := quorums_intersect rfl h.size quorumA (same ▸ quorumB) fun i inA j inB => by
-    have := h.position a i (reportedA i inA)
-    have := h.position b j (reportedB j inB)
-    grind
+  obtain ⟨reportedA, _, quorumA, ownerA, _⟩ := h.chosen a first
+  obtain ⟨reportedB, _, quorumB, ownerB, _⟩ := h.chosen b second
+  obtain ⟨i, inA, inB⟩ : ∃ i ∈ (s.driver a).reported, i ∈ (s.driver b).reported := by
+    by_cases split : Config.CanSplit { n, k }
+    · exact ⟨_, ownerA split, same ▸ ownerB split⟩
+    obtain ⟨i, inA, inB⟩ := quorums_intersect rfl split quorumA (same ▸ quorumB) fun i inA j inB => by
+      have := h.position a i (reportedA i inA)
+      have := h.position b j (reportedB j inB)
+      grind
+    exact ⟨i, reportedA i inA, reportedB i inB⟩
   have binding := h.binding i a (by grind)
-  have promisedB := ((h.binding i b (by grind)).fenced (reportedB i inB)).1
-  exact binding.once b (binding.fenced (reportedA i inA)).1 promisedB (by grind) same
+  exact binding.once b (binding.fenced inA).1 ((h.binding i b (by grind)).fenced inB).1 (by grind) same
 
 /-- E2: a new epoch is unused. A candidate's whole term is, and a resuming node's term is its own. -/
 theorem Logs.fresh {i e} (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s (.start i e)) :
@@ -199,11 +200,11 @@ theorem Logs.node_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s ac
     have := (h.verdict enabled.1).2
     by_fields h.node i, enabled
 
-theorem Logs.init (size : 2 < n) : Logs n k init := by
+theorem Logs.init : Logs n k init := by
   have prefixes log := @prefix_concat_iff Record log [] (.start 1 0)
   have : lastEpoch [.start 1 0] = 1 ∧ lastRw [.start 1 0] = 0 := ⟨rfl, rfl⟩
   simp only [nil_append, prefix_nil] at prefixes
-  refine ⟨.init, size, ?_, fun _ => ⟨?_, ?_, ?_, ?_, ?_, ?_, ?_⟩, ?_, ?_, ?_, ?_, ?_, ?_⟩ <;>
+  refine ⟨.init, ?_, fun _ => ⟨?_, ?_, ?_, ?_, ?_, ?_, ?_⟩, ?_, ?_, ?_, ?_, ?_, ?_⟩ <;>
     dsimp only [Failover.init, IsTree] <;> grind
 
 /-- A step creates at most one log that the tree did not have: the whole log of an RW. -/
@@ -232,7 +233,6 @@ theorem Logs.termRw_step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s 
 
 theorem Logs.step (h : Logs n k s) (enabled : Enabled ⟨n, k, none⟩ s action) : Logs n k (next s action) where
   toElection := h.toElection.step enabled
-  size := h.size
   node := h.node_step enabled
   tree e log has := by
     rcases h.old_or_new enabled has with ⟨old, le⟩ | ⟨rfl, _⟩

@@ -96,7 +96,7 @@ inductive Action
   | decline (i : Nat) (next : ShorterOffer)
   /-- An RO's link or handshake ends, for any reason. The RW does not notice. -/
   | detach (i : Nat)
-  /-- An RO persists a promise. A driver repeats its request only if it has no response. -/
+  /-- An RO persists a promise. Assumption: no request reaches it after it has responded to that attempt. -/
   | promise (i : Nat) (a : Attempt)
   /-- The RO responds with the end of its log, flushed or not. -/
   | report (i : Nat) (a : Attempt)
@@ -142,7 +142,7 @@ def Enabled (c : Config) (s : State) : Action → Prop
   | .report i a => let ro := s.node i
     a ∈ ro.requests ∧ i ∉ (s.driver a).reported ∧ MayReport a ro.epoch (ro.role = .following) c.dropped
   | .choose i a voters => let d := s.driver a
-    d.phase = .collecting ∧ (∀ j ∈ voters, j ∈ d.reported) ∧ MayChoose c a.epoch voters d.position i
+    d.phase = .collecting ∧ (∀ j ∈ voters, j ∈ d.reported) ∧ MayChoose c a.epoch d.reported voters d.position i
   | .accept i a => let ro := s.node i
     (s.driver a).phase = .sent ∧ (s.driver a).candidate = i ∧ ro.role ≠ .rw ∧
     ro.promises.MayAccept a ro.epoch (ro.role = .following) c.dropped

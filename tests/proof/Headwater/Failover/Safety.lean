@@ -12,9 +12,9 @@ namespace Headwater.Failover
 open List
 variable {n k : Nat} {s : State} {action : Action} {log : Log} {holders : List Nat}
 
-theorem logs_invariant (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s) : Logs n k s := by
+theorem logs_invariant (reachable : (system ⟨n, k, none⟩).Reachable s) : Logs n k s := by
   induction reachable with
-  | refl => exact .init size
+  | refl => exact .init
   | step _ _ enabled ih => exact ih.step enabled
 
 /-- The evidence behind progress reports and acknowledgements. -/
@@ -72,10 +72,10 @@ theorem Commits.step (h : Commits n k s) (logs : Logs n k s) (enabled : Enabled 
       refine ⟨?_, i :: ros, ?_, members, ?_⟩ <;> dsimp only [next, State.noteConfirmed] <;> grind
     | _ => exact absurd acked old
 
-theorem commits_invariant (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s) : Commits n k s := by
+theorem commits_invariant (reachable : (system ⟨n, k, none⟩).Reachable s) : Commits n k s := by
   induction reachable with
   | refl => exact ⟨nofun, nofun⟩
-  | step _ before enabled ih => exact ih.step (logs_invariant size before) enabled
+  | step _ before enabled ih => exact ih.step (logs_invariant before) enabled
 
 /-- `log` has been acknowledged on the confirmations of `holders`, or still can be. -/
 structure Possible (log : Log) (holders : List Nat) (s : State) : Prop where
@@ -150,7 +150,7 @@ theorem Protected.at_start {i e} (h : Protected log s) (logs : Logs n k s) (comm
   split at guard
   next isCandidate =>
     obtain ⟨accepted, chosen, _, before, requested⟩ := logs.candidate i isCandidate
-    obtain ⟨reported, startsTerm, ⟨voters, -, quorum⟩, votes, best⟩ := logs.chosen _ (.inr accepted)
+    obtain ⟨reported, startsTerm, ⟨voters, quorum⟩, -, votes, best⟩ := logs.chosen _ (.inr accepted)
     rw [chosen] at votes best
     rw [(logs.binding i _ (by simp [accepted])).frozen (reported i votes) requested before] at best
     obtain ⟨j, holds, voted⟩ : ∃ j ∈ holders, j ∈ (s.driver (s.node i).promises.current).voters := by
@@ -199,43 +199,43 @@ theorem Protected.step (h : Protected log s) (logs : Logs n k s) (commits : Comm
     have := fun confirmed => (logs.of_disk (h.kept j confirmed)).2.2
     cases action <;> first | exact old | unfold_step enabled; (try unfold update); grind
 
-theorem acknowledged_protected (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s)
+theorem acknowledged_protected (reachable : (system ⟨n, k, none⟩).Reachable s)
     (acked : log ∈ s.acknowledged) : Protected log s := by
   obtain ⟨started, holders, rw, members, enough, all⟩ :=
-    (commits_invariant size reachable).acknowledged log acked
+    (commits_invariant reachable).acknowledged log acked
   have possible : Possible log holders s :=
     ⟨fun i holds _ _ _ _ => all i holds, fun _ _ same => same ▸ rw, fun _ => .inl acked⟩
-  have positive := ((logs_invariant size reachable).started _ started).2.2
+  have positive := ((logs_invariant reachable).started _ started).2.2
   clear acked rw all started
   induction reachable with
   | refl => exact ⟨by grind [system, init], nofun, nofun⟩
   | step _ before enabled ih =>
-    have logs := logs_invariant size before
+    have logs := logs_invariant before
     have possible := possible.before logs enabled
-    exact (ih possible).step logs (commits_invariant size before) possible members enough enabled
+    exact (ih possible).step logs (commits_invariant before) possible members enough enabled
 
-theorem in_later_epochs {e} (size : 2 < n) (reachable : (system ⟨n, k, none⟩).Reachable s)
+theorem in_later_epochs {e} (reachable : (system ⟨n, k, none⟩).Reachable s)
     (acked : log ∈ s.acknowledged) (later : lastEpoch log ≤ e) (started : s.written e ≠ []) :
     log <+: s.written e := by
-  have safe := acknowledged_protected size reachable acked
-  have ⟨_, _, rw, _, _, all⟩ := (commits_invariant size reachable).acknowledged log acked
+  have safe := acknowledged_protected reachable acked
+  have ⟨_, _, rw, _, _, all⟩ := (commits_invariant reachable).acknowledged log acked
   rcases Nat.eq_or_lt_of_le later with rfl | later
-  · exact ((logs_invariant size reachable).of_disk (safe.kept _ (all _ rw))).1
+  · exact ((logs_invariant reachable).of_disk (safe.kept _ (all _ rw))).1
   · exact safe.later e later started
 
 /-- Every acknowledged record is in every later RW's log, after any number of epochs, attempts and crashes. -/
-theorem no_lost_writes (n k : Nat) (size : 2 < n) : NoLostWrites { n, k } := by
+theorem no_lost_writes (n k : Nat) : NoLostWrites { n, k } := by
   intro s reachable log acked i isRw later
-  have ⟨whole, nonempty⟩ := ((logs_invariant size reachable).node i).rw isRw
-  exact whole ▸ in_later_epochs size reachable acked later (whole ▸ nonempty)
+  have ⟨whole, nonempty⟩ := ((logs_invariant reachable).node i).rw isRw
+  exact whole ▸ in_later_epochs reachable acked later (whole ▸ nonempty)
 
 /-- All acknowledgements describe one log, including those of stale RWs. -/
-theorem one_log (n k : Nat) (size : 2 < n) (s) (reachable : (system { n, k }).Reachable s) :
+theorem one_log (n k : Nat) (s) (reachable : (system { n, k }).Reachable s) :
     ∀ x ∈ s.acknowledged, ∀ y ∈ s.acknowledged, x <+: y ∨ y <+: x := by
   intro x first y second
-  have started log acked := ((commits_invariant size reachable).acknowledged log acked).1
+  have started log acked := ((commits_invariant reachable).acknowledged log acked).1
   have : s.written (max (lastEpoch x) (lastEpoch y)) ≠ [] := by grind
-  exact prefix_or_prefix_of_prefix (in_later_epochs size reachable first (Nat.le_max_left ..) this)
-    (in_later_epochs size reachable second (Nat.le_max_right ..) this)
+  exact prefix_or_prefix_of_prefix (in_later_epochs reachable first (Nat.le_max_left ..) this)
+    (in_later_epochs reachable second (Nat.le_max_right ..) this)
 
 end Headwater.Failover

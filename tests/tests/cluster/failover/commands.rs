@@ -85,7 +85,7 @@ async fn f5_one_of_several_simultaneous_commands_wins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f7_a_switchover_whose_target_fails_is_rolled_back() {
-    for commit in ["local", "flushed 1"] {
+    for commit in ["local", "flushed 1", "flushed 2"] {
         let cluster = start(&[("commit", commit)]).await;
         // The target cannot persist its promise.
         let obstacle = cluster.ros[0].data_dir().join("pledge.creating");
