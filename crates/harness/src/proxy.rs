@@ -57,15 +57,18 @@ pub enum Block {
 #[derive(Clone)]
 struct Rules {
     mode: Mode,
-    /// By process id.
-    blocks: Vec<(u32, Block)>,
+    /// By process id. `None` matches every process.
+    blocks: Vec<(Option<u32>, Block)>,
 }
 
 impl Rules {
     fn new(mode: Mode) -> Rules {
         let blocks = match mode {
-            Mode::HeldOf(pid) => vec![(pid, Block::Held)],
-            Mode::CutOf(pid) => vec![(pid, Block::Cut)],
+            Mode::HeldOf(pid) => vec![(Some(pid), Block::Held)],
+            Mode::CutOf(pid) => vec![(Some(pid), Block::Cut)],
+            // With `Refused`, `serve` closes the connections together with the listener.
+            Mode::Held | Mode::Refused => vec![(None, Block::Held)],
+            Mode::Cut => vec![(None, Block::Cut)],
             _ => Vec::new(),
         };
         Rules { mode, blocks }
@@ -119,7 +122,12 @@ impl Proxy {
 
     /// Adds a fault on the existing and new connections of the local process `pid`, until the next [`Proxy::set`].
     pub fn block(&self, pid: u32, block: Block) {
-        self.rules.send_modify(|rules| rules.blocks.push((pid, block)));
+        self.rules.send_modify(|rules| rules.blocks.push((Some(pid), block)));
+    }
+
+    /// Like [`Proxy::block`], for every process. It also covers a connection that is closed before its owner is known.
+    pub fn block_all(&self, block: Block) {
+        self.rules.send_modify(|rules| rules.blocks.push((None, block)));
     }
 
     /// The current mode.
@@ -174,14 +182,12 @@ async fn accept(
 async fn forward(downstream: TcpStream, upstream: String, number: usize, rules: watch::Receiver<Rules>) {
     let (Ok(from), Ok(to)) = (downstream.peer_addr(), downstream.local_addr()) else { return };
     let owner = Owner { ports: [from.port(), to.port()], known: Mutex::default() };
-    let up_held = |rules: &Rules, _: u64| {
-        rules.mode == Mode::Held || rules.has(&[Block::Cut, Block::Held, Block::HeldToUpstream])
-    };
+    let up_held = |rules: &Rules, _: u64| rules.has(&[Block::Cut, Block::Held, Block::HeldToUpstream]);
     let down_held = |rules: &Rules, carried: u64| {
         let is_held = match rules.mode {
             Mode::HeldFromUpstream(held) => held == number,
             Mode::HeldAfter(bytes) => carried >= bytes,
-            mode => mode == Mode::Held,
+            _ => false,
         };
         is_held || rules.has(&[Block::Cut, Block::Held, Block::HeldFromUpstream])
     };
@@ -199,7 +205,7 @@ async fn forward(downstream: TcpStream, upstream: String, number: usize, rules: 
             end = pump(from_upstream, to_downstream, &owner, rules.clone(), down_held, true) => end,
         }
     };
-    let is_cut = |rules: &Rules| rules.mode == Mode::Cut || rules.has(&[Block::Cut]);
+    let is_cut = |rules: &Rules| rules.has(&[Block::Cut]);
     tokio::select! {
         // How a connection ends is its nodes' business.
         _ = carry => {}
@@ -236,7 +242,8 @@ impl Owner {
         }
     }
 
-    async fn is(&self, pid: u32) -> bool {
+    async fn is(&self, pid: Option<u32>) -> bool {
+        let Some(pid) = pid else { return true };
         let mut known = self.known.lock().await;
         if let Some(is_owner) = known.is_owner.get(&pid) {
             return *is_owner;
@@ -311,18 +318,36 @@ async fn pump(
 mod tests {
     use super::*;
 
+    async fn connected() -> (Proxy, TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).await;
+        let client = TcpStream::connect(proxy.address()).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        (proxy, client, server)
+    }
+
     async fn passes(from: &mut TcpStream, to: &mut TcpStream) {
         from.write_u8(1).await.unwrap();
         assert_eq!(to.read_u8().await.unwrap(), 1);
     }
 
     #[tokio::test]
+    async fn closing_a_connection_discards_its_held_data() {
+        // `select!` polls its branches in random order.
+        for mode in [Mode::Cut, Mode::Refused].repeat(10) {
+            let (proxy, mut client, mut server) = connected().await;
+            proxy.block_all(Block::HeldToUpstream);
+            client.write_u8(2).await.unwrap();
+            passes(&mut server, &mut client).await;
+            proxy.set(mode);
+            assert!(server.read_u8().await.is_err(), "{mode:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn a_one_way_block_holds_one_direction_of_one_process_until_the_mode_is_set() {
         for block in [Block::HeldToUpstream, Block::HeldFromUpstream] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).await;
-            let client = TcpStream::connect(proxy.address()).await.unwrap();
-            let (server, _) = listener.accept().await.unwrap();
+            let (proxy, client, server) = connected().await;
             let (mut sender, mut receiver) =
                 if block == Block::HeldToUpstream { (client, server) } else { (server, client) };
             // No process has this id.

@@ -315,12 +315,11 @@ async fn a_lost_final_progress_report_causes_no_warning() {
     cluster.add_ro_of(proxy.address(), "tcp").await;
     cluster.all_attached().await;
     cluster.ros[0].attached().await;
-    proxy.block(cluster.ros[0].pid(), Block::HeldToUpstream);
+    proxy.block_all(Block::HeldToUpstream);
     cluster.rw.terminate();
     cluster.ros[0].logged("the RW shut down gracefully").await;
-    proxy.block(cluster.ros[0].pid(), Block::Cut);
+    proxy.block_all(Block::Cut);
     assert!(cluster.rw.exited().await.success());
     let log = cluster.rw.log();
-    // The report can still pass, if the RO closes its sockets before the proxy has looked up their owner.
-    assert!(log.contains("RO detached") && !log.contains("RO disconnected"), "{log}");
+    assert!(log.contains("the complete log was sent") && !log.contains("RO disconnected"), "{log}");
 }
