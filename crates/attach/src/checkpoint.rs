@@ -1,7 +1,7 @@
 //! Fetches a checkpoint for an RO that is behind the start of the RW's log.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Take, Write};
 use std::path::{Path, PathBuf};
 
 use headwater_protocol::Lsn;
@@ -100,13 +100,24 @@ pub fn fetch_checkpoint(
     if at == 0 {
         discard(directory).map_err(&local_error)?;
     }
-    let mut partial = Partial::open(directory, from, stop).map_err(&local_error)?;
-    let remote_error = AttachError::io(&peer.rw);
-    match io::copy(&mut (&mut handshake.stream).take(bytes - at), &mut partial) {
-        Ok(copied) if copied == bytes - at => partial.finish().map_err(&local_error),
-        Ok(_) => Err(remote_error(io::Error::from(io::ErrorKind::UnexpectedEof))),
-        Err(error) => Err(remote_error(error)),
+    let partial = Partial::open(directory, from, stop).map_err(&local_error)?;
+    download((&mut handshake.stream).take(bytes - at), &peer.rw, partial)
+}
+
+/// Completes `partial` from the RW at `address`. Unlike `io::copy`, it tells a failed disk from a failed connection.
+fn download(mut rest: Take<impl Read>, address: &str, mut partial: Partial) -> Result<PathBuf, AttachError> {
+    let shown = partial.path.display().to_string();
+    let (local_error, remote_error) = (AttachError::io(&shown), AttachError::io(address));
+    let mut buffer = [0; 8 << 10];
+    while rest.limit() > 0 {
+        match rest.read(&mut buffer) {
+            Ok(0) => return Err(remote_error(io::ErrorKind::UnexpectedEof.into())),
+            Ok(read) => partial.write_all(&buffer[..read]).map_err(&local_error)?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(remote_error(error)),
+        }
     }
+    partial.finish().map_err(&local_error)
 }
 
 /// Deletes any partial download in `directory`.
@@ -131,4 +142,20 @@ fn partials(directory: &Path) -> io::Result<Vec<(Lsn, PathBuf)>> {
         }
     }
     Ok(partials)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_download_names_the_side_that_failed() {
+        let error = |path: &str| {
+            let file = File::options().write(true).open(path).unwrap();
+            let partial = Partial { path: path.into(), file, downloaded: 0, stop: &|| false };
+            download(b"short".take(10), "rw:7600", partial).unwrap_err().to_string()
+        };
+        assert_eq!(error("/dev/full"), "/dev/full: No space left on device (os error 28)");
+        assert_eq!(error("/dev/null"), "rw:7600: unexpected end of file");
+    }
 }
