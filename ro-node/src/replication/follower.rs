@@ -100,7 +100,7 @@ impl Follower {
         failed: impl FnOnce() + Send + 'static,
     ) -> std::io::Result<Follower> {
         let shared = Arc::new(Shared::default());
-        let driver = Driver { task, held, shared: shared.clone(), logged_failure: String::new() };
+        let driver = Driver { task, held, shared: shared.clone(), logged_failures: Vec::new() };
         let run = move || driver.run().inspect_err(|_| failed());
         Ok(Follower { thread: std::thread::Builder::new().name("follow".into()).spawn(run)?, shared })
     }
@@ -122,8 +122,8 @@ struct Driver {
     /// The log. While a link streams, its apply pipeline has it instead.
     held: Held,
     shared: Arc<Shared>,
-    /// The last failure of a handshake, so that each is logged once.
-    logged_failure: String,
+    /// The distinct handshake failures since the last link, newest first. They alternate as the RO tries each seed.
+    logged_failures: Vec<String>,
 }
 
 impl Driver {

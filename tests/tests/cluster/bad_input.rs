@@ -10,6 +10,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, report_skipped};
+use headwater_tests::proxy::Mode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -394,6 +395,25 @@ async fn an_ro_retries_until_its_rw_starts() {
     cluster.ros.push(ro);
     cluster.rw = late;
     assert_works(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ro_that_alternates_between_seeds_logs_each_failure_once() {
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&[]).await;
+    for _ in 0..2 {
+        cluster.add_ro_of(proxy.address(), "tcp").await;
+        cluster.all_attached().await;
+    }
+    cluster.ros[0].kill();
+    proxy.set(Mode::Cut);
+    let (ro, refused) = (&cluster.ros[1], format!("retrying error={}", cluster.ros[0].address()));
+    ro.logged(&refused).await;
+    let before = proxy.accepted();
+    eventually("the RO tries both seeds again", async || (proxy.accepted() >= before + 3).then_some(()))
+        .await;
+    proxy.set(Mode::Open);
+    ro.attached().await;
+    assert_eq!(ro.log().matches(&refused).count(), 1, "{}", ro.log());
 }
 
 /// Another cluster of the same name has taken the RW's address: the RO, which holds the first one's state, does not mix them.

@@ -19,6 +19,8 @@ use super::machine::{Event, Machine};
 use super::{Driver, FollowError, LOG_TARGET, keep_alive};
 use crate::replication::storage::{identity_of, report_full_disk};
 
+const LOGGED_FAILURES_MAX: usize = 64;
+
 type Handshake = Result<(Attached, Formats), AttachError>;
 
 impl Driver {
@@ -62,11 +64,16 @@ impl Driver {
     /// Reports why this node is not attached, and logs each reason once.
     pub(super) fn report_failure(&mut self, error: &AttachError) {
         let text = error.to_string();
-        if text != self.logged_failure {
-            self.task.state.link_info.lock().why.clone_from(&text);
-            warn!(target: LOG_TARGET, error = %text, "not attached to the RW; retrying");
-            self.logged_failure = text;
+        if self.logged_failures.first() == Some(&text) {
+            return;
         }
+        self.task.state.link_info.lock().why.clone_from(&text);
+        if !self.logged_failures.contains(&text) {
+            warn!(target: LOG_TARGET, error = %text, "not attached to the RW; retrying");
+        }
+        self.logged_failures.retain(|logged| *logged != text);
+        self.logged_failures.insert(0, text);
+        self.logged_failures.truncate(LOGGED_FAILURES_MAX);
     }
 
     /// The parameters of a handshake with `target`, or else with the next seed address.

@@ -48,7 +48,7 @@ impl Driver {
             rw = %welcome.address, transport = %upstream.link.transport(), epoch = %welcome.history.epoch(),
             from = %position.received.lsn, %why, "attached to the RW"
         );
-        self.logged_failure.clear();
+        self.logged_failures.clear();
         *self.shared.region.lock() = Some(log_region.clone());
         let (cluster_id, commit) = (Some(welcome.cluster_id), Some(welcome.commit));
         let info = LinkInfo { cluster_id, rw_address: welcome.address.clone(), commit, why };
