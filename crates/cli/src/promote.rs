@@ -1,3 +1,5 @@
+use std::time::{Duration, Instant};
+
 use clap::Args;
 use headwater_client::{Client, Promoted, Promotion, PromotionError, ReadFrom};
 use headwater_protocol::text::Name;
@@ -6,6 +8,10 @@ use crate::cluster::ClusterArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+
+/// How long a switchover waits for the ROs to attach to the new RW.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `promote`.
 #[derive(Args, Debug)]
@@ -67,13 +73,40 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
             promoted.without_rw_ms
         )
     });
-    // An RW that stepped down returns as an RO, but may not respond yet.
-    if !promoted.whole
-        && let Some(warning) = too_few_replicas(&client, promoted).await
-    {
+    let warning = if promoted.whole {
+        await_replicas(&client, promoted).await
+    } else {
+        too_few_replicas(&client, promoted).await
+    };
+    if let Some(warning) = warning {
         out.note(warning);
     }
     Ok(exit)
+}
+
+/// Waits until the responding ROs follow the new RW, so that the next maintenance step finds its writes replicated.
+/// Returns a warning if some do not.
+async fn await_replicas(client: &Client, promoted: &Promoted) -> Option<String> {
+    let began = Instant::now();
+    loop {
+        let nodes = client.status().await.into_iter().filter_map(|(_, status)| status.ok());
+        let detached: Vec<_> = nodes
+            .filter(|node| {
+                node.epoch < promoted.epoch || node.upstream.as_ref().is_some_and(|rw| !rw.connected)
+            })
+            .map(|node| Name(&node.name).to_string())
+            .collect();
+        if detached.is_empty() {
+            return None;
+        }
+        if began.elapsed() >= ATTACH_TIMEOUT {
+            return Some(format!(
+                "not attached to the new RW yet: {}. See `headwater status`",
+                detached.join(", ")
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// A promotion quorum can be smaller than a commit quorum, and `--force` needs neither.

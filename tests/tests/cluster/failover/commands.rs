@@ -1,7 +1,8 @@
 //! Concurrent, interrupted and ambiguous promotion commands (F4, F5, F7).
 
 use std::fs;
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 use futures_util::future::join_all;
 use headwater_client::{Promotion, PromotionError};
@@ -11,6 +12,7 @@ use headwater_protocol::status::{NodeReport, Role};
 use headwater_tests::cluster::{Cluster, PATIENCE, program};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::promotion::{assert_not_promoted, hand_over};
+use headwater_tests::proxy::{Block, Mode, Proxy};
 
 use super::{append, append_everywhere, assert_entries, shard, start};
 
@@ -154,6 +156,36 @@ async fn promote_warns_if_the_new_rw_has_too_few_ros_to_commit() {
         let output = Command::new(program("headwater")).args(args).output().unwrap();
         let warns = String::from_utf8_lossy(&output.stderr).contains("writes are still blocked");
         assert_eq!((output.status.code(), warns), (Some(0), is_blocked), "{commit}, {ros} ROs: {output:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switchover_waits_for_the_ros_to_attach_and_names_those_that_do_not() {
+    for heals in [true, false] {
+        let mut cluster = Cluster::start(&[], &["tcp"]).await;
+        let mut next = cluster.ro("next", cluster.rw.address(), "tcp");
+        let proxy = Proxy::start(next.address()).await;
+        proxy.block(cluster.ros[0].pid(), Block::Held);
+        next.set("advertise", proxy.address()).start().await;
+        cluster.ros.push(next);
+        cluster.all_attached().await;
+        append_everywhere(&cluster).await;
+
+        let mut command = Command::new(program("headwater"));
+        command.args(["switchover", "--to", "next", "--nodes", cluster.rw.address()]);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let outcome = BufReader::new(child.stdout.as_mut().unwrap()).lines().next();
+        if heals {
+            proxy.set(Mode::Open);
+        }
+        let output = child.wait_with_output().unwrap();
+        assert!(
+            output.status.success() && outcome.unwrap().unwrap().contains("nothing is lost"),
+            "{output:?}"
+        );
+        let warns = String::from_utf8_lossy(&output.stderr).contains("not attached to the new RW yet: ro0.");
+        let is_attached = cluster.ros[0].status().await.upstream.unwrap().connected;
+        assert_eq!((is_attached, warns), (heals, !heals), "{output:?}");
     }
 }
 
