@@ -253,6 +253,17 @@ impl Host {
         Ok(listener)
     }
 
+    fn signal_readiness(&self) -> Result<(), ServerError> {
+        if let Some(path) = &self.common.ready_file {
+            write_ready_file(path, &self.address)?;
+        }
+        if let Err(error) = service_manager::notify_ready() {
+            warn!(%error, "cannot notify the service manager of readiness");
+        }
+        info!(address = %self.address, "serving");
+        Ok(())
+    }
+
     /// Serves until `ended`, then completes the requests in flight.
     pub fn serve<S: Service>(
         &self,
@@ -263,14 +274,13 @@ impl Host {
     ) -> Result<(), ServerError> {
         self.listener.block_on(async {
             let listener = self.listen(server, ended).await?;
-            if let Some(path) = &self.common.ready_file {
-                write_ready_file(path, &self.address)?;
-            }
-            if let Err(error) = service_manager::notify_ready() {
-                warn!(%error, "cannot notify the service manager of readiness");
-            }
-            info!(address = %self.address, "serving");
+            // Invariant: no listener rejects a client that has seen a readiness signal. The PostgreSQL and HTTP listeners
+            // need the role for that. Native connections wait in the backlog.
             self.current.begin(service.clone());
+            if let Err(error) = self.signal_readiness() {
+                self.current.end().await;
+                return Err(error);
+            }
             let (permits, guard) = (self.places.clone(), self.guard.clone());
             let limits =
                 Limits { memory: self.memory.clone(), ..Limits::new(entry_bytes_max, self.common.deadline) };

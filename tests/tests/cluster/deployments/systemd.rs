@@ -1,12 +1,15 @@
 //! What systemd requires of a node and of its units. These tests do not run systemd.
 
+use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use headwater_tests::cluster::Node;
+use headwater_tests::cluster::{Node, free_port};
 use rustix::process::{Pid, Signal, kill_process};
+use tokio_postgres::NoTls;
 
 use super::shipped::UNITS;
+use crate::http::get;
 
 #[test]
 fn the_units_have_no_start_limit() {
@@ -35,6 +38,31 @@ async fn readiness_reaches_a_path_and_an_abstract_socket() {
         let length = manager.recv(&mut message).expect(name);
         assert_eq!(&message[..length], b"READY=1\n");
     }
+}
+
+/// A full notification queue holds the node just after it has written its ready file.
+#[tokio::test]
+async fn every_listener_accepts_clients_once_the_node_signals_readiness() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let manager = UnixDatagram::bind(&path).unwrap();
+    // Each message has its own sender, so that the queue fills up before a send buffer does.
+    let send = || {
+        let sender = UnixDatagram::unbound().unwrap();
+        sender.set_nonblocking(true).unwrap();
+        sender.send_to(b"", &path)
+    };
+    assert_eq!(std::iter::repeat_with(send).find_map(Result::err).unwrap().kind(), ErrorKind::WouldBlock);
+
+    let [pg, http] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let mut node = Node::rw(dir.path(), "rw");
+    node.set("pg-listen", &pg).set("http-listen", &http).set_variable("NOTIFY_SOCKET", &path).start().await;
+    tokio_postgres::connect(&format!("postgres://postgres@{pg}"), NoTls).await.map(drop).unwrap();
+    assert_eq!(get(&http, "/readyz", "").await, (200, "ready\n".into()));
+    std::net::TcpStream::connect(node.address()).unwrap();
+
+    drop(manager);
+    node.status().await;
 }
 
 #[tokio::test]
