@@ -24,6 +24,7 @@ fn a_new_region_is_aligned_zeroed_and_of_the_requested_size() {
 }
 
 /// On a host with fewer than three free huge pages, this covers only the fallback to normal pages.
+/// `scripts/test-rdma` runs it again with huge pages.
 #[test]
 fn a_large_region_uses_huge_pages_if_available() {
     let free = || {
