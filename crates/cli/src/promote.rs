@@ -2,6 +2,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use headwater_client::{Client, Promoted, Promotion, PromotionError, ReadFrom};
+use headwater_protocol::Epoch;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::text::Name;
 
 use crate::cluster::ClusterArgs;
@@ -84,18 +86,13 @@ async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result
     Ok(exit)
 }
 
-/// Waits until the responding ROs follow the new RW, so that the next maintenance step finds its writes replicated.
+/// Waits until the ROs follow the new RW, so that the next maintenance step finds its writes replicated.
 /// Returns a warning if some do not.
 async fn await_replicas(client: &Client, promoted: &Promoted) -> Option<String> {
     let began = Instant::now();
     loop {
-        let nodes = client.status().await.into_iter().filter_map(|(_, status)| status.ok());
-        let detached: Vec<_> = nodes
-            .filter(|node| {
-                node.epoch < promoted.epoch || node.upstream.as_ref().is_some_and(|rw| !rw.connected)
-            })
-            .map(|node| Name(&node.name).to_string())
-            .collect();
+        let nodes: Vec<_> = client.status().await.into_iter().filter_map(|(_, status)| status.ok()).collect();
+        let detached = detached_nodes(&nodes, promoted.epoch);
         if detached.is_empty() {
             return None;
         }
@@ -107,6 +104,21 @@ async fn await_replicas(client: &Client, promoted: &Promoted) -> Option<String> 
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The names of the nodes that do not follow the RW of `epoch`. They include the members that are not `responding`, such
+/// as the previous RW while it recovers.
+fn detached_nodes(responding: &[NodeStatus], epoch: Epoch) -> Vec<String> {
+    let latest = responding.iter().map(|node| &node.members).max_by_key(|list| (list.epoch, list.revision));
+    let members = latest.into_iter().flat_map(|list| &list.nodes);
+    let silent = members.filter(|member| responding.iter().all(|node| node.node != member.node));
+    responding
+        .iter()
+        .filter(|node| node.epoch < epoch || node.upstream.as_ref().is_some_and(|rw| !rw.connected))
+        .map(|node| &node.name)
+        .chain(silent.map(|member| &member.name))
+        .map(|name| Name(name).to_string())
+        .collect()
 }
 
 /// A promotion quorum can be smaller than a commit quorum, and `--force` needs neither.

@@ -162,7 +162,7 @@ async fn promote_warns_if_the_new_rw_has_too_few_ros_to_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn switchover_waits_for_the_ros_to_attach_and_names_those_that_do_not() {
     for heals in [true, false] {
-        let mut cluster = Cluster::start(&[], &["tcp"]).await;
+        let mut cluster = Cluster::start(&[], &["tcp", "tcp"]).await;
         let mut next = cluster.ro("next", cluster.rw.address(), "tcp");
         let proxy = Proxy::start(next.address()).await;
         proxy.block(cluster.ros[0].pid(), Block::Held);
@@ -170,6 +170,9 @@ async fn switchover_waits_for_the_ros_to_attach_and_names_those_that_do_not() {
         cluster.ros.push(next);
         cluster.all_attached().await;
         append_everywhere(&cluster).await;
+        if !heals {
+            cluster.ros[1].kill();
+        }
 
         let mut command = Command::new(program("headwater"));
         command.args(["switchover", "--to", "next", "--nodes", cluster.rw.address()]);
@@ -183,9 +186,12 @@ async fn switchover_waits_for_the_ros_to_attach_and_names_those_that_do_not() {
             output.status.success() && outcome.unwrap().unwrap().contains("nothing is lost"),
             "{output:?}"
         );
-        let warns = String::from_utf8_lossy(&output.stderr).contains("not attached to the new RW yet: ro0.");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let named = stderr
+            .split_once("not attached to the new RW yet: ")
+            .and_then(|(_, rest)| rest.split('.').next());
         let is_attached = cluster.ros[0].status().await.upstream.unwrap().connected;
-        assert_eq!((is_attached, warns), (heals, !heals), "{output:?}");
+        assert_eq!((is_attached, named), (heals, (!heals).then_some("ro0, ro1")), "{output:?}");
     }
 }
 
