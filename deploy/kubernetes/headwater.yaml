@@ -90,7 +90,7 @@ spec:
       containers:
         - name: node
           # Build it with deploy/container/Containerfile, and prefix the name of your registry.
-          image: headwater:0.1.1
+          image: headwater:0.1.2
           env:
             - name: POD_NAMESPACE
               valueFrom:
