@@ -173,6 +173,16 @@ groups:
           description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
           runbook: docs/runbooks.md#repair-history-files
 
+      - alert: HeadwaterLogInDoubt
+        expr: headwater_problem{problem="log-in-doubt"} == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          problem: log-in-doubt
+          summary: '{{ $labels.instance }}: A log may have lost acknowledged records'
+          description: Start the absent members; a failover that depends on this node waits for them.
+          runbook: docs/runbooks.md#repair-replication
+
       - alert: HeadwaterRetentionClock
         expr: headwater_problem{problem="retention-clock"} == 1
         labels: { severity: page }

@@ -140,6 +140,9 @@ pub fn run(
         stop.clone(),
     );
     state.memory = host.memory().clone();
+    // A log that has reached a later epoch is no longer in doubt.
+    let doubt = durable.as_ref().map(|durable| durable.dir.doubt()).transpose()?.flatten();
+    *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
     let state = Arc::new(state);
     state.link_info.lock().commit =
         durable.as_ref().map(|durable| durable.dir.commit()).transpose()?.flatten();
@@ -195,7 +198,9 @@ pub fn run(
     };
     // The fetcher runs on the sessions' runtime, so that a strong read needs no other thread.
     let fetcher = host.runtime.spawn(state.replica.clone().run_fetcher());
+    let doubt = host.runtime.spawn(state.clone().resolve_doubt());
     let served = host.serve(server, service, entry_bytes_max, &stop);
+    doubt.abort();
     drop(checkpointer);
     let stopped = follower.stop();
     upkeep.cancel();

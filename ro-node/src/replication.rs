@@ -11,3 +11,4 @@ pub(crate) mod rebuild;
 pub(crate) mod follower;
 mod commands;
 mod divergence;
+mod doubt;

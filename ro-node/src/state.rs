@@ -12,7 +12,7 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::status::FailoverStatus;
-use headwater_protocol::{CommitMode, LastRecord, Lsn};
+use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ pub(crate) struct State {
     pub(crate) rollback_detected: AtomicBool,
     /// The last handshake has failed, and not for lack of memory here (F14).
     pub(crate) attach_failing: AtomicBool,
+    /// The latest epoch whose records the log may have lost (F17).
+    pub(crate) doubt: Mutex<Option<Epoch>>,
     pub(crate) seeds: Mutex<SeedAddresses>,
     /// Serializes writes of the member list. `seeds` is not held during the write, so a hung disk cannot block a status
     /// request (E5).
@@ -91,6 +93,7 @@ impl State {
             control: Control::new(pledge, position),
             rollback_detected: AtomicBool::new(false),
             attach_failing: AtomicBool::new(false),
+            doubt: Mutex::new(None),
             seeds: Mutex::new(seeds),
             members_write: Mutex::new(()),
             role_stop,
@@ -181,6 +184,7 @@ impl State {
     pub(crate) fn failover_status(&self) -> FailoverStatus {
         // Read first, so that a node that has caught up reports the positions that it reached (F11).
         let catching_up = self.positions.fresh_as_of_us.load(Ordering::Acquire) == 0;
+        let doubt = *self.doubt.lock();
         let (committed, end) = match self.control.detached_position() {
             Some(position) => (position.applied.lsn, position.received.lsn),
             None => (self.positions.applied.get(), Lsn::new(self.positions.received.load(Ordering::Relaxed))),
@@ -191,6 +195,7 @@ impl State {
         status.candidate = self.control.is_promoted();
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
         status.attach_failing = self.attach_failing.load(Ordering::Relaxed);
+        status.doubt = doubt;
         status
     }
 

@@ -209,6 +209,7 @@ pub fn run(
         members,
         promised_max: Default::default(),
         refused_history: Default::default(),
+        corruption: Mutex::default(),
         handshakes: Handshakes::new(config.embedded_max.into()),
         layers: Sender::new(LayerStore::of(&log), stop.clone()),
         memory: host.memory().clone(),

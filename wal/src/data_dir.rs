@@ -18,14 +18,18 @@
 //! | `reserve.*` | disk space for a failover (`reserve.rs`) |
 //! | `members` | the member list and the members' log formats, JSON |
 //! | `commit` | the cluster's default commit mode, JSON |
+//! | `doubt` | the latest epoch whose records the log may have lost, JSON (`data_dir/doubt.rs`) |
+//! | `state.creating` | a checksummed copy of `node`, `pledge`, `members`, `commit` and `doubt` (`data_dir/small_files.rs`) |
 //! | `<why>-<n>/` | quarantined files |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
 mod adopt;
+mod doubt;
 mod node_file;
+mod small_files;
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -43,31 +47,28 @@ use uuid::Uuid;
 
 use self::adopt::{ADOPTING, STAGED};
 use self::node_file::NodeFile;
-use crate::durable::flush_all;
+use self::small_files::{COMMIT, MEMBERS, NODE, PLEDGE, SmallFiles, write_durably};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
 use crate::layers;
 use crate::reserve::{self, Reserve};
 use crate::segment::{
-    BLOCK_BYTES, SEGMENT_EXTENSION, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
+    BLOCK_BYTES, SEGMENT_EXTENSION, STATE_COPY, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
 };
 
 const LOCK_FILE: &str = "lock";
-const PLEDGE_FILE: &str = "pledge";
-const MEMBERS_FILE: &str = "members";
-const COMMIT_FILE: &str = "commit";
 const ORIGIN_FILE: &str = "log.origin";
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Changes only under `writing`.
+    /// Changes only under `changing_node`.
     node: Mutex<NodeFile>,
     locked: Instant,
-    /// Serializes writes of the small files, which share temporary names and spares. File reads take it too, and wait
-    /// until a write in progress is durable. Lock it before `node`.
-    writing: Mutex<()>,
+    /// Held while the file `node` is written, so that readers of `node` do not wait for the disk. Lock it first.
+    changing_node: Mutex<()>,
+    files: SmallFiles,
     reserve: Reserve,
     health: DiskHealth,
     /// A checkpoint that starts at or after this LSN is due.
@@ -99,15 +100,17 @@ impl DataDir {
         }
         let locked = Instant::now();
         remove_temp_files(path)?;
+        let files = SmallFiles::open(path)?;
         for target in files_with(path, &[MOVING])? {
-            move_log(path, &target)?;
+            move_log(path, &files, &target)?;
         }
-        let node = Mutex::new(NodeFile::read_or_create(path)?);
+        let node = Mutex::new(NodeFile::read_or_create(path, &files)?);
         let dir = DataDir {
             path: path.to_owned(),
             node,
             locked,
-            writing: Mutex::new(()),
+            changing_node: Mutex::new(()),
+            files,
             reserve: Reserve::default(),
             health: DiskHealth::default(),
             checkpoint_request: Mutex::default(),
@@ -152,10 +155,10 @@ impl DataDir {
     }
 
     fn change_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<NodeFile, FileError> {
-        let _writing = self.writing.lock();
+        let _changing = self.changing_node.lock();
         let mut node = *self.node.lock();
         change(&mut node);
-        node.write(&self.path)?;
+        self.files.write(NODE, node.encode())?;
         *self.node.lock() = node;
         Ok(node)
     }
@@ -172,67 +175,61 @@ impl DataDir {
 
     /// The node's promise: it neither serves nor follows an earlier epoch.
     pub fn pledge(&self) -> Result<Pledge, OpenError> {
-        self.read_json(PLEDGE_FILE)
+        self.read_json(PLEDGE)
     }
 
     /// Persists a promise.
     pub fn set_pledge(&self, pledge: Pledge) -> Result<(), FileError> {
-        self.write_json(PLEDGE_FILE, &pledge)
+        self.write_json(PLEDGE, &pledge)
     }
 
     /// The member list, as last received, or as this node persisted it while it was the RW.
     pub fn members(&self) -> Result<Members, OpenError> {
-        self.read_json(MEMBERS_FILE)
+        self.read_json(MEMBERS)
     }
 
     /// The member list and the log formats that were stored with it.
     pub fn members_with_formats(&self) -> Result<WithFormats<Members>, OpenError> {
-        self.read_json(MEMBERS_FILE)
+        self.read_json(MEMBERS)
     }
 
     /// Persists the member list and its members' log formats.
     pub fn set_members_with_formats(&self, members: &WithFormats<Members>) -> Result<(), FileError> {
-        self.write_json(MEMBERS_FILE, members)
+        self.write_json(MEMBERS, members)
     }
 
     /// The default commit mode of the latest RW that this node followed or was; `None` if there was none.
     pub fn commit(&self) -> Result<Option<CommitMode>, OpenError> {
-        self.read_json(COMMIT_FILE)
+        self.read_json(COMMIT)
     }
 
     /// Persists the default commit mode.
     pub fn set_commit(&self, commit: CommitMode) -> Result<(), FileError> {
-        self.write_json(COMMIT_FILE, &commit)
+        self.write_json(COMMIT, &commit)
     }
 
     /// Where this node's log starts, even if its first segment covers earlier LSNs: the start LSN of the
     /// checkpoint that it took from another node, or zero.
     pub fn origin(&self) -> Result<Lsn, OpenError> {
-        self.read_json(ORIGIN_FILE)
-    }
-
-    fn set_origin(&self, origin: Lsn) -> Result<(), FileError> {
-        self.write_json(ORIGIN_FILE, &origin)
-    }
-
-    fn read_json<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, OpenError> {
-        let file = self.path.join(name);
-        let _writing = self.writing.lock();
+        let file = self.path.join(ORIGIN_FILE);
         match fs::read(&file) {
-            Ok(json) => {
-                let what = "its contents cannot be parsed";
-                serde_json::from_slice(&json).map_err(|_| OpenError::SmallFile { file, what })
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+            Ok(json) => parse(file, &json),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Lsn::ZERO),
             Err(error) => Err(FileError::of("read", &file)(error).into()),
         }
     }
 
-    fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), FileError> {
-        let path = self.path.join(name);
-        let json = serde_json::to_vec(value).map_err(FileError::of("write", &path))?;
-        let _writing = self.writing.lock();
-        write_durably(&path, &json)
+    fn set_origin(&self, origin: Lsn) -> Result<(), FileError> {
+        self.files.write_without_copy(ORIGIN_FILE, origin.get().to_string().as_bytes())
+    }
+
+    fn read_json<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, OpenError> {
+        self.files.read(name).map_or_else(|| Ok(T::default()), |json| parse(self.path.join(name), &json))
+    }
+
+    fn write_json(&self, name: &'static str, value: &impl Serialize) -> Result<(), FileError> {
+        let json = serde_json::to_vec(value).map_err(FileError::of("write", &self.path.join(name)))?;
+        self.files.write(name, json)
     }
 
     /// Fails with a disk-full error if a segment of this size is neither reserved nor fits in the free space.
@@ -251,11 +248,22 @@ impl DataDir {
 
     /// Reserves any missing disk space for a failover, and records the outcome and any lack of free space.
     pub(crate) fn replenish_reserve(&self) {
-        // A directory without its lock file was deleted or replaced, and is no longer this node's.
-        if self.path.join(LOCK_FILE).exists() {
+        if self.is_in_place() {
             self.health.set_reserve_error(self.reserve.replenish(&self.path).err().as_ref());
             self.health.set_low_space(self.reserve.low_space(&self.path));
         }
+    }
+
+    /// Makes the second copy of the small files durable.
+    pub(crate) fn flush_state_copy(&self) {
+        if self.is_in_place() {
+            self.files.flush_copy();
+        }
+    }
+
+    /// A directory without its lock file was deleted or replaced, and is no longer this node's.
+    fn is_in_place(&self) -> bool {
+        self.path.join(LOCK_FILE).exists()
     }
 
     /// Whether the directory contains any log or checkpoint files.
@@ -280,23 +288,28 @@ impl DataDir {
         let target = self.path.join(format!("{why}-{number}.{MOVING}"));
         fs::create_dir(&target).map_err(FileError::of("create", &target))?;
         sync_dir(&self.path)?;
-        let (_writing, mut node) = (self.writing.lock(), self.node.lock());
-        let target = move_log(&self.path, &target)?;
-        *node = NodeFile::read_or_create(&self.path)?;
+        let (_changing, mut node) = (self.changing_node.lock(), self.node.lock());
+        let target = move_log(&self.path, &self.files, &target)?;
+        *node = NodeFile::read_or_create(&self.path, &self.files)?;
         Ok(Some(target))
     }
 }
 
+fn parse<T: DeserializeOwned>(file: PathBuf, json: &[u8]) -> Result<T, OpenError> {
+    serde_json::from_slice(json)
+        .map_err(|_| OpenError::SmallFile { file, what: "its contents cannot be parsed" })
+}
+
 /// Moves the log from `dir` into `target`, and then removes [`MOVING`] from that name. Can be repeated after a crash.
-fn move_log(dir: &Path, target: &Path) -> Result<PathBuf, OpenError> {
+fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, OpenError> {
     if NodeFile::read(target)?.is_none()
         && let Some(node) = NodeFile::read(dir)?
     {
-        node.write(target)?;
+        write_durably(&target.join(NODE), &node.encode())?;
     }
     // This resets the log format while the log is still here. That is safe after a crash, because every release
     // completes an interrupted move before it reads the log.
-    NodeFile::new(Uuid::new_v4()).write(dir)?;
+    files.write(NODE, NodeFile::new(Uuid::new_v4()).encode())?;
     for file in files_of_log(dir)? {
         let name = file.file_name().unwrap_or_default();
         fs::rename(&file, target.join(name)).map_err(FileError::of("quarantine", &file))?;
@@ -328,6 +341,7 @@ const LOG_EXTENSIONS: [&str; 9] = [
 
 fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     let mut files = files_with(dir, &LOG_EXTENSIONS)?;
+    files.retain(|file| !file.ends_with(STATE_COPY));
     let history = dir.join(layers::DIRECTORY);
     if !layers::list(&history)?.is_empty() {
         files.push(history);
@@ -338,25 +352,6 @@ fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
 /// The node id in a data directory, if it has one.
 pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
     Ok(NodeFile::read(dir)?.map(|node| node.id))
-}
-
-/// Replaces a small file atomically and durably, on a full disk too. Calls for one directory must not overlap.
-fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let temp = path.with_extension(TEMP_EXTENSION);
-    let write = || {
-        let mut file = File::create(&temp)?;
-        file.write_all(bytes)?;
-        flush_all(&file)?;
-        fs::rename(&temp, path)
-    };
-    if let Err(error) = write().map_err(FileError::of("write", path)) {
-        // If this fails, the next start removes the file.
-        let _ = fs::remove_file(&temp);
-        if !(error.is_disk_full() && reserve::write_small_file(path, bytes)?) {
-            return Err(error);
-        }
-    }
-    path.parent().map_or(Ok(()), sync_dir)
 }
 
 #[cfg(test)]
@@ -384,8 +379,9 @@ mod tests {
             let quarantine = dir.join("diverged-1");
             fs::create_dir(quarantine.with_extension(MOVING)).unwrap();
             if moved > 0 {
-                NodeFile::new(node).write(&quarantine.with_extension(MOVING)).unwrap();
-                NodeFile::new(Uuid::new_v4()).write(dir).unwrap();
+                fs::write(quarantine.with_extension(MOVING).join(NODE), NodeFile::new(node).encode())
+                    .unwrap();
+                SmallFiles::open(dir).unwrap().write(NODE, NodeFile::new(Uuid::new_v4()).encode()).unwrap();
             }
             for file in &files[..moved] {
                 fs::rename(dir.join(file), quarantine.with_extension(MOVING).join(file)).unwrap();

@@ -88,6 +88,12 @@ impl FileError {
         self.is_disk_full() || self.is_out_of_descriptors()
     }
 
+    /// Whether a read failed because the file is missing or short, or has a bad sector.
+    pub fn is_data_loss(&self) -> bool {
+        matches!(self.source.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+            || self.source.raw_os_error() == Some(Errno::IO.raw_os_error())
+    }
+
     /// Whether the disk or its quota is full.
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

@@ -38,6 +38,7 @@ mod receive;
 mod reader;
 mod segment_reader;
 mod range_verifier;
+mod integrity;
 mod copy;
 pub mod checkpoint;
 pub mod layers;

@@ -10,8 +10,9 @@
 //! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
 //!   [`LogFiles::may_end_short`] is the one exception.
 //!
-//! Corruption in the last batch before a crash has no such proof, and is taken for a torn tail. A graceful
-//! shutdown covers that batch with a close record, unless writes were still waiting for ROs.
+//! Corruption in the last batch before a crash has no such proof. It is truncated like a torn tail, so both leave the
+//! log [in doubt](LogFiles::doubt). A graceful shutdown covers that batch with a close record, unless writes were still
+//! waiting for ROs.
 
 mod verified;
 
@@ -31,7 +32,7 @@ use crate::record::{
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
-use crate::segment::{self, Layout, SegmentFile, remove_if_exists};
+use crate::segment::{self, BLOCK_BYTES, Layout, SegmentFile, remove_if_exists};
 use verified::Verified;
 
 /// Words that are read from disk at a time.
@@ -448,6 +449,22 @@ impl LogFiles {
     /// Whether this node was an RO in the newest epoch. The records' commit LSNs then say nothing about this disk.
     fn is_copy(&self) -> bool {
         self.history.current().is_some_and(|epoch| Some(epoch.node) != self.node)
+    }
+
+    /// F17. Why flushed records may have followed the log's end, if there is any sign of that. `adopted` is the start of
+    /// the checkpoint that this node last took from another.
+    pub(crate) fn doubt(&self, report: &Report, adopted: Lsn) -> Option<&'static str> {
+        if self.epochs.is_empty() {
+            let is_new = adopted == self.origin.lsn && self.copied.unwrap_or_default() <= adopted;
+            (!is_new).then_some("its segments are missing")
+        } else if report.closed {
+            None
+        } else if report.torn.is_some() {
+            Some("its last record is torn or corrupt")
+        } else {
+            // A zeroed block or a missing segment leaves no torn record if a record ends exactly before it.
+            report.end.get().is_multiple_of(BLOCK_BYTES as u64).then_some("it ends at a block boundary")
+        }
     }
 
     /// Makes the recovered log durable before it is trusted (W7).

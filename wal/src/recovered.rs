@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use headwater_protocol::{History, LastRecord, Lsn};
+use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use rustix::io::Errno;
 use uuid::Uuid;
@@ -179,7 +179,9 @@ impl DataDir {
         convert: impl Fn(AnyRecord) -> Result<R, OpenError>,
         mut replay: impl FnMut(&mut Vec<Received<R>>) -> Result<(), OpenError>,
     ) -> Result<Option<Recovered<R>>, OpenError> {
-        let Some(found) = LogFiles::read(self.path(), origin)? else { return Ok(None) };
+        let Some(found) = LogFiles::read(self.path(), origin)? else {
+            return self.raise_doubt(Epoch::NONE, "it is missing").map(|()| None);
+        };
         if found.cluster != cluster {
             let file = found.layout.path(found.origin.lsn);
             return Err(OpenError::OtherCluster { file, found: found.cluster, expected: cluster.to_owned() });
@@ -217,6 +219,9 @@ impl DataDir {
             None => tracing::info!(
                 end = %report.end, closed = report.closed, records = report.records, from = %found.origin.lsn, "log recovered"
             ),
+        }
+        if let Some(why) = found.doubt(&report, self.origin()?) {
+            self.raise_doubt(found.history.epoch(), why)?;
         }
         found.make_durable(&report)?;
         found.truncate_finished_epochs()?;

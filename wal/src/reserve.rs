@@ -22,7 +22,7 @@ use crate::segment::{self, BLOCK_BYTES, TEMP_EXTENSION, allocate, remove_if_exis
 
 const SEGMENT: &str = "reserve.segment";
 /// Spares for the small files, one block each. A replaced file is exchanged with its spare and becomes the new spare,
-/// so only creating a file, such as the first `pledge`, uses one up.
+/// so only creating a file, such as the first `pledge` or `doubt`, uses one up.
 const SMALL_FILES: [&str; 3] = ["reserve.1", "reserve.2", "reserve.3"];
 
 /// Maintains a directory's spare files.

@@ -99,10 +99,13 @@ impl SegmentHeader {
         if array(block, 0) != MAGIC {
             return Err(bad("not a Headwater segment file"));
         }
-        let checksum_holds = xxh3_64(&block[..CHECKSUM_AT]) == word(CHECKSUM_AT);
+        // If the checksum holds with this version in place, only the version field is corrupt.
+        let mut as_known = *block;
+        as_known[VERSION_AT..NAME_BYTES_AT].copy_from_slice(&VERSION.to_le_bytes());
+        let checksum_holds = xxh3_64(&as_known[..CHECKSUM_AT]) == word(CHECKSUM_AT);
         match half(VERSION_AT) {
             VERSION if checksum_holds => {}
-            found if found > VERSION => {
+            found if found > VERSION && !checksum_holds => {
                 return Err(OpenError::Version { file: file.to_owned(), found, known: VERSION });
             }
             _ => return Err(bad("checksum mismatch")),
@@ -357,7 +360,8 @@ impl Layout {
 
 /// Removes the temporary files that interrupted writes have left.
 pub(crate) fn remove_temp_files(dir: &Path) -> Result<(), FileError> {
-    let files = files_with(dir, &[TEMP_EXTENSION])?;
+    let mut files = files_with(dir, &[TEMP_EXTENSION])?;
+    files.retain(|path| !path.ends_with(STATE_COPY));
     files.iter().try_for_each(|path| fs::remove_file(path).map_err(FileError::of("remove", path)))
 }
 
@@ -396,6 +400,8 @@ pub(crate) fn remove_if_exists(path: &Path) -> Result<(), FileError> {
 
 /// Extension of a file until it is complete.
 pub(crate) const TEMP_EXTENSION: &str = "creating";
+/// Not a temporary file, although earlier releases must take it for one: see `data_dir/small_files.rs`.
+pub(crate) const STATE_COPY: &str = "state.creating";
 pub(crate) const SEGMENT_EXTENSION: &str = "wal";
 
 /// Makes a directory's names durable.

@@ -315,12 +315,8 @@ impl Wal {
 
     /// Called under the flush lock, once the log before `to` is durable.
     pub(crate) fn set_flushed(&self, to: Lsn) {
-        debug_assert!(
-            self.flushed() <= to && to <= self.appended(),
-            "{} {to} {}",
-            self.flushed(),
-            self.appended()
-        );
+        let (flushed, appended) = (self.flushed(), self.appended());
+        assert!(flushed <= to && to <= appended, "flushed LSN {to} is outside {flushed}..={appended}");
         self.flushed.store(to.get(), Ordering::Release);
     }
 
@@ -330,14 +326,11 @@ impl Wal {
         Lsn::new(self.published.load(Ordering::Acquire))
     }
 
-    /// Sets the commit LSN. It must be a record's end, at most the flushed LSN, and never decrease.
+    /// Sets the commit LSN. It must be a record's end, at most the flushed LSN, and never decrease. Panics if
+    /// it is out of that range.
     pub fn set_published(&self, to: Lsn) {
-        debug_assert!(
-            self.published() <= to && to <= self.flushed(),
-            "{} {to} {}",
-            self.published(),
-            self.flushed()
-        );
+        let (published, flushed) = (self.published(), self.flushed());
+        assert!(published <= to && to <= flushed, "commit LSN {to} is outside {published}..={flushed}");
         self.published.store(to.get(), Ordering::Release);
     }
 
@@ -467,7 +460,7 @@ impl Wal {
     }
 
     /// Like [`Wal::read`], but tries the ring buffer first, so it can also read unflushed bytes.
-    fn read_appended(&self, from: Lsn, out: &mut [u64]) -> Result<(), ReadError> {
+    pub(crate) fn read_appended(&self, from: Lsn, out: &mut [u64]) -> Result<(), ReadError> {
         let to = Lsn::new(from.get().saturating_add(size_of_val(out) as u64));
         let is_aligned = from.get().is_multiple_of(WORD_BYTES as u64);
         if is_aligned

@@ -101,7 +101,7 @@ impl<P: ControlPlane> Command<'_, P> {
         match failure {
             Failure::Refused(Refusal::Restarted(_)) => Some(RESTARTED_RETRY),
             // A node that promotes itself schedules its own retries.
-            _ if matches!(self.context.request.mode, Mode::Election | Mode::Recovery) => None,
+            _ if matches!(self.context.request.mode, Mode::Election | Mode::Recovery | Mode::Resume) => None,
             Failure::Final(_)
             | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => None,
             _ if self.context.disrupted.is_some() => Some(DISRUPTED_RETRY),

@@ -191,7 +191,12 @@ impl Elector {
         match attempt
             .and_then(|attempt| attempt.choose(&Vec::from_iter(attempt.voters().map(expected_promise))))
         {
-            Err(refusal @ (Refusal::NoQuorum { .. } | Refusal::Lost(_))) => return Err(refusal),
+            Err(
+                refusal @ (Refusal::NoQuorum { .. }
+                | Refusal::InDoubt { .. }
+                | Refusal::NoMemberList
+                | Refusal::Lost(_)),
+            ) => return Err(refusal),
             // A node that cannot be skipped is better than no RW, even with a bad disk.
             Err(Refusal::Behind { .. }) => {
                 if let Some(needed) = best_ahead_of(own, unfit.iter().copied().filter(can_start)) {

@@ -1,4 +1,4 @@
-//! One promotion attempt (F4 to F7, F11, F15). Its driver takes these steps:
+//! One promotion attempt (F4 to F7, F11, F15, F17). Its driver takes these steps:
 //!
 //! 1. Collect a [`Survey`] and call [`Attempt::plan`].
 //! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
@@ -12,6 +12,7 @@
 
 mod attempt;
 mod candidate;
+mod doubt;
 mod refusal;
 mod survey;
 mod term;
@@ -43,6 +44,8 @@ pub enum Mode {
     Election,
     /// The target stepped down for an attempt that was never completed, and takes its role back (F7).
     Recovery,
+    /// No RW serves, and the last one doubts the end of its log (F17). It is promoted unless another node has more.
+    Resume,
 }
 
 /// What to promote.
@@ -104,7 +107,7 @@ pub struct Choice {
     pub lossless: bool,
     /// A quorum promised, so the candidate has every write in the default commit mode that the ROs still have.
     pub fenced: bool,
-    /// False if the promotion is lossless, or fenced by ROs that cannot have lost records in a restart (F11).
+    /// False if the promotion is lossless, or fenced by ROs that cannot have lost records (F11, F17).
     pub may_lose_writes: bool,
     /// F15. The names of the unfit nodes that are more up to date than the candidate.
     pub skipped: Vec<String>,

@@ -1,5 +1,6 @@
 //! The role in which a node starts (F1 to F3).
 
+use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
 /// What `rw-node` does with an empty data directory.
@@ -30,6 +31,13 @@ pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [Node
 /// Whether a node's own files allow it to resume as the RW. If so, it asks the members: see [`objection`].
 pub fn may_resume(own: &NodeView) -> bool {
     own.was_last_rw() && own.promised <= own.epoch
+}
+
+/// F17. Whether the last RW may lack acknowledged records or members. Resuming would make the ROs drop those records,
+/// so it takes its role back only by a [promotion](crate::promotion::Mode::Resume).
+pub fn needs_promotion(own: &NodeView) -> bool {
+    let quorum = Quorum::of([own].into_iter());
+    own.was_last_rw() && quorum.fences() && (own.is_in_doubt(own.epoch) || own.members.nodes.is_empty())
 }
 
 /// Why the last RW must start as an RO.

@@ -178,6 +178,12 @@ impl NodeView {
         self.role == NodeRole::Ro && self.keeps_log && counts && !self.disk_full && self.disk_wait < SLOW_DISK
     }
 
+    /// F17. Whether it may have lost an acknowledged record that a log which reaches `epoch` can lack too. The RW of a
+    /// later epoch has inherited all of them.
+    pub(crate) fn is_in_doubt(&self, epoch: Epoch) -> bool {
+        self.log.as_ref().and_then(|log| log.doubt).is_some_and(|doubt| doubt >= epoch)
+    }
+
     /// The end of its log, if it reports that.
     pub(crate) fn end(&self) -> Option<LogPosition> {
         self.log.as_ref()?.epochs.last().copied()

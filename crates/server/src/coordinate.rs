@@ -179,10 +179,10 @@ fn held_lease(lease: Arc<Leadership>) -> HeldLease {
 
 /// Lets a retry loop log each reason once.
 #[derive(Default)]
-struct LastReason(String);
+pub(crate) struct LastReason(String);
 
 impl LastReason {
-    fn changes_to(&mut self, reason: &impl Display) -> bool {
+    pub(crate) fn changes_to(&mut self, reason: &impl Display) -> bool {
         std::mem::replace(&mut self.0, reason.to_string()) != self.0
     }
 }

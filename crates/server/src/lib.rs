@@ -13,6 +13,7 @@ mod endpoints;
 mod error;
 mod memory;
 mod peers;
+mod resume;
 mod rollback;
 mod startup;
 
@@ -260,6 +261,7 @@ impl Node {
         match &self.coordination {
             Some(coordination) => host.control().spawn(coordination.clone().stand_by(role.clone())),
             None => {
+                host.control().spawn(resume::resume(Peers::of(host), role.clone()));
                 let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
                 host.control().spawn(rollback::recover_switchover(
                     Peers::of(host),
@@ -299,14 +301,19 @@ impl Node {
     /// Recovers the data directory, and chooses the role by the start-up rules (F1 to F3).
     fn role_from_disk(&self) -> Result<Role, RunError> {
         let Some(dir) = &self.dir else { return Ok(Role::Ro(self.empty())) };
+        // Read first, so that only `log.origin` can be the corrupt small file below.
+        let (members, _) = (dir.members()?, dir.doubt()?);
+        let can_join =
+            self.program == Program::Ro || members.others(dir.node(), &self.host.address).next().is_some();
         let recovered = match self.recover(dir) {
-            // An RO can fetch the log from the RW again, and the quarantine keeps the corrupt files.
+            // The node can fetch the log from another again, and the quarantine keeps the corrupt files.
             Err(
                 error @ (OpenError::Damaged(_)
                 | OpenError::Header { .. }
                 | OpenError::Checkpoint { .. }
+                | OpenError::SmallFile { .. }
                 | OpenError::Replay { .. }),
-            ) if self.program == Program::Ro => {
+            ) if can_join => {
                 self.quarantine("damaged", &error.to_string())?;
                 return Ok(Role::Ro(self.empty()));
             }
@@ -314,12 +321,16 @@ impl Node {
         };
         let options = EpochOptions::new(self.config.rw.lease(), dir.locked());
         let Some((log, recovered, whole)) = recovered else {
-            // A member list but no log means that the log was quarantined. The cluster exists, so the node must join.
-            let joins = self.program == Program::Ro
-                || dir.members()?.others(dir.node(), &self.host.address).next().is_some()
-                || !startup::may_bootstrap(&self.host, &self.config.ro);
-            if joins {
+            // A member list but no log means that the log was quarantined or lost. The cluster exists, so the node must join.
+            if can_join || !startup::may_bootstrap(&self.host, &self.config.ro) {
                 return Ok(Role::Ro(self.empty()));
+            }
+            if members.nodes.iter().any(|member| member.node == dir.node()) {
+                return Err(RunError::MissingSegments(format!(
+                    "the log in {} is missing, and no other member has a copy; restore it, or empty the directory to \
+                     bootstrap a new cluster",
+                    dir.path().display()
+                )));
             }
             let identity =
                 LogIdentity::bootstrap(&self.config.common.cluster, self.config.rw.segment_bytes());

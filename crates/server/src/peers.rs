@@ -70,9 +70,9 @@ impl Peers {
         responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
     }
 
-    /// Makes one attempt to take the RW role back (F7).
-    pub(crate) async fn recover_role(&self) -> Result<(), PromotionError> {
-        let request = Request::new(Mode::Recovery, Some(self.address.clone()), Epoch::NONE);
+    /// Tries to make this node the RW.
+    pub(crate) async fn take_role(&self, mode: Mode) -> Result<(), PromotionError> {
+        let request = Request::new(mode, Some(self.address.clone()), Epoch::NONE);
         run_promotion(self, &request).await.map(drop)
     }
 }

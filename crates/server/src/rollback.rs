@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_failover::promotion::awaits_successor;
+use headwater_failover::promotion::{Mode, awaits_successor};
 use headwater_node::Stop;
 use headwater_protocol::Epoch;
 use tracing::warn;
@@ -26,7 +26,7 @@ pub(crate) async fn recover_switchover(peers: Peers, mut promised: Epoch, role: 
             let is_stale = std::mem::replace(&mut promised, own.promised) == own.promised;
             if is_stale
                 && awaits_successor(&own)
-                && let Err(error) = peers.recover_role().await
+                && let Err(error) = peers.take_role(Mode::Recovery).await
             {
                 warn!(%error, "cannot resume as the RW after an unfinished switchover; retrying");
             }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_failover::NodeView;
-use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, objection};
+use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, needs_promotion, objection};
 use headwater_node::Host;
 use headwater_protocol::EpochStart;
 use headwater_protocol::status::FailoverStatus;
@@ -75,7 +75,7 @@ async fn may_be_up(address: &str) -> bool {
     !matches!(timeout(Duration::from_secs(1), TcpStream::connect(address)).await, Ok(Err(_)))
 }
 
-/// F2. Whether this node resumes as the RW. Gives it a new id if its disk was rolled back or copied (F3).
+/// F2, F17. Whether this node resumes as the RW. Gives it a new id if its disk was rolled back or copied (F3).
 pub(crate) fn resumes(
     host: &Host,
     dir: &DataDir,
@@ -86,7 +86,9 @@ pub(crate) fn resumes(
     (own.id, own.cluster_id, own.epoch) = (dir.node(), Some(recovered.identity.cluster_id), history.epoch());
     (own.promised, own.members, own.fsync_off) = (dir.pledge()?.epoch, dir.members()?, flushing_is_off());
     own.advertised.clone_from(&host.address);
-    own.log = Some(FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn));
+    own.commit = dir.commit()?;
+    own.log.insert(FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn)).doubt =
+        dir.doubt()?;
     if !may_resume(&own) {
         return Ok(false);
     }
@@ -100,7 +102,14 @@ pub(crate) fn resumes(
         Ok::<_, RunError>(find_objection(host, &own, lease_wait).await)
     };
     let Some(found) = until_stopped(host, ask).transpose()? else { return Ok(false) };
-    let Some((objection, NodeView { name: member, address, .. })) = found else { return Ok(true) };
+    let Some((objection, NodeView { name: member, address, .. })) = found else {
+        if needs_promotion(&own) {
+            warn!(
+                "the log or the member list may be incomplete; starting as an RO to compare with the members"
+            );
+        }
+        return Ok(!needs_promotion(&own));
+    };
     match objection {
         Objection::DuplicateId => {
             error!(node = %own.id, member, address, "duplicate node id; starting as an RO with a new id")

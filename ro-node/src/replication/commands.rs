@@ -56,7 +56,7 @@ impl State {
 
     /// Runs one change of the promises at a time, and to completion even if its request times out. Writes of the
     /// promise file thus never overlap, and on a slow disk a repeated request finds the work done.
-    async fn change_promises(
+    pub(super) async fn change_promises(
         self: &Arc<State>,
         change: impl FnOnce(&State) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
@@ -184,7 +184,7 @@ async fn on_disk(write: impl FnOnce() -> Result<(), FileError> + Send + 'static)
     tokio::task::spawn_blocking(write).await.map_err(cannot_write)?.map_err(cannot_write)
 }
 
-fn cannot_write(error: impl std::fmt::Display) -> Error {
+pub(super) fn cannot_write(error: impl std::fmt::Display) -> Error {
     refused(format!("cannot write to the data directory: {error}"))
 }
 

@@ -1,12 +1,12 @@
 //! The replication handshake: identifies an RO, checks that its history is a prefix of the RW's (E1), and
 //! sets up the transport.
 
+mod checkpoint;
 mod checks;
 mod embedded;
 mod stream;
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -24,7 +24,7 @@ use headwater_protocol::replication::{
 };
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
-use headwater_wal::{OpenError, Wal, checkpoint};
+use headwater_wal::Wal;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -106,6 +106,7 @@ pub(crate) struct Attacher {
     pub(crate) promised_max: AtomicU64,
     /// An RO's log was refused as diverged in this epoch.
     pub(crate) refused_history: AtomicBool,
+    pub(crate) corruption: Mutex<checkpoint::Corruption>,
     pub(crate) handshakes: Handshakes,
     pub(crate) layers: Sender,
     pub(crate) memory: Memory,
@@ -272,31 +273,12 @@ impl Attacher {
         attach: Attach,
     ) -> Result<(Shipper, Lsn), AttachError> {
         let is_embedded = matches!(stream, Stream::Embedded(..));
-        let (applied, history) = (&attach.stand.applied, self.wal.history());
-        let diverged = self.diverged(applied)?;
-        // Read after the history check, so that a record deleted during the check is not taken for a divergence.
-        let oldest = self.wal.oldest();
-        match diverged {
-            None if history.next_start(applied.lsn) >= oldest => {}
-            // Loading a checkpoint over a diverged state would keep the changes that only the RO has.
-            Some(message) if applied.start >= oldest || history.excludes(applied) => {
-                self.refused_history.fetch_or(!is_embedded, Ordering::Relaxed);
-                return self.refuse(&mut stream, Refusal::Diverged, message);
-            }
-            _ => {
-                let message = format!("the RW's log begins at LSN {oldest}; the RO needs a checkpoint");
-                return self.refuse(&mut stream, Refusal::TooFarBack, message);
-            }
-        }
-        // The RO keeps its unapplied tail only if this log contains it (E2, E4).
-        let keeps = match self.diverged(&attach.stand.received)? {
-            None => true,
-            Some(message) => {
-                info!(
-                    target: LOG_TARGET, ro = %hello.name, %message,
-                    "the RO must drop unapplied records that this log lacks"
-                );
-                false
+        let keeps = match self.check_history(&hello, &attach.stand)? {
+            Ok(keeps) => keeps,
+            Err((refusal, message)) => {
+                self.refused_history
+                    .fetch_or(refusal == Refusal::Diverged && !is_embedded, Ordering::Relaxed);
+                return self.refuse(&mut stream, refusal, message);
             }
         };
         let from = if keeps { attach.stand.received } else { attach.stand.applied };
@@ -376,39 +358,6 @@ impl Attacher {
             });
         self.pending_links.cancel(&token);
         joined
-    }
-
-    /// Sends the newest checkpoint. If it is still the one at `from`, skips the `have` bytes that the RO has.
-    fn send_checkpoint(
-        &self,
-        hello: &Hello,
-        mut stream: Stream,
-        from: Lsn,
-        have: u64,
-    ) -> Result<(), AttachError> {
-        let checkpoints = checkpoint::list(self.wal.dir().path()).map_err(io::Error::other)?;
-        let Some((lsn, path)) = checkpoints.first() else {
-            return self.refuse(&mut stream, Refusal::Invalid, "the RW has no checkpoint yet".into());
-        };
-        // Before the file is opened, so that the log after the checkpoint is retained throughout the transfer.
-        self.committer.replicas.retain_log(hello.node, *lsn);
-        let mut file = File::open(path)?;
-        let bytes = file.metadata()?.len();
-        let at = if from == *lsn && have <= bytes { have } else { 0 };
-        info!(target: LOG_TARGET, ro = %hello.name, from = %lsn, at, bytes, "sending a checkpoint");
-        send(&mut stream, &ToRo::Checkpoint { from: *lsn, at, bytes })?;
-        file.seek(SeekFrom::Start(at))?;
-        io::copy(&mut file, &mut stream)?;
-        drop(stream);
-        // Quarantine a corrupt checkpoint, or the RO would discard and fetch it forever. Verifying after the transfer
-        // does not delay the RO.
-        match checkpoint::verify(path) {
-            Err(error) if checkpoints.len() > 1 && !matches!(error, OpenError::Io(_)) => {
-                checkpoint::quarantine(path, &error).map_err(io::Error::other)?;
-            }
-            _ => {}
-        }
-        Ok(())
     }
 
     /// Opens a link for a transport probe, and keeps it until the peer closes it or `STEP_MAX` has passed.

@@ -24,6 +24,7 @@
 //! | A switchover with lost messages and rollback | 3, 0; 3, 1; 4, 2 |
 //! | The same with recovery by the previous RW | 3, 0; 3, 1 |
 //! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |
+//! | A log that loses any suffix, beside torn writes on the other nodes | 3, 1; 3, 2 |
 //!
 //! Not covered:
 //!
@@ -98,6 +99,12 @@ pub enum Action {
     Abandon(usize),
     /// An RO processes the response to its handshake.
     FinishHandshake(usize),
+    /// A node stops, and corruption leaves its log this number of records.
+    Corrupt(usize, usize),
+    /// A stopped node's log has a torn tail, and has lost nothing.
+    Tear(usize),
+    /// An RO stops doubting its log.
+    ResolveDoubt(usize),
 }
 
 impl Model for Failover {
@@ -165,7 +172,16 @@ impl Model for Failover {
                 }
                 Some(Accident::Wipe) => actions.push(Action::Wipe(host)),
                 Some(Accident::Clone) => actions.push(Action::Clone(host)),
+                Some(Accident::Corruption) => {
+                    actions.extend((0..node.durable()).map(|records| Action::Corrupt(host, records)));
+                }
                 None => {}
+            }
+            if self.accident == Some(Accident::Corruption) {
+                actions.extend(match node.doubt {
+                    Some(_) => Some(Action::ResolveDoubt(host)),
+                    None => (node.role == Role::Down).then_some(Action::Tear(host)),
+                });
             }
         }
         self.promotion_actions(state, actions);
@@ -192,6 +208,9 @@ impl Model for Failover {
             }
             Action::Start(host, reached) => self.start(state, host, reached)?,
             Action::RollBack(host, records) => state.roll_back(host, records),
+            Action::Corrupt(host, records) => state.corrupt(host, records),
+            Action::Tear(host) => state.tear(host),
+            Action::ResolveDoubt(ro) => state.resolve_doubt(ro)?,
             Action::Wipe(host) => state.wipe(host),
             Action::Clone(host) => state.clone_disk(host),
             Action::Promote(command, reached) => self.promote(state, command, reached)?,

@@ -289,6 +289,21 @@ fn disk_accidents_lose_no_write_within_the_limits() {
 }
 
 #[test]
+fn a_corrupt_log_loses_no_write() {
+    for scenario in [
+        "--crashes 1 --ro-crashes --promotions failover",
+        "--crashes 1 --ro-crashes --promotions resume",
+        "--promotions election:1,election:2",
+        "--replicas 2 --crashes 1 --promotions failover",
+    ] {
+        holds_and_reaches(
+            &format!("--accident corruption --batched {scenario}"),
+            "started-in-doubt,doubt-refused,successor-committed",
+        );
+    }
+}
+
+#[test]
 fn every_broken_rule_of_failover_is_caught() {
     use failover::Mutant::*;
     are_caught::<Failover, failover::Mutant>(|mutant| match mutant {
@@ -311,6 +326,7 @@ fn every_broken_rule_of_failover_is_caught() {
         AlwaysDiscards => ("only a promotion makes an RO drop committed records", "--accident rollback"),
         JoinerCountsAtOnce => (NOTHING_LOST, "--joins --promotions failover"),
         HistoryAdoptedFirst => (OWN_HISTORY, FOUR_EPOCHS),
+        DoubtHidden => (NOTHING_LOST, "--batched --accident corruption --promotions failover"),
         _ => panic!("{mutant:?} has no scenario"),
     });
 }

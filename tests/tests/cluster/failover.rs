@@ -3,7 +3,10 @@
 mod abandoned_epoch;
 mod bootstrap;
 mod commands;
+mod corrupt_log;
+mod damage;
 mod disks;
+mod doubt;
 mod gate;
 mod handshakes;
 mod restarted_candidate;

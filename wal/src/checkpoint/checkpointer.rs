@@ -116,6 +116,11 @@ impl Worker {
             }
             pause = POLL_INTERVAL;
             self.dir.replenish_reserve();
+            self.dir.flush_state_copy();
+            // A checkpoint may have been quarantined, deleted or fetched since the last round.
+            if let Ok(checkpoints) = list(self.dir.path()) {
+                shared.newest.store(checkpoints.first().map_or(0, |(lsn, _)| lsn.get()), Ordering::Relaxed);
+            }
             let newest = Lsn::new(shared.newest.load(Ordering::Relaxed));
             let request = *self.dir.checkpoint_request.lock();
             match (self.sources.about)() {

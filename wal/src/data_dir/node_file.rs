@@ -9,10 +9,10 @@ use std::{fs, io};
 use headwater_protocol::formats::{FIRST, NEWEST};
 use uuid::Uuid;
 
-use super::{files_of_log, write_durably};
+use super::files_of_log;
+use super::small_files::{NODE, SmallFiles};
 use crate::error::{FileError, OpenError};
 
-const NAME: &str = "node";
 const FORMAT_PREFIX: &str = "\nlog format ";
 
 #[derive(Clone, Copy, Debug)]
@@ -28,21 +28,21 @@ impl NodeFile {
     }
 
     /// Creates the file only in a directory without a log: under a new id, a node would not know that it was the RW.
-    pub(super) fn read_or_create(dir: &Path) -> Result<NodeFile, OpenError> {
+    pub(super) fn read_or_create(dir: &Path, files: &SmallFiles) -> Result<NodeFile, OpenError> {
         if let Some(node) = NodeFile::read(dir)? {
             return Ok(node);
         }
-        let file = dir.join(NAME);
+        let file = dir.join(NODE);
         if !files_of_log(dir)?.is_empty() {
             return Err(OpenError::SmallFile { file, what: "it is missing, but the directory has a log" });
         }
         let node = NodeFile::new(Uuid::new_v4());
-        node.write(dir)?;
+        files.write(NODE, node.encode())?;
         Ok(node)
     }
 
     pub(super) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
-        let file = dir.join(NAME);
+        let file = dir.join(NODE);
         match fs::read(&file).map(|text| NodeFile::parse(&text)) {
             Ok(Some(node)) if node.format <= NEWEST => Ok(Some(node)),
             Ok(Some(node)) => Err(OpenError::Version { file, found: node.format, known: NEWEST }),
@@ -52,7 +52,7 @@ impl NodeFile {
         }
     }
 
-    fn parse(text: &[u8]) -> Option<NodeFile> {
+    pub(super) fn parse(text: &[u8]) -> Option<NodeFile> {
         let text = std::str::from_utf8(text.trim_ascii()).ok()?;
         match text.split_once(FORMAT_PREFIX) {
             Some((id, format)) => Some(NodeFile { id: id.parse().ok()?, format: format.parse().ok()? }),
@@ -60,12 +60,11 @@ impl NodeFile {
         }
     }
 
-    pub(super) fn write(self, dir: &Path) -> Result<(), FileError> {
-        let text = match self {
-            NodeFile { id, format: FIRST } => format!("{id}\n"),
-            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n"),
-        };
-        write_durably(&dir.join(NAME), text.as_bytes())
+    pub(super) fn encode(self) -> Vec<u8> {
+        match self {
+            NodeFile { id, format: FIRST } => format!("{id}\n").into(),
+            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n").into(),
+        }
     }
 }
 
@@ -92,7 +91,8 @@ mod tests {
     #[test]
     fn a_later_format_is_refused() {
         let files = tempfile::tempdir().unwrap();
-        NodeFile { id: Uuid::nil(), format: NEWEST + 1 }.write(files.path()).unwrap();
+        fs::write(files.path().join(NODE), NodeFile { id: Uuid::nil(), format: NEWEST + 1 }.encode())
+            .unwrap();
         let error = DataDir::open(files.path()).unwrap_err();
         assert!(matches!(error, OpenError::Version { known: NEWEST, .. }), "{error}");
     }

@@ -7,7 +7,9 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Member;
 use uuid::Uuid;
 
-use super::{Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, term};
+use super::{
+    Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, doubt, term,
+};
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -196,6 +198,8 @@ impl Attempt {
         let lossless = has_all_commits && !misses_successor && self.has_whole_log(candidate, promises);
         // The RW's own promise counts only if the candidate has what the RW has.
         let promised = promised.chain(self.cooperating_rw().filter(|_| lossless));
+        let all_promised = promises.iter().map(|promise| &promise.node);
+        let doubts = doubt::check(&self.survey, &quorum, all_promised, candidate.last.epoch);
         if self.mode != Mode::Forced {
             // A quorum has the RW's commits, unless one of its disks was rolled back (F6).
             let lacks_commits = |rw: &NodeView| quorum.fences() && candidate.node.lacks_commits_of(rw);
@@ -204,6 +208,7 @@ impl Attempt {
             }
             self.check_quorum(&quorum, promised.clone(), lossless)?;
             if !lossless {
+                doubts.clone()?;
                 self.check_restarts(&quorum, promised.clone())?;
             }
             // Only the owner's promise matters here, not its log.
@@ -221,8 +226,9 @@ impl Attempt {
         };
         let trusted = promised.filter(|node| self.survey.trusts(node));
         let fenced = has_all_commits && quorum.fences() && quorum.is_met_by(trusted.clone());
-        let is_intact =
-            fenced && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
+        let is_intact = fenced
+            && doubts.is_ok()
+            && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
         let (candidate, may_lose_writes) = (candidate.clone(), !lossless && !is_intact);
         let (members, skipped) = (quorum.members, Vec::new());
         Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped })
@@ -272,19 +278,24 @@ impl Attempt {
             Mode::Switchover | Mode::Recovery => true,
             // With `local`, the RW has acknowledged writes that it has not shipped.
             Mode::Failover => self.cooperating_rw().is_some() && !self.surveyed_quorum().fences(),
-            Mode::Forced | Mode::Election => false,
+            Mode::Forced | Mode::Election | Mode::Resume => false,
         }
     }
 
     fn has_whole_log(&self, candidate: &Promise, promises: &[Promise]) -> bool {
         let (rw, announced) = match &self.previous {
             Previous::SteppedDown(rw, end) => (rw, Some((end.epoch, end.lsn))),
-            Previous::Former(rw) => (rw, None),
-            Previous::Serving(_) | Previous::Absent(_) => return false,
+            Previous::Former(rw) if !self.doubts_own_log(rw) => (rw, None),
+            Previous::Former(_) | Previous::Serving(_) | Previous::Absent(_) => return false,
         };
         // The announced end includes a close record, which a full disk may have prevented.
         let actual = promises.iter().find(|own| own.node.address == rw.address && own.node.id == rw.id);
         actual.map(Promise::position).or(announced).is_some_and(|end| candidate.position() >= end)
+    }
+
+    /// F17. With `local`, no other node need have what the previous RW has lost, so waiting for them gains nothing.
+    fn doubts_own_log(&self, rw: &NodeView) -> bool {
+        rw.is_in_doubt(rw.epoch) && self.surveyed_quorum().fences()
     }
 
     /// Whether the attempt succeeds if every node that responded cooperates.
@@ -292,7 +303,10 @@ impl Attempt {
         match (self.mode, &self.previous) {
             (Mode::Forced, _) => return Ok(()),
             (Mode::Recovery, Previous::Former(rw)) if Some(rw) == self.target.as_ref() => {}
-            (Mode::Recovery, _) | (Mode::Switchover, Previous::Absent(_)) => return Err(Refusal::NoRw),
+            (Mode::Resume, Previous::Former(rw)) if self.doubts_own_log(rw) => {}
+            (Mode::Recovery | Mode::Resume, _) | (Mode::Switchover, Previous::Absent(_)) => {
+                return Err(Refusal::NoRw);
+            }
             (_, Previous::Serving(rw))
                 if self.needs_whole_log() && !self.candidates().any(|ro| ro.attached) =>
             {
@@ -306,12 +320,18 @@ impl Attempt {
         }
         let quorum = self.surveyed_quorum();
         self.check_quorum(&quorum, self.voters().chain(self.cooperating_rw()), true)?;
-        let reaches_whole_log = match self.previous {
+        let reaches_whole_log = match &self.previous {
             Previous::Absent(_) => false,
+            Previous::Former(rw) if self.doubts_own_log(rw) => false,
             Previous::Serving(_) => self.candidates().any(|ro| ro.attached),
             Previous::SteppedDown(..) | Previous::Former(_) => !self.misses_epoch(&quorum),
         };
-        if reaches_whole_log { Ok(()) } else { self.check_restarts(&quorum, self.voters()) }
+        if reaches_whole_log {
+            return Ok(());
+        }
+        let epoch = self.voters().map(|ro| ro.epoch).max().unwrap_or_default();
+        doubt::check(&self.survey, &quorum, self.voters().chain(self.cooperating_rw()), epoch)?;
+        self.check_restarts(&quorum, self.voters())
     }
 
     /// F11. Nodes that crash together tend to return together, and the RW has flushed every acknowledged write.

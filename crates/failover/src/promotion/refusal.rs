@@ -55,6 +55,23 @@ pub enum Refusal {
          Start that RW, promote again once {0} has run for {grace:?}, or pass --force", grace = super::RESTART_GRACE
     )]
     Restarted(String),
+    /// The quorum depends on a node whose log is in doubt (F17).
+    #[error(
+        "the log of {node} may have lost acknowledged writes that only {absent} can still have. \
+         Start the absent members, or accept the loss with `headwater promote --force`", absent = .absent.join(" or ")
+    )]
+    InDoubt {
+        /// That node.
+        node: String,
+        /// The names and addresses of the members that have not promised.
+        absent: Vec<String>,
+    },
+    /// The nodes belong to a cluster with several members, but none has the list (F17).
+    #[error(
+        "no responding node has its member list, so the promotion quorum is unknown. \
+         Start the other members, or accept a loss of writes with `headwater promote --force`"
+    )]
+    NoMemberList,
     /// The target is not the most up-to-date node.
     #[error("{} is behind {}", .target.0, .best.0)]
     Behind {

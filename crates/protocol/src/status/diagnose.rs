@@ -106,6 +106,9 @@ impl Findings<'_> {
             self.quorum(report);
             self.members(report);
         }
+        if let Some(epoch) = report.failover.as_ref().and_then(|failover| failover.doubt) {
+            self.add(LogInDoubt, format!("its end in epoch {epoch} was torn, corrupt or missing"));
+        }
         if let Some(upstream) = &report.upstream {
             self.replication(report, upstream);
         }

@@ -22,6 +22,9 @@ pub struct FailoverStatus {
     /// This RO has lost its link or failed a handshake, and is retrying. It is false while the RO resynchronizes, or waits
     /// for disk space or memory.
     pub attach_failing: bool,
+    /// This RO's log was torn, corrupt or missing at its end, so it may lack records that it acknowledged in this epoch or
+    /// an earlier one. `None` once it has caught up with an RW.
+    pub doubt: Option<Epoch>,
     /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
     pub recovered_ms_ago: Option<u64>,
     /// Where the log's latest epochs end, oldest first.

@@ -67,6 +67,8 @@ problem_kinds! {
         "Restart the node with `fsync` on.";
     Unreachable = 10, "unreachable", Warning, "The node is unreachable",
         "Check that it runs and listens at this address, and check firewalls and credentials.";
+    LogInDoubt = 37, "log-in-doubt", Warning, "A log may have lost acknowledged records",
+        "Start the absent members; a failover that depends on this node waits for them.";
     RetentionClock = 35, "retention-clock", Warning, "Retention is about to accept a much later time",
         "Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.";
     HistoryFailing = 28, "history-failing", Warning, "History files cannot be written",

@@ -5,12 +5,22 @@ use std::io;
 use headwater_failover::membership::Claim;
 use headwater_node::lease_clock_us;
 use headwater_protocol::regions::progress;
-use headwater_protocol::replication::{Hello, Refusal};
+use headwater_protocol::replication::{Hello, Refusal, ReplicationPosition};
 use headwater_protocol::text::Name;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::ReadError;
+use tracing::info;
 
-use super::Attacher;
+use super::{Attacher, LOG_TARGET};
+
+/// How an RO's log, up to one of its records, relates to this one.
+enum Comparison {
+    Prefix,
+    /// The text says where they differ.
+    Diverged(String),
+    /// This log is deleted or corrupt there.
+    Unknown,
+}
 
 impl Attacher {
     /// Refuses an RO of another cluster, and any RO during shutdown.
@@ -55,8 +65,65 @@ impl Attacher {
         Some((refusal, both(&rival.name, &rival.address)))
     }
 
-    /// Describes where the RO's log differs from this one; `None` if it is a prefix (E1, E2).
-    pub(super) fn diverged(&self, applied: &LastRecord) -> io::Result<Option<String>> {
+    /// Whether the RO keeps its unapplied records (E1, E2, E4), or why it cannot attach.
+    pub(super) fn check_history(
+        &self,
+        hello: &Hello,
+        ReplicationPosition { applied, received }: &ReplicationPosition,
+    ) -> io::Result<Result<bool, (Refusal, String)>> {
+        let (keeps, from) = match (self.compare(applied)?, self.compare(received)?) {
+            // Loading a checkpoint over a diverged state would keep the changes that only the RO has.
+            (Comparison::Diverged(message), _) => return Ok(Err((Refusal::Diverged, message))),
+            _ if self.wal.history().next_start(applied.lsn) < self.wal.oldest() => {
+                return Ok(Err(self.needs_checkpoint(applied.start, applied.lsn)));
+            }
+            (_, Comparison::Prefix) => (true, received),
+            (Comparison::Prefix, Comparison::Diverged(message)) => {
+                info!(
+                    target: LOG_TARGET, ro = %hello.name, %message,
+                    "the RO must drop unapplied records that this log lacks"
+                );
+                (false, applied)
+            }
+            (_, Comparison::Unknown) => return Ok(Err(self.needs_checkpoint(received.start, received.lsn))),
+            (Comparison::Unknown, _) => return Ok(Err(self.needs_checkpoint(applied.start, applied.lsn))),
+        };
+        // An RO that receives a corrupt record rejects it (S2), and attaches again just before it.
+        if self.wal.is_corrupt_after(from).map_err(io::Error::other)? {
+            let start = self.wal.history().next_start(from.lsn);
+            return Ok(Err(self.needs_checkpoint(start, start)));
+        }
+        Ok(Ok(keeps))
+    }
+
+    /// The refusal of an RO for which the log between `from` and `to` cannot be read.
+    fn needs_checkpoint(&self, from: Lsn, to: Lsn) -> (Refusal, String) {
+        // Loaded after the failed read, so that a record deleted meanwhile is not taken for corruption.
+        let oldest = self.wal.oldest();
+        let why = if from < oldest {
+            format!("begins at LSN {oldest}")
+        } else {
+            self.note_corruption(to);
+            format!("is corrupt at LSN {from}")
+        };
+        (Refusal::TooFarBack, format!("the RW's log {why}; the RO needs a checkpoint"))
+    }
+
+    /// A record that this RW cannot read is no evidence of divergence, and must not make an RO discard its log (F18).
+    fn compare(&self, last: &LastRecord) -> io::Result<Comparison> {
+        let Some(message) = self.difference(last)? else { return Ok(Comparison::Prefix) };
+        let history = self.wal.history();
+        let is_in_its_epoch = history.epoch_at(last.start).is_some_and(|epoch| epoch.epoch == last.epoch);
+        let is_proven = history.excludes(last)
+            || last.lsn > self.wal.appended()
+            || last.start >= self.wal.oldest()
+                && (!is_in_its_epoch
+                    || self.wal.has_valid_header_for(last.start).map_err(io::Error::other)?);
+        Ok(if is_proven { Comparison::Diverged(message) } else { Comparison::Unknown })
+    }
+
+    /// Describes how the RO's record differs from what this log has there; `None` if the log continues it.
+    fn difference(&self, applied: &LastRecord) -> io::Result<Option<String>> {
         // Even if the record's segment is deleted, the next epoch or record may identify it as its predecessor.
         let is_continued = || self.wal.history().continues(applied) || self.wal.continues(applied);
         if applied.lsn == Lsn::ZERO || is_continued() {
@@ -70,8 +137,7 @@ impl Attacher {
             )));
         }
         Ok(match self.wal.record_info(applied.start) {
-            // An I/O error is no evidence of divergence, and must not make either side discard its log.
-            Err(ReadError::Io(error)) if applied.start >= self.wal.oldest() => {
+            Err(ReadError::Io(error)) if !error.is_data_loss() => {
                 return Err(io::Error::other(error));
             }
             Ok(record)

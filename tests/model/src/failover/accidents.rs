@@ -34,6 +34,29 @@ impl State {
         self.note_rollback(host, &before);
     }
 
+    /// The log keeps `records` records. The promise and the member list survive, because they are stored twice.
+    pub(super) fn corrupt(&mut self, host: usize, records: usize) {
+        self.accident = None;
+        self.reopen(host, Role::Down);
+        self.tear(host);
+        self.node(host).log.truncate(records);
+        self.reopen(host, Role::Down);
+    }
+
+    /// The stopped node's recovery will find bytes after its last valid record.
+    pub(super) fn tear(&mut self, host: usize) {
+        let node = self.node(host);
+        node.doubt = Some(node.epoch.max(node.list.epoch));
+    }
+
+    /// F17. The doubt ends once the RO has everything that its RW has committed, including that RW's first record.
+    pub(super) fn resolve_doubt(&mut self, ro: usize) -> Option<()> {
+        let rw = &self.nodes[self.nodes[ro].rw()?];
+        let has_caught_up =
+            rw.is_rw() && rw.is_confirmed() && self.nodes[ro].visible().last() >= rw.visible().last();
+        has_caught_up.then(|| self.node(ro).doubt = None)
+    }
+
     /// `host` has taken the place of the disk `before`.
     fn note_rollback(&mut self, host: usize, before: &Node) {
         self.oracle.rolled_back = before.log.last().map(|last| (before.id, *last));

@@ -39,7 +39,7 @@ pub struct Failover {
     /// An accident that happens once, to any node's disk.
     #[arg(long)]
     pub accident: Option<Accident>,
-    /// Commands that run once each, in any order: failover, forced, switchover, election or recovery.
+    /// Commands that run once each, in any order: failover, forced, switchover, election, recovery or resume.
     #[arg(long, value_delimiter = ',', value_name = "MODE[:TARGET]")]
     pub promotions: Vec<Command>,
     /// Make each request of a command a step. Otherwise a command is one step, and reaches any set of nodes.
@@ -75,6 +75,9 @@ pub enum Accident {
     Clone,
     /// It is emptied, and the node starts as `rw-node` with all others as its peers.
     Wipe,
+    /// It loses the end of its log, and recovery cannot tell that from a torn write. Any other node that crashes
+    /// may find a torn write too.
+    Corruption,
 }
 
 /// A request for a promotion.
@@ -95,6 +98,7 @@ impl FromStr for Command {
             ("failover", _) => Mode::Failover,
             ("forced", _) => Mode::Forced,
             ("switchover", _) => Mode::Switchover,
+            ("resume", None) => Mode::Resume,
             ("election", Some(_)) => Mode::Election,
             ("recovery", Some(_)) => Mode::Recovery,
             ("election" | "recovery", None) => return Err(format!("name the node that runs it: {mode}:0")),
@@ -142,4 +146,6 @@ pub enum Mutant {
     JoinerCountsAtOnce,
     /// F12: an RO adopts an RW's history before it has decided to follow.
     HistoryAdoptedFirst,
+    /// F17: a node does not report that its log may have lost records.
+    DoubtHidden,
 }

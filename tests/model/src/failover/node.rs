@@ -76,6 +76,8 @@ pub(super) struct Node {
     /// On an RO: a response that it has not processed yet.
     pub(super) handshake: Option<Handshake>,
     pub(super) rollback_detected: bool,
+    /// The latest epoch whose records its log may have lost.
+    pub(super) doubt: Option<Epoch>,
     pub(super) primary: Primary,
 }
 
@@ -94,6 +96,7 @@ impl Node {
             history: Starts::new(),
             handshake: None,
             rollback_detected: false,
+            doubt: None,
             primary: Primary::default(),
         }
     }
@@ -112,6 +115,7 @@ impl Node {
             committed: self.committed.min(self.durable()),
             list: self.list,
             upstream: self.upstream,
+            doubt: self.doubt.filter(|doubt| *doubt >= epoch),
             ..Node::empty(self.id, role)
         }
     }

@@ -313,6 +313,7 @@ impl Event {
             Refusal::Lost(_) => Some(Event::CandidateFound),
             Refusal::Contested(_) => Some(Event::TermContested),
             Refusal::Forked(..) => Some(Event::ForkRefused),
+            Refusal::InDoubt { .. } => Some(Event::DoubtRefused),
             _ => None,
         }
     }

@@ -183,6 +183,10 @@ events! {
     PromisedDuringHandshake,
     /// F15: a candidate accepts although a more up-to-date node has promised.
     UnfitSkipped,
+    /// F17: the last RW doubts its log, and starts as an RO.
+    StartedInDoubt,
+    /// F17: an attempt waits for absent members, because a log is in doubt.
+    DoubtRefused,
 }
 
 impl Event {

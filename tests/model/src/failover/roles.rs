@@ -82,7 +82,7 @@ impl Failover {
         state.reopen(host, Role::Rw);
         let node = state.node(host);
         node.log.push(Record { epoch, write: None, rw: node.id });
-        (node.epoch, node.upstream, node.history) = (epoch, None, starts(&node.log));
+        (node.epoch, node.upstream, node.history, node.doubt) = (epoch, None, starts(&node.log), None);
         node.primary.recovered = node.log.len() - usize::from(self.is(Mutant::StartNotAwaited));
         node.open_list(host);
     }
@@ -121,6 +121,7 @@ impl Failover {
                     _ => Event::StartedSuperseded,
                 });
             }
+            None if startup::needs_promotion(&own) => state.record(Event::StartedInDoubt),
             None => {
                 state.check_limits_of_resume(host, reached);
                 self.serve(state, host, own.epoch.next());

@@ -8,7 +8,7 @@ use headwater_protocol::{CommitMode, LastRecord, Lsn};
 use uuid::Uuid;
 
 use super::node::Node;
-use super::{Failover, Set, State};
+use super::{Failover, Mutant, Set, State};
 
 /// The cluster's name. An empty string needs no allocation.
 pub(super) const CLUSTER: &str = "";
@@ -43,6 +43,7 @@ impl Node {
         let mut status = FailoverStatus::default();
         status.candidate = self.promises.is_candidate();
         status.rollback_detected = self.rollback_detected;
+        status.doubt = self.doubt;
         status.epochs = (0..log.len()).filter(ends_epoch).map(position).collect();
         status.committed = self.committed.checked_sub(1).map(position);
         status
@@ -55,7 +56,7 @@ impl State {
         let node = &self.nodes[host];
         let role = (node.is_rw(), node.promises.is_candidate(), node.epoch, node.promises.current().epoch);
         let links = (node.upstream, node.rw(), node.rollback_detected, self.followers(host).len());
-        (host, node.id, role, links, &node.log, node.committed, node.list)
+        (host, node.id, role, links, &node.log, node.committed, node.list, node.doubt)
     }
 }
 
@@ -82,7 +83,8 @@ impl Failover {
         view.received = Lsn::new(node.log.len() as u64);
         (view.upstream, view.attached) = (node.upstream.map(address), node.rw().is_some());
         view.followers = state.followers(host).len().into();
-        view.log = Some(node.failover_status());
+        let log = view.log.insert(node.failover_status());
+        log.doubt.take_if(|_| self.is(Mutant::DoubtHidden));
         view
     }
 

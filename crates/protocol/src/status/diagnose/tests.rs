@@ -89,6 +89,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/upstream/connected": false, "/read_lease/state": "waiting" }), &[Detached]),
         ("ro", json!({ "/upstream/connected": false, "/failover/candidate": true }), &[]),
         ("ro", json!({ "/failover/rollback_detected": true }), &[RollbackDetected]),
+        ("ro", json!({ "/failover/doubt": 1 }), &[LogInDoubt]),
         ("ro", json!({ "/upstream/lag_ms": 2000 }), &[]),
         ("ro", json!({ "/upstream/lag_ms": 2000, "/upstream/lag_bytes": 8 }), &[Lagging]),
         ("ro", json!({ "/upstream/lag_ms": 2000, "/upstream/lease_ms": 0 }), &[Lagging]),

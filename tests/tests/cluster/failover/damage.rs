@@ -1,0 +1,113 @@
+//! Writes entries that can be found in a node's files, and damages them.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use headwater_protocol::status::Role;
+use headwater_protocol::{Consistency, Epoch, Seqno};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+
+use super::shard;
+
+const BLOCK_BYTES: u64 = 4096;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Damage {
+    FlipBit,
+    ZeroBlock,
+    TruncateSegment,
+    RemoveSegment,
+}
+
+fn data(seqno: u64, bytes: usize) -> Vec<u8> {
+    let mut data = format!("<entry {seqno:06}>").into_bytes();
+    data.resize(bytes.max(data.len()), b'.');
+    data
+}
+
+/// Appends these entries, and waits until the attached ROs have applied and flushed them.
+pub(super) async fn write(rw: &Node, seqnos: Range<u64>, bytes: usize) {
+    let client = rw.client(PATIENCE).await;
+    for seqno in seqnos {
+        client.append(&shard(), data(seqno, bytes).into()).await.unwrap();
+    }
+    rw.until("the attached ROs have the log", |rw| {
+        rw.replicas.iter().all(|ro| Some(ro.applied.min(ro.persisted)) >= rw.positions.appended)
+    })
+    .await;
+}
+
+pub(super) fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> =
+        paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
+    paths.sort();
+    paths
+}
+
+impl Damage {
+    /// Damages the place where the entry's data starts.
+    pub(super) fn at_entry(self, node: &Node, seqno: u64) {
+        let mark = data(seqno, 0);
+        let locate = |path: PathBuf| {
+            let at = fs::read(&path).ok()?.windows(mark.len()).position(|bytes| bytes == mark)?;
+            Some((path, at as u64))
+        };
+        let (path, at) = files(node, "wal").into_iter().find_map(locate).expect("the entry is in the log");
+        self.at(path, at);
+    }
+
+    pub(super) fn at(self, path: PathBuf, at: u64) {
+        let file = File::options().read(true).write(true).open(&path).unwrap();
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, at).unwrap();
+        match self {
+            Damage::FlipBit => file.write_all_at(&[byte[0] ^ 1], at),
+            Damage::ZeroBlock => file.write_all_at(&[0; BLOCK_BYTES as usize], at - at % BLOCK_BYTES),
+            Damage::TruncateSegment => file.set_len(at),
+            Damage::RemoveSegment => fs::remove_file(path),
+        }
+        .unwrap();
+    }
+}
+
+/// Kills the nodes before any of them can react.
+pub(super) fn crash<const N: usize>(nodes: [&mut Node; N]) {
+    nodes.iter().for_each(|node| node.pause());
+    nodes.into_iter().for_each(Node::kill);
+}
+
+/// The RW and its two ROs.
+pub(super) fn three(cluster: &mut Cluster) -> [&mut Node; 3] {
+    let [first, second] = &mut cluster.ros[..] else { panic!("the cluster has two ROs") };
+    [&mut cluster.rw, first, second]
+}
+
+pub(super) fn is_quarantined(node: &Node) -> bool {
+    ["damaged-1", "diverged-1"].iter().any(|name| node.data_dir().join(name).exists())
+}
+
+/// The cluster has an RW after `epoch`, every node has the first `count` entries, and writes work.
+pub(super) async fn assert_recovers(cluster: &Cluster, epoch: Epoch, count: u64, bytes: usize) {
+    crate::automatic_failover::settled(&cluster.nodes().collect::<Vec<_>>(), epoch).await;
+    for node in cluster.nodes() {
+        let (client, mut found) = (node.client(PATIENCE).await, Vec::new());
+        while let entries @ [_, ..] = &client
+            .scan(&shard(), Seqno::new(found.len() as u64).unwrap(), 1000, Consistency::Strong)
+            .await
+            .unwrap()
+            .entries[..]
+        {
+            found.extend(entries.iter().map(|entry| entry.data.to_vec()));
+        }
+        assert_eq!(found.len() as u64, count, "{}", node.name());
+        assert!(found.into_iter().eq((0..count).map(|seqno| data(seqno, bytes))), "{}", node.name());
+    }
+    for node in cluster.nodes() {
+        if node.status().await.role == Role::Rw {
+            write(node, count..count + 1, bytes).await;
+        }
+    }
+}
