@@ -19,7 +19,7 @@ use crate::stored_format_3::unpack;
 use crate::support::{FORMAT_2, cli, command, read_json, succeed};
 
 /// The changes, and the report of an error or a gap.
-fn feed(dir: &Path, address: &str, args: &str) -> (Vec<Value>, Value) {
+pub(crate) fn feed(dir: &Path, address: &str, args: &str) -> (Vec<Value>, Value) {
     let output = cli(dir, address, &format!("feed {args}")).output().unwrap();
     let report: Value =
         if output.stderr.is_empty() { Value::Null } else { serde_json::from_slice(&output.stderr).unwrap() };
@@ -36,7 +36,7 @@ fn assert_needs_upgrade(dir: &Path, address: &str, remedy: &str) {
 
 /// The changes may have more fields than the stored ones.
 #[track_caller]
-fn assert_matches(changes: &[Value], stored: &[Value], context: &str) {
+pub(crate) fn assert_matches(changes: &[Value], stored: &[Value], context: &str) {
     assert_eq!(changes.len(), stored.len(), "{context}");
     for (change, stored) in changes.iter().zip(stored) {
         for (field, value) in stored.as_object().unwrap() {

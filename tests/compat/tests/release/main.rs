@@ -1,34 +1,35 @@
-//! Guards that this tree is compatible with the releases 42e1fe9 and f1d3f16. `docs/compatibility.md` states the guarantees.
+//! Guards that this tree is compatible with the releases 42e1fe9, f1d3f16 and be823bd. `docs/compatibility.md` states the
+//! guarantees.
 //!
 //! `scripts/test` runs them. File names refer to `tests/compat/fixtures`.
 //!
 //! | Interface | Guard |
 //! | --- | --- |
-//! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz`, `format-2-f1d3f16.tar.gz` |
+//! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz`, `format-2-f1d3f16.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Log format 2 | `format-2.tar.gz`, and a scripted 42e1fe9 RO that tests the refusals |
-//! | Log format 3 | `format-3*.tar.gz`, and an upgrade of each release's data |
-//! | Feed positions, removals in checkpoints | `format-3-removals.tar.gz` |
-//! | Retention policies | `retention.tar.gz` |
-//! | Stubs of offloaded files | `format-3-offloaded.tar.gz` |
-//! | Exports, user files | `export/`, `export-2/`, `format-2-f1d3f16.tar.gz`, `users.toml` |
+//! | Log format 3 | `format-3*.tar.gz`, and an upgrade of the older releases' data |
+//! | Feed positions, removals in checkpoints | `format-3-removals.tar.gz`, `format-3-be823bd.tar.gz` |
+//! | Retention policies | `retention.tar.gz`, `format-3-be823bd.tar.gz` |
+//! | Stubs of offloaded files | `format-3-offloaded.tar.gz`, `format-3-be823bd.tar.gz` |
+//! | Exports, user files | `export/`, `export-2/`, `format-2-f1d3f16.tar.gz`, `format-3-be823bd.tar.gz`, `users.toml` |
 //! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`), `discriminants.rs` |
 //! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
-//! | JSON fields, exit codes | `commands.txt`, `status.txt` |
-//! | HTTP routes, metrics | `routes.txt`, `metrics.txt`; for `/v1/`, the cluster tests in `http_api` |
+//! | JSON fields, exit codes | `commands.txt`, `status.txt`, `messages-3.txt` |
+//! | HTTP routes, metrics | `routes.txt`, `http-api.txt`, `metrics.txt` |
 //! | Client protocol | `client-frames*.txt`, `client-session*.txt` |
 //! | Replication, control commands | `messages*.txt`, `handshake.txt`, `shipped-log.txt`, scripted peers |
 //!
 //! Every stored entry and tombstone is compared, and each directory that a release wrote must also open without peers.
 //!
-//! Not covered: the other crates' APIs (see `scripts/check-api`), default values, the SQL dialect, records in etcd, and the RDMA verbs
-//! handshake.
+//! Not covered: the other crates' APIs (see `scripts/check-api`), the Python package (see its `test_released_api.py`), default
+//! values, the SQL dialect, records in etcd, and the RDMA verbs handshake.
 //!
 //! # Extending the guards
 //!
 //! When a guard fails, fix the product. Do not remove or weaken a pin, and do not regenerate stored data.
 //!
 //! - **Flag, setting or message:** add a line to its fixture.
-//! - **JSON field or metric:** add a `name: value` line to its section; `a|b` accepts either value. With
+//! - **JSON field, HTTP parameter or metric:** add a `name: value` line to its section; `a|b` accepts either value. With
 //!   `--nocapture`, the tests print what they observe in this syntax. If a field appears only in some states,
 //!   make the test force that state.
 //! - **Storage format or protocol version:** add fixtures written by the release that introduces it, and keep
@@ -42,7 +43,9 @@ mod support;
 mod stored_data;
 mod stored_format_2;
 mod stored_format_3;
+mod stored_cluster;
 mod stored_f1d3f16;
+mod stored_be823bd;
 mod feed;
 mod shared_storage;
 mod retention;

@@ -1,4 +1,4 @@
-//! Stored data of log format 3, and the upgrade of both releases' data to it.
+//! Stored data of log format 3, and the upgrade of older releases' data to it.
 //!
 //! `format-3.tar.gz` has a killed `rw`, its `archive` and `expected.json`. The shard `mixed` has entries from before the
 //! format record, from before the checkpoint and from after it. `format-3-history.tar.gz` has the same parts, with most
@@ -20,7 +20,7 @@ pub(crate) fn unpack(name: &str) -> TempDir {
     dir
 }
 
-fn json(dir: &Path, node: &Node, args: &str) -> Value {
+pub(crate) fn json(dir: &Path, node: &Node, args: &str) -> Value {
     serde_json::from_slice(&succeed(&mut cli(dir, node.address(), args))).unwrap()
 }
 
@@ -65,7 +65,9 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         succeed(&mut command(dir, "headwater restore archive --to restored"));
         let mut node = node(dir, "restored");
         node.start().await;
-        assert_ne!(json(dir, &node, "upgrade-format")["previous_format"], 3);
+        let upgrade = json(dir, &node, "upgrade-format");
+        let [previous, format] = ["previous_format", "format"].map(|field| upgrade[field].as_u64().unwrap());
+        assert!(previous < 3 && format >= 3, "{upgrade}");
         let (client, shard) = (node.client(PATIENCE).await, crate::client_protocol_2::shard("@new"));
         let (before, mut last) = (file_names(&node.data_dir()), None);
         let is_new = |file: &String| file.ends_with(".checkpoint") && !before.contains(file);

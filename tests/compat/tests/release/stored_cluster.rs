@@ -1,0 +1,128 @@
+//! Steps and checks for the clusters that f1d3f16 and be823bd wrote.
+//!
+//! Each fixture has a cluster (`rw`, `ro1`, `ro2`) that was killed after a switchover to `ro1`, its `archive` and an
+//! `export`. `expected.json` lists the settings, the entries, the deleted shards, and SQL queries with their rows.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use headwater_client::{Consistency, Promotion, Seqno, ShardName};
+use headwater_harness::cluster::{Node, PATIENCE};
+use headwater_harness::promotion::promote;
+use headwater_protocol::status::Role;
+use headwater_protocol::v2::{Request, Response};
+use serde_json::{Value, json};
+use tokio::net::TcpSocket;
+use tokio_postgres::{NoTls, SimpleQueryMessage};
+
+use crate::client_protocol_2::call;
+use crate::stored_data::{self, assert_shards, file_names, readdress, remove_files};
+use crate::support::{cli, closed_address, command, read_json, succeed};
+
+pub(crate) fn node(dir: &Path, name: &str) -> Node {
+    let mut node = stored_data::node(dir, name);
+    node.set("pg-listen", "127.0.0.1:0");
+    node
+}
+
+pub(crate) fn expected(dir: &Path, key: &str) -> Value {
+    read_json(dir.join("expected.json"))[key].take()
+}
+
+/// Makes the node the RW. No peer runs, so it cannot resynchronize. The returned socket reserves the peers' address.
+pub(crate) async fn start_alone(node: &mut Node, format: u32) -> TcpSocket {
+    let (reserved, closed) = closed_address();
+    readdress(node, |member| if member == node.name() { node.address().into() } else { closed.clone() });
+    let stored = fs::read_to_string(node.data_dir().join("node")).unwrap();
+    node.start().await;
+    let (status, role) = (node.status().await, if node.name() == "ro1" { Role::Rw } else { Role::Ro });
+    assert_eq!((status.role, format!("{}\nlog format {format}\n", status.node)), (role, stored));
+    if role == Role::Ro {
+        promote(&node.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
+    }
+    reserved
+}
+
+pub(crate) async fn start_cluster(dir: &Path, nodes: &mut [Node]) {
+    for node in &*nodes {
+        readdress(node, |member| nodes.iter().find(|node| node.name() == member).unwrap().address().into());
+    }
+    for node in nodes {
+        node.set("commit", "flushed 1").set("archive", dir.join("archive").display());
+        node.set("archive-every", "100ms").start().await;
+    }
+}
+
+/// After a write, the archive has log objects from both versions.
+pub(crate) async fn assert_archive_continues(dir: &Path, rw: &Node) {
+    rw.until("the write is archived", |status| status.positions.archived >= status.positions.visible).await;
+    succeed(&mut command(dir, "headwater archive verify archive"));
+}
+
+/// Verifies the archive, and restores it with and without its checkpoints. Returns the new directories' names.
+pub(crate) fn restore(dir: &Path) -> [&'static str; 2] {
+    let archive = dir.join("archive");
+    succeed(&mut command(dir, "headwater archive verify archive"));
+    succeed(&mut command(dir, "headwater restore archive --to from-checkpoint"));
+    for epoch in file_names(&archive) {
+        remove_files(&archive.join(epoch), |file| file.ends_with(".checkpoint"));
+    }
+    succeed(&mut command(dir, "headwater restore archive --to from-log"));
+    ["from-checkpoint", "from-log"]
+}
+
+pub(crate) async fn import(dir: &Path) -> Node {
+    let mut node = node(dir, "imported");
+    node.start().await;
+    succeed(&mut cli(dir, node.address(), "import export"));
+    node
+}
+
+/// The query's rows, as `psql -At` prints them.
+async fn rows(node: &Node, database: &str, query: &str) -> String {
+    let url = format!("postgresql://postgres@{}/{database}", node.status().await.doors.pg.unwrap());
+    let (client, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let mut text = String::new();
+    for message in client.simple_query(query).await.unwrap() {
+        if let SimpleQueryMessage::Row(row) = message {
+            text += &Vec::from_iter((0..row.len()).map(|column| row.get(column).unwrap())).join("|");
+            text.push('\n');
+        }
+    }
+    text
+}
+
+/// Checks the entries of the `listed` shards and the SQL tables. The stored export covers the other shards.
+pub(crate) async fn assert_contents(dir: &Path, node: &Node, listed: fn(&str) -> bool) {
+    assert_shards(dir, node, listed).await;
+    for case in expected(dir, "sql").as_array().unwrap() {
+        let [database, query, expected] =
+            ["database", "query", "rows"].map(|key| case[key].as_str().unwrap());
+        assert_eq!(rows(node, database, query).await, expected, "{query} on {}", node.name());
+    }
+    let export = tempfile::tempdir().unwrap();
+    succeed(&mut cli(export.path(), node.address(), "export export"));
+    succeed(Command::new("diff").arg("-r").args([dir, export.path()].map(|dir| dir.join("export"))));
+}
+
+pub(crate) fn assert_tombstones(dir: &Path, node: &Node) {
+    let (prefix, after, consistency) = (String::new(), String::new(), Consistency::Strong);
+    let list = Request::List { prefix, after, limit: 100, with_deleted: true, consistency };
+    let Response::List { shards, .. } = call(node, 60_000, list) else { panic!("not a listing") };
+    let deleted = shards.iter().filter(|shard| shard.deleted).map(|shard| shard.name.as_str());
+    let found = Vec::from_iter(deleted.filter(|name| !name.starts_with("@pg/")));
+    assert_eq!(json!(found), expected(dir, "deleted"), "{}", node.name());
+}
+
+/// The producer `billing` has appended three entries to `orders`. Repeats the last, and appends a fourth.
+pub(crate) async fn assert_producer_continues(dir: &Path, node: &Node) {
+    let last = expected(dir, "shards")["orders"][2]["data"].as_str().unwrap().to_owned();
+    let client = node.client(PATIENCE).await;
+    let [producer, shard] = ["billing", "orders"].map(|name| ShardName::new(name).unwrap());
+    for (sequence, data, seqno, repeated) in [(3, last, 2, true), (4, "next".into(), 3, false)] {
+        let appended = client.append_once(&producer, sequence, &shard, data.into()).await.unwrap();
+        assert_eq!((appended.seqno, appended.repeated), (Seqno::new(seqno).unwrap(), repeated));
+    }
+}
