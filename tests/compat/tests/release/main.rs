@@ -55,6 +55,7 @@ mod flags;
 mod settings;
 mod commands;
 mod monitoring;
+mod http_api;
 mod client_protocol;
 mod client_protocol_2;
 mod json_messages;

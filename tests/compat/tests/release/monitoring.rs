@@ -33,7 +33,7 @@ async fn cluster() -> Cluster {
 }
 
 /// Returns the status code with the media type, and the lines of the body.
-async fn get(node: &Node, path: &str) -> (String, impl Iterator<Item = String> + use<>) {
+pub(crate) async fn get(node: &Node, path: &str) -> (String, impl Iterator<Item = String> + use<>) {
     let mut stream = TcpStream::connect(node.status().await.doors.http.unwrap()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
