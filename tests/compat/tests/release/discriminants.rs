@@ -33,7 +33,20 @@ fn problem_kinds_keep_their_numbers_and_order() {
         ConnectionsRejected,
         LogLinesDropped,
     ];
-    for (number, kind) in released.into_iter().enumerate() {
+    // Release be823bd added these. Kinds are ordered by urgency, so they do not all sort last.
+    let added = [
+        HistoryCorrupt,
+        HistoryFailing,
+        ReserveMissing,
+        DiskLow,
+        DiskSlow,
+        CertificateExpiring,
+        ClockJumped,
+        RetentionUnenforced,
+        RetentionClock,
+        OffloadFailing,
+    ];
+    for (number, kind) in released.into_iter().chain(added).enumerate() {
         assert_eq!(kind as usize, number, "{kind:?}");
     }
     assert!(released.is_sorted());

@@ -3,7 +3,7 @@
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::replication::{ToRo, ToRw};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -41,6 +41,12 @@ fn every_message_decodes_and_encodes() {
             other => panic!("unknown message type {other}"),
         }
     }
+}
+
+/// Covers the fields that `status.txt` cannot, because a healthy cluster leaves them out or null.
+#[test]
+fn a_report_with_every_optional_field_decodes_and_encodes() {
+    round_trip::<NodeReport>(&fixture_value("messages-3.txt", "report"));
 }
 
 #[test]
