@@ -8,7 +8,10 @@ use std::process::Command;
 use crate::cluster::Node;
 
 /// Controls a node's injected faults, through a file that `faulty_host.c` reads.
-pub struct FaultyHost(File);
+pub struct FaultyHost {
+    words: File,
+    variables: [(&'static str, String); 2],
+}
 
 impl FaultyHost {
     /// Enables fault injection from the node's next start, with no fault active. Writes its files to `dir`.
@@ -22,12 +25,21 @@ impl FaultyHost {
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
         fs::write(&words, [0; 40]).expect("a file can be written");
-        node.set_variable("LD_PRELOAD", library).set_variable("FAULTS", &words);
-        FaultyHost(File::options().write(true).open(words).expect("it was just made"))
+        let variables =
+            [("LD_PRELOAD", library.display().to_string()), ("FAULTS", words.display().to_string())];
+        for (name, value) in &variables {
+            node.set_variable(name, value);
+        }
+        FaultyHost { words: File::options().write(true).open(words).expect("it was just made"), variables }
+    }
+
+    /// The environment variables that give another program the same faults.
+    pub fn variables(&self) -> [(&'static str, String); 2] {
+        self.variables.clone()
     }
 
     fn set(&self, word: u64, value: i64) {
-        self.0.write_all_at(&value.to_le_bytes(), 8 * word).expect("the file can be written");
+        self.words.write_all_at(&value.to_le_bytes(), 8 * word).expect("the file can be written");
     }
 
     /// Offsets the node's wall clock. Monotonic clocks are unaffected, as are reads that bypass the C

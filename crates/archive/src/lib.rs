@@ -25,6 +25,7 @@ mod layers;
 mod listing;
 mod location;
 mod names;
+mod period;
 mod prune;
 mod read;
 mod restore;

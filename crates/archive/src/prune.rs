@@ -100,7 +100,8 @@ impl PrunePlan {
 }
 
 /// The checkpoints up to `keep_from_ms`, newest first. One from the future is dated by its upload. One that is dated
-/// before its predecessor is left out, because either time may be wrong.
+/// before its predecessor is left out, because either time may be wrong. So is one that was uploaded after that time,
+/// because the RW's clock may have been behind.
 fn expired<'a>(
     oldest_first: impl Iterator<Item = &'a Checkpoint>,
     keep_from_ms: u64,
@@ -112,7 +113,9 @@ fn expired<'a>(
         let Some(time_ms) = [checkpoint.time_ms, checkpoint.uploaded_ms].into_iter().find(is_past) else {
             continue;
         };
-        if (highest_ms..=keep_from_ms).contains(&time_ms) {
+        let is_recent = is_past(&checkpoint.uploaded_ms)
+            && checkpoint.uploaded_ms > keep_from_ms.saturating_add(SKEW_MS_MAX);
+        if (highest_ms..=keep_from_ms).contains(&time_ms) && !is_recent {
             expired.push(checkpoint);
         }
         highest_ms = highest_ms.max(time_ms);
@@ -320,6 +323,7 @@ mod tests {
             (&[(FUTURE, FUTURE), (40, 40)], Some(1)),
             (&[(40, 40), (1, 1), (2, 2), (70, 70)], Some(0)),
             (&[(60, 60), (1, 70)], None),
+            (&[(10, 10), (20, 51 + SKEW_MS_MAX)], Some(0)),
         ] {
             let checkpoints =
                 Vec::from_iter((0..).map(Lsn::new).zip(times).map(|(from, &(time_ms, uploaded_ms))| {

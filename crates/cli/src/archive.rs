@@ -1,6 +1,6 @@
 //! `headwater archive`: verification and retention.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::Subcommand;
 use headwater_archive::Archive;
@@ -71,7 +71,7 @@ async fn verify(out: Output, archive: &Archive) -> Result<Exit, Failure> {
 }
 
 async fn prune(out: Output, archive: &Archive, keep: Duration, dry_run: bool) -> Result<Exit, Failure> {
-    let keep_from_ms = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(keep).as_millis() as u64;
+    let keep_from_ms = archive.period_start(keep).await?;
     let plan = archive.plan_prune(keep_from_ms).await?;
     if !dry_run {
         archive.prune(&plan).await?;

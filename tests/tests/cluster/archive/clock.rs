@@ -122,6 +122,31 @@ async fn a_jump_that_the_checkpoints_do_not_show_is_found_in_the_log() {
     }
     let (lsn, doubts) = restore_to(&archive, &rfc3339(now_ms() - 7000 * HOUR as u64)).await;
     assert!(lsn == ends[1] && doubts.contains("also passed"), "{lsn}: {doubts}");
+    // Only the RW's clock says that the checkpoints are old, until their upload times do too.
+    assert_eq!(prune(&archive, &["--keep", "1h"]).await.1["objects"], 0);
+    for checkpoint in objects(&archive, ".checkpoint") {
+        set_uploaded(&checkpoint, now_ms() - 2000 * HOUR as u64);
+    }
     prune(&archive, &["--keep", "1h"]).await;
     assert_eq!(start_of(&objects(&archive, ".checkpoint")[0]), ends[3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_deletes_nothing_early_on_a_host_whose_clock_is_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, host, mut writer) = start_on_faulty_host(dir.path()).await;
+    let archive = dir.path().join("archive");
+    write_checkpoints(&mut writer, &cluster.rw, &archive, 2).await;
+    drop(cluster);
+    host.set_clock_off_by(YEAR);
+    let variables = host.variables();
+    let prune = async |keep| {
+        headwater(&variables, &["archive", "prune", archive.to_str().unwrap(), "--keep", keep]).await.1
+    };
+    assert_eq!(prune("30d").await["objects"], 0);
+    let pruned = prune("0s").await;
+    assert!(
+        pruned["objects"].as_u64() > Some(0) && pruned["keep_from_ms"].as_u64() > Some(now_ms()),
+        "{pruned}"
+    );
 }

@@ -110,7 +110,9 @@ async fn prune_keeps_the_retention_period_restorable() {
     // The name has a checkpoint's time: make the first two ten and five days old.
     for (checkpoint, days) in objects(&archive, ".checkpoint").iter().zip([10, 5]) {
         let (stem, _) = checkpoint.to_str().unwrap().rsplit_once('-').unwrap();
-        fs::rename(checkpoint, format!("{stem}-{:020}.checkpoint", now_ms() - days * 86_400_000)).unwrap();
+        let time_ms = now_ms() - days * 86_400_000;
+        set_uploaded(checkpoint, time_ms);
+        fs::rename(checkpoint, format!("{stem}-{time_ms:020}.checkpoint")).unwrap();
     }
     let checkpoints = objects(&archive, ".checkpoint");
     let notes = checkpoints[0].with_file_name("notes.txt");
@@ -121,9 +123,13 @@ async fn prune_keeps_the_retention_period_restorable() {
 
     assert_eq!(prune(&archive, &["--keep", "30 days"]).await.1["objects"], 0);
     let (_, planned) = prune(&archive, &["--keep", "3d", "--dry-run"]).await;
-    flip_bit(&checkpoints[1]);
+    let flip = || {
+        flip_bit(&checkpoints[1]);
+        set_uploaded(&checkpoints[1], now_ms() - 5 * 86_400_000);
+    };
+    flip();
     assert_eq!(prune(&archive, &["--keep", "3d"]).await.0, 6);
-    flip_bit(&checkpoints[1]);
+    flip();
     assert_eq!(objects(&archive, ""), before);
 
     let (_, pruned) = prune(&archive, &["--keep", "3d"]).await;

@@ -49,6 +49,10 @@ pub(crate) fn delete(objects: impl IntoIterator<Item = impl AsRef<Path>>) {
     objects.into_iter().for_each(|object| fs::remove_file(object).unwrap());
 }
 
+pub(super) fn set_uploaded(object: &Path, unix_ms: u64) {
+    fs::File::open(object).unwrap().set_modified(UNIX_EPOCH + Duration::from_millis(unix_ms)).unwrap();
+}
+
 /// A second call undoes the first.
 pub(crate) fn flip_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
