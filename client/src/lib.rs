@@ -27,6 +27,7 @@
 //! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
+//! | Resume age limits after a clock jump | [`confirm_clock`](Client::confirm_clock) |
 //!
 //! A write that may have committed is never retried. [`ClientError::kind`] identifies these errors.
 //! [`Client::append_once`] is the exception: it is safe to repeat.
@@ -55,6 +56,7 @@ mod snapshot;
 mod socket;
 mod timing;
 mod upgrade_format;
+mod confirm_clock;
 mod watch;
 
 #[cfg(test)]
@@ -67,6 +69,7 @@ mod guide {}
 pub use bytes::Bytes;
 pub use client::Client;
 pub use client::retention::Retention;
+pub use confirm_clock::ClockConfirmation;
 pub use connection::Connection;
 pub use error::ClientError;
 pub use feed::{Feed, FeedError};

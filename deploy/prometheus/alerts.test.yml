@@ -143,12 +143,13 @@ tests:
           - { labels: '{alertname="HeadwaterOffloadFailing", instance="lasting", severity="page"}', value: 1 }
           - { labels: '{alertname="HeadwaterHistoryFailing", instance="lasting", severity="ticket"}', value: 1 }
 
-  - name: unenforced retention alerts only if it lasts, and a suspect clock pages at once
+  - name: unenforced retention and a clock in doubt alert only if they last
     interval: 1m
     input_series:
       - { series: 'headwater_problem{instance="lasting", problem="retention-unenforced"}', values: 1x20 }
       - { series: 'headwater_problem{instance="brief", problem="retention-unenforced"}', values: 0x9 1x10 }
-      - { series: 'headwater_problem{instance="ahead", problem="retention-clock"}', values: 0x19 1 }
+      - { series: 'headwater_problem{instance="ahead", problem="retention-clock"}', values: 0x17 1x2 }
+      - { series: 'headwater_problem{instance="starting", problem="retention-clock"}', values: 0x19 1 }
     promql_expr_test:
       - expr: count by (alertname, instance, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m

@@ -185,11 +185,12 @@ groups:
 
       - alert: HeadwaterRetentionClock
         expr: headwater_problem{problem="retention-clock"} == 1
+        for: 2m
         labels: { severity: page }
         annotations:
           problem: retention-clock
-          summary: "{{ $labels.instance }}: Retention is about to accept a much later time"
-          description: Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.
+          summary: "{{ $labels.instance }}: Age limits wait, because the RW's clock is in doubt"
+          description: Correct the RW's clock if it is wrong. If it is right, run `headwater retention confirm-clock`.
           runbook: docs/runbooks.md#check-the-clock-for-retention
 
       - alert: HeadwaterRetentionUnenforced

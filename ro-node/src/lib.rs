@@ -33,6 +33,7 @@ mod initial_state;
 mod state;
 mod replication;
 mod service;
+mod clock;
 mod compat;
 
 use std::sync::Arc;

@@ -221,12 +221,13 @@ impl Ro {
     }
 
     fn command(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
-        let order = match serde_json::from_slice(json) {
-            Ok(order) => order,
-            Err(_) if serde_json::from_slice::<AdminCommand>(json).is_ok() => {
-                return self.not_writable().into();
+        let order = match (serde_json::from_slice(json), serde_json::from_slice(json)) {
+            (Ok(order), _) => order,
+            (_, Ok(AdminCommand::ShareClock { record })) => {
+                return Handled::Later(crate::clock::store(self.state.dir.clone(), record).boxed());
             }
-            Err(error) => {
+            (_, Ok(_)) => return self.not_writable().into(),
+            (Err(error), _) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
                 ))));

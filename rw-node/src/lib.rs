@@ -161,7 +161,7 @@ pub fn run(
 ) -> Result<Ended, RwError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (initial.dir.clone(), initial.log.clone());
-    let log_time_ms = initial.end.time_ms;
+    let timekeeper = retention::timekeeper::Timekeeper::open(&initial);
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let needs_format = initial_format::prepare(&initial, config.log_format_max).map_err(OpenError::from)?;
     let (wal, appender, log_region) = open_wal(config, initial, options)?;
@@ -230,10 +230,11 @@ pub fn run(
         fence,
         archive: archive.clone(),
         retention: retention::progress::Progress::new(config.retention_every.is_none()),
+        timekeeper,
         handover: Mutex::default(),
     });
     let read_lease_timer = host.control().spawn(committer.clone().expire_read_leases());
-    let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every, log_time_ms));
+    let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every));
     let tasks = BackgroundTasks::spawn(host, &service, lost);
 
     host.serve(server, service, entry_bytes_max, &stop)?;

@@ -3,17 +3,19 @@
 mod clock;
 mod pass;
 pub(crate) mod progress;
+pub(crate) mod timekeeper;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
 
 use crate::service::Rw;
-use clock::ExpiryClock;
+use clock::ExpiryTime;
 use pass::Pass;
 
 /// T4: the time for which every entry stays visible, so that consumers that have caught up receive it.
@@ -22,34 +24,39 @@ const GRACE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Runs until it is aborted. `log_time_ms` is the time of the previous epoch's last record.
-pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>, log_time_ms: u64) {
-    let (started, mut clock) = (Instant::now(), ExpiryClock::new(log_time_ms, headwater_wal::now_ms()));
+/// Runs until it is aborted.
+pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>) {
+    join(enforce(&rw, every), timekeeper::run(&rw)).await;
+}
+
+async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
     let (committer, progress) = (&rw.committer, &rw.retention);
     // The writer signals policy changes, because watching the policies' shard would add a lookup to every write.
     let mut changes = committer.writer.policies_changed.subscribe();
-    // The last pass's LSN and `valid_until_ms`. Passes are skipped until the log advances or that time is over.
-    let mut idle = (Lsn::ZERO, 0);
+    // The last pass's inputs and `valid_until_ms`. Passes are skipped until the inputs change or that time has come.
+    let (mut inputs, mut valid_until_ms) = ((Lsn::ZERO, Vec::new()), 0);
+    let mut has_compared = false;
     loop {
         let changed = *changes.borrow_and_update();
-        let policies = load_policies(&rw, changed).await;
+        let policies = load_policies(rw, changed).await;
         let Some(every) = every.filter(|_| !policies.all().is_empty()) else {
             changes.changed().await.expect("this task keeps the writer alive");
             continue;
         };
         let (settled, grace, mut pause) = (committer.visible().get(), every.min(GRACE), every);
         sleep(grace).await;
-        let wall_ms = headwater_wal::now_ms();
-        let now_ms = clock.read(wall_ms, started.elapsed().as_millis() as u64);
-        let lag_ms = if policies.has_age_limit() { wall_ms - now_ms } else { 0 };
-        if std::mem::replace(&mut progress.status.lock().clock_lag_ms, lag_ms) == 0 && lag_ms > 0 {
-            warn!(lag_ms, "clock jump or long downtime; retention accepts the new time within an hour");
+        // T5: the members can object to the clock before the first entry expires by it.
+        if policies.has_age_limit() && !has_compared {
+            timekeeper::compare(rw).await;
         }
-        if settled != idle.0 || now_ms > idle.1 {
+        has_compared = policies.has_age_limit();
+        let time = if has_compared { timekeeper::time(rw) } else { ExpiryTime::default() };
+        let previous = std::mem::replace(&mut inputs, (settled, time.misdated.clone()));
+        if inputs != previous || time.now_ms >= valid_until_ms {
             *progress.began.lock() = Some(Instant::now());
-            let pass = Pass::run(&rw, now_ms, settled).await;
+            let pass = Pass::run(rw, time, settled).await;
             *progress.began.lock() = None;
-            idle = (settled, if pass.error.is_none() { pass.valid_until_ms } else { 0 });
+            valid_until_ms = if pass.error.is_none() { pass.valid_until_ms } else { 0 };
             pause = if pass.has_backlog {
                 grace
             } else {
@@ -70,8 +77,11 @@ async fn load_policies(rw: &Rw, lsn: Lsn) -> Policies {
     let count = loaded.as_ref().map_or(0, |(policies, _)| policies.all().len());
     rw.retention.status.lock().policies = count as u64;
     if count == 0 {
-        rw.retention.status.lock().clock_lag_ms = 0;
         rw.retention.set_error(loaded.as_ref().err().map(ToString::to_string));
     }
-    loaded.unwrap_or_default().0
+    let policies = loaded.unwrap_or_default().0;
+    rw.timekeeper.has_age_limit.store(policies.has_age_limit(), Ordering::Relaxed);
+    // This updates the status.
+    timekeeper::time(rw);
+    policies
 }

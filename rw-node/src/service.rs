@@ -27,6 +27,7 @@ use tokio::task::block_in_place;
 use crate::lease::leader::{Fence, guarded, needs_leader_lease};
 use crate::replication::attach::{Attacher, Stream};
 use crate::retention::progress::Progress;
+use crate::retention::timekeeper::Timekeeper;
 use crate::write::commit::Committer;
 use crate::write::condition::ros;
 
@@ -48,6 +49,7 @@ pub(crate) struct Rw {
     pub(crate) fence: Option<Arc<Fence>>,
     pub(crate) archive: Option<Arc<Archiver>>,
     pub(crate) retention: Progress,
+    pub(crate) timekeeper: Timekeeper,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
 }

@@ -19,11 +19,13 @@
 //! | `members` | the member list and the members' log formats, JSON |
 //! | `commit` | the cluster's default commit mode, JSON |
 //! | `doubt` | the latest epoch whose records the log may have lost, JSON (`data_dir/doubt.rs`) |
+//! | `clock` | the time that retention trusts (`data_dir/clock_file.rs`) |
 //! | `state.creating` | a checksummed copy of `node`, `pledge`, `members`, `commit` and `doubt` (`data_dir/small_files.rs`) |
 //! | `<why>-<n>/` | quarantined files |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
 mod adopt;
+mod clock_file;
 mod doubt;
 mod node_file;
 mod small_files;
@@ -69,6 +71,8 @@ pub struct DataDir {
     /// Held while the file `node` is written, so that readers of `node` do not wait for the disk. Lock it first.
     changing_node: Mutex<()>,
     files: SmallFiles,
+    /// Serializes access to the file `clock`, which has no copy and uses no spare.
+    clock_file: Mutex<()>,
     reserve: Reserve,
     health: DiskHealth,
     /// A checkpoint that starts at or after this LSN is due.
@@ -111,6 +115,7 @@ impl DataDir {
             locked,
             changing_node: Mutex::new(()),
             files,
+            clock_file: Mutex::new(()),
             reserve: Reserve::default(),
             health: DiskHealth::default(),
             checkpoint_request: Mutex::default(),

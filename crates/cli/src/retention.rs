@@ -1,11 +1,11 @@
-//! `headwater retention`: sets, lists and removes retention policies.
+//! `headwater retention`: sets, lists and removes retention policies, and confirms the clock for them.
 
 mod describe;
 
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use headwater_client::{Client, Consistency, ReadFrom, RetentionPolicy};
+use headwater_client::{Client, ClockConfirmation, Consistency, ReadFrom, RetentionPolicy};
 use headwater_protocol::retention::EXEMPT;
 use headwater_protocol::text::Name;
 use serde_json::json;
@@ -14,6 +14,7 @@ use crate::cluster::{ClusterArgs, CommitArgs, ReadArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::time;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum RetentionCommand {
@@ -26,6 +27,9 @@ pub(crate) enum RetentionCommand {
     /// Remove a policy; the one with the next shorter prefix then applies
     #[command(after_long_help = help!("retention-remove", "retention-policy"))]
     Remove(RemoveArgs),
+    /// Confirm that the RW's clock is right; age limits then resume after a jump or downtime
+    #[command(after_long_help = help!("retention-confirm-clock"))]
+    ConfirmClock,
 }
 
 /// Arguments of `retention set`.
@@ -78,6 +82,7 @@ pub(crate) async fn run(
         RetentionCommand::Set(args) => set(out, cluster, args).await,
         RetentionCommand::List(args) => list(out, cluster, args).await,
         RetentionCommand::Remove(args) => remove(out, cluster, args).await,
+        RetentionCommand::ConfirmClock => confirm_clock(out, cluster).await,
     }
 }
 
@@ -151,6 +156,16 @@ async fn remove(out: Output, cluster: &ClusterArgs, args: RemoveArgs) -> Result<
     Ok(out.outcome(Exit::Done, &json, || text))
 }
 
+async fn confirm_clock(out: Output, cluster: &ClusterArgs) -> Result<Exit, Failure> {
+    let client = cluster.client(ReadFrom::Rw).await?;
+    let ClockConfirmation { time_ms, was_waiting, .. } =
+        client.confirm_clock().await.map_err(Failure::of("confirming the clock"))?;
+    Ok(out.outcome(Exit::Done, &json!({ "time_ms": time_ms, "was_waiting": was_waiting }), || {
+        let effect = if was_waiting { "age limits resume" } else { "no age limit was waiting" };
+        format!("confirmed the RW's time, {}; {effect}", time::format(time_ms))
+    }))
+}
+
 /// The policies are sorted, so it is the last match.
 fn longest_match<'a>(policies: &'a [RetentionPolicy], name: &str) -> Option<&'a RetentionPolicy> {
     policies.iter().rfind(|policy| name.starts_with(&policy.prefix)).filter(|_| !name.starts_with(EXEMPT))
@@ -193,7 +208,12 @@ async fn warn_if_unenforced(out: Output, client: &Client) {
     let reports = client.reports().await.into_iter().filter_map(|(_, report)| report.ok());
     let rw = reports.filter(|report| report.retention.is_some()).max_by_key(|report| report.epoch);
     // This ignores the RW's count of policies, which can lag behind a `set`.
-    if let Some(why) = rw.and_then(|rw| rw.retention?.why_unenforced()) {
+    let Some(retention) = rw.and_then(|rw| rw.retention) else { return };
+    if let Some(why) = retention.why_unenforced() {
         out.note(format_args!("warning: retention policies are not enforced: {why}"));
+    } else if let Some(why) = retention.clock_doubt {
+        out.note(format_args!(
+            "warning: age limits wait: {why}; see `headwater retention confirm-clock --help`"
+        ));
     }
 }

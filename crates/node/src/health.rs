@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use headwater_protocol::status::HealthStatus;
 use headwater_security::{CertificateExpiry, Guard, Identity, SecurityError};
@@ -66,6 +66,7 @@ impl HealthProbe {
         let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
         let mut health = HealthStatus::default();
         health.memory_bytes = Resident::read().map(|resident| resident.total);
+        health.wall_ms = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         health.has_archive = Some(self.has_archive);
         health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
         health.reload_errors = texts(self.guard.reload_errors());

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::clock::ClockRecord;
 use crate::replication::Members;
 use crate::{Epoch, LastRecord, Lsn};
 
@@ -59,6 +60,13 @@ pub enum AdminCommand {
     UpgradeFormat {
         /// The new format.
         format: u32,
+    },
+    /// To the RW: its wall clock is right, so age limits need not wait (T5).
+    ConfirmClock,
+    /// To an RO: store the RW's trusted time (T5). The acknowledgement is the [`ClockRecord`] that the RO then has.
+    ShareClock {
+        /// The RW's record.
+        record: ClockRecord,
     },
 }
 

@@ -7,6 +7,7 @@ mod search;
 
 use std::io;
 
+use headwater_protocol::clock::{MISDATED_MAX, Misdated};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
@@ -32,18 +33,28 @@ pub struct Limits {
     now_ms: u64,
     undated_ms: u64,
     settled: Lsn,
+    misdated: [Misdated; MISDATED_MAX],
 }
 
 impl Limits {
     /// Entries without a time count as written at `undated_ms`. Those after the LSN `settled` are kept (T4).
     pub fn new(policy: &RetentionPolicy, now_ms: u64, undated_ms: u64, settled: Lsn) -> Limits {
         let [entries, bytes] = [policy.max_entries, policy.max_bytes].map(|limit| limit.unwrap_or(u64::MAX));
-        Limits { entries, bytes, age_ms: policy.max_age_ms, now_ms, undated_ms, settled }
+        let misdated = Default::default();
+        Limits { entries, bytes, age_ms: policy.max_age_ms, now_ms, undated_ms, settled, misdated }
+    }
+
+    /// Entries that are dated within these periods age from their corrected time (T5). It uses the last [`MISDATED_MAX`].
+    #[must_use]
+    pub fn with_misdated(mut self, periods: &[Misdated]) -> Limits {
+        self.misdated.iter_mut().zip(periods.iter().rev()).for_each(|(slot, period)| *slot = *period);
+        self
     }
 
     /// The last time at which an entry of `time_ms` is kept.
     fn expiry(&self, time_ms: u64) -> u64 {
         let time_ms = if time_ms == UNDATED { self.undated_ms } else { time_ms };
+        let time_ms = self.misdated.iter().map(|period| period.correct(time_ms)).fold(time_ms, u64::max);
         time_ms.saturating_add(self.age_ms.unwrap_or(u64::MAX))
     }
 

@@ -1,75 +1,197 @@
-//! The time by which entries expire. A wrong wall clock must not remove them before an operator can correct it (T5).
+//! Decides whether entries may expire by the wall clock (T5). It reads no clock and does no I/O.
+//!
+//! An *offset* is a time minus the monotonic time since the RW started. That of a clock changes only when it is set.
 
-/// If the wall clock is set forward by more than this, the jump is distrusted for [`DISTRUST_MS`].
-const STEP_MS: i64 = 2000;
-/// A longer gap between the log's last record and the start of the RW is treated as a clock jump.
-const DOWNTIME_MS: u64 = 60_000;
-/// A jump forward is accepted once it has lasted this long.
-const DISTRUST_MS: u64 = 60 * 60 * 1000;
+#[cfg(test)]
+mod tests;
 
-/// An *offset* is the wall clock minus the time since the RW started. It changes only when the wall clock is set.
+use std::fmt;
+use std::time::Duration;
+
+use headwater_protocol::clock::{ClockRecord, Misdated, TOLERANCE_MS};
+use humantime_serde::re::humantime::format_duration;
+
+const TOLERANCE: i64 = TOLERANCE_MS.cast_signed();
+/// A longer downtime cannot be told from a jump.
+const DOWNTIME_MS: i64 = 15 * 60_000;
+/// A record is stored and shared again when it is this old.
+pub(super) const REFRESH_MS: u64 = 60_000;
+
+/// A wall clock and the RW's monotonic clock at one instant.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) wall_ms: u64,
+    pub(super) elapsed_ms: u64,
+}
+
+impl Reading {
+    fn offset(self) -> i64 {
+        self.wall_ms.cast_signed().saturating_sub_unsigned(self.elapsed_ms)
+    }
+}
+
+/// What another member has reported.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Vote {
+    Clock(Reading),
+    /// It is of a release that reports no clock, and does not count.
+    Abstains,
+    /// It counts, and agrees with no clock.
+    Unreachable,
+}
+
+/// Why age limits wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Doubt {
+    /// The wall clock is this many milliseconds ahead of the trusted time.
+    Ahead(u64),
+    Behind(u64),
+    /// There is no trusted time.
+    Unknown,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = |ms: u64| format_duration(Duration::from_secs(ms.saturating_add(500) / 1000));
+        match *self {
+            Doubt::Ahead(ms) => {
+                write!(
+                    f,
+                    "the RW's clock is {} ahead of the trusted time, after a jump or downtime",
+                    time(ms)
+                )
+            }
+            Doubt::Behind(ms) => write!(f, "the RW's clock is {} behind the trusted time", time(ms)),
+            Doubt::Unknown => write!(f, "the RW has no record of a trusted time"),
+        }?;
+        write!(f, ", and no majority of two or more members agrees with it")
+    }
+}
+
+/// The time by which a pass judges ages. By default, no entry has expired.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct ExpiryTime {
+    pub(super) now_ms: u64,
+    pub(super) misdated: Vec<Misdated>,
+}
+
+/// Invariant: the trusted time follows a jump only in [`ExpiryClock::count`] and [`ExpiryClock::confirm`].
 pub(super) struct ExpiryClock {
-    trusted: i64,
-    /// A higher offset, and when it was first seen.
-    distrusted: Option<(i64, u64)>,
+    /// The state at `last`.
+    record: ClockRecord,
+    last: Reading,
+    /// The offset of the trusted time.
+    trusted: Option<i64>,
+    /// How far the wall clock may be ahead of it. This includes the downtime, until the wall clock is first trusted.
+    margin: i64,
+    /// The earliest time that the wall clock can have shown since its last jump.
+    steady_from_ms: u64,
 }
 
 impl ExpiryClock {
-    /// Continues a log whose last record has the time `log_ms`, or 0 if there is none.
-    pub(super) fn new(log_ms: u64, wall_ms: u64) -> ExpiryClock {
-        let is_plausible = log_ms == 0 || wall_ms <= log_ms.saturating_add(DOWNTIME_MS);
-        let trusted = if is_plausible { wall_ms } else { log_ms };
-        let mut clock = ExpiryClock { trusted: trusted.cast_signed(), distrusted: None };
-        clock.read(wall_ms, 0);
+    /// Continues from the `stored` record. Without one, it trusts `log_ms`: the time up to which this node was the RW.
+    pub(super) fn new(stored: Option<ClockRecord>, log_ms: Option<u64>, wall_ms: u64) -> ExpiryClock {
+        let record = stored.unwrap_or_else(|| {
+            let mut record = ClockRecord::default();
+            (record.wall_ms, record.trusted_ms) = (log_ms.unwrap_or(0), log_ms);
+            record
+        });
+        // A jump that was seen before the restart must not pass for downtime.
+        let margin = match record.trusted_ms.map_or(0, |trusted| record.wall_ms.saturating_sub(trusted)) {
+            0..=TOLERANCE_MS => DOWNTIME_MS,
+            ahead => DOWNTIME_MS.min((ahead - TOLERANCE_MS).cast_signed()),
+        };
+        let (trusted, last) = (record.trusted_ms.map(u64::cast_signed), Reading { wall_ms, elapsed_ms: 0 });
+        let mut clock = ExpiryClock { record, last, trusted, margin, steady_from_ms: wall_ms };
+        clock.observe(last);
         clock
     }
 
-    /// The time in Unix milliseconds. It is never ahead of the wall clock.
-    pub(super) fn read(&mut self, wall_ms: u64, elapsed_ms: u64) -> u64 {
-        let offset = wall_ms.cast_signed() - elapsed_ms.cast_signed();
-        self.distrusted.take_if(|(seen, _)| offset > *seen + STEP_MS);
-        let (_, since) = *self.distrusted.get_or_insert((offset, elapsed_ms));
-        if offset <= self.trusted + STEP_MS || elapsed_ms - since >= DISTRUST_MS {
-            (self.trusted, self.distrusted) = (offset, None);
+    /// Takes the next reading of the RW's clocks.
+    pub(super) fn observe(&mut self, now: Reading) {
+        let (offset, record) = (now.offset(), &mut self.record);
+        if offset.abs_diff(self.last.offset()) > TOLERANCE_MS {
+            self.steady_from_ms = self.last.elapsed_ms.saturating_add_signed(offset);
         }
-        elapsed_ms.saturating_add_signed(self.trusted)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NOW: u64 = 1_800_000_000_000;
-    const DAY: u64 = 24 * HOUR;
-    const HOUR: u64 = 3_600_000;
-
-    #[test]
-    fn t5_a_jump_forward_counts_only_after_an_hour() {
-        let mut clock = ExpiryClock::new(0, NOW);
-        for (elapsed, offset, trusted) in [
-            (DAY, NOW + 1000, NOW + 1000),
-            // A jump that is corrected in time.
-            (2 * DAY, NOW + DAY, NOW + 1000),
-            (2 * DAY + HOUR - 1, NOW + DAY, NOW + 1000),
-            (2 * DAY + HOUR, NOW, NOW),
-            // A further jump starts another hour.
-            (3 * DAY, NOW + DAY, NOW),
-            (3 * DAY + HOUR, NOW + 9 * DAY, NOW),
-            (3 * DAY + 2 * HOUR, NOW + 9 * DAY, NOW + 9 * DAY),
-            // Entries are now dated by the earlier time.
-            (4 * DAY, NOW - DAY, NOW - DAY),
-        ] {
-            assert_eq!(clock.read(offset + elapsed, elapsed), trusted + elapsed, "{elapsed}");
+        self.last = now;
+        let ahead = self.trusted.map(|trusted| offset.saturating_sub(trusted));
+        if ahead.is_some_and(|ahead| (-TOLERANCE..=self.margin).contains(&ahead)) {
+            (self.trusted, self.margin) = (Some(offset), TOLERANCE);
+        } else {
+            record.confirmed = false;
         }
+        record.wall_ms = now.wall_ms;
+        record.trusted_ms = self.trusted.map(|trusted| now.elapsed_ms.saturating_add_signed(trusted));
+        let behind = ahead.filter(|ahead| *ahead < -TOLERANCE).map(i64::unsigned_abs);
+        let period =
+            behind.map(|by_ms| Misdated::new(self.steady_from_ms.min(now.wall_ms), now.wall_ms, by_ms));
+        record.add_misdated(period.as_slice());
     }
 
-    #[test]
-    fn t5_a_long_downtime_is_treated_as_a_jump() {
-        for (log, trusted) in [(0, NOW), (NOW - 60_000, NOW), (NOW + DAY, NOW), (NOW - DAY, NOW - DAY)] {
-            let mut clock = ExpiryClock::new(log, NOW);
-            assert_eq!(clock.read(NOW + HOUR - 1, HOUR - 1), trusted + HOUR - 1);
-            assert_eq!(clock.read(NOW + HOUR, HOUR), NOW + HOUR);
+    /// Trusts the time on which a majority of at least two members agrees. `votes` has one for each other member.
+    pub(super) fn count(&mut self, votes: &[Vote]) {
+        let (own, mut members) = (self.last.offset(), 1);
+        let mut offsets = vec![own];
+        for vote in votes {
+            members += usize::from(!matches!(vote, Vote::Abstains));
+            if let Vote::Clock(reading) = vote {
+                offsets.push(reading.offset());
+            }
         }
+        let has_majority = |offset: &&i64| {
+            let agreeing = offsets.iter().filter(|other| other.abs_diff(**offset) <= TOLERANCE_MS).count();
+            agreeing >= 2 && 2 * agreeing > members
+        };
+        let Some(&agreed) = offsets.iter().find(has_majority) else { return };
+        if agreed == own || !self.record.confirmed {
+            self.trust(agreed, false);
+        }
+    }
+
+    /// Trusts the wall clock on an operator's word.
+    pub(super) fn confirm(&mut self) {
+        self.trust(self.last.offset(), true);
+    }
+
+    fn trust(&mut self, offset: i64, is_confirmed: bool) {
+        (self.trusted, self.margin, self.record.confirmed) = (Some(offset), TOLERANCE, is_confirmed);
+        self.observe(self.last);
+    }
+
+    /// Adds the periods that another member knows of.
+    pub(super) fn learn(&mut self, misdated: &[Misdated]) {
+        self.record.add_misdated(misdated);
+    }
+
+    pub(super) fn record(&self) -> &ClockRecord {
+        &self.record
+    }
+
+    /// The time at the last reading, or why age limits wait.
+    pub(super) fn time(&self) -> Result<ExpiryTime, Doubt> {
+        let ClockRecord { wall_ms, trusted_ms, ref misdated, .. } = self.record;
+        // The clock can have stepped back a little within a period, and have run on after its last stored reading.
+        let widen = |period: &Misdated| {
+            let to_ms = period.to_ms.saturating_add(2 * REFRESH_MS);
+            Misdated::new(period.from_ms.saturating_sub(TOLERANCE_MS), to_ms, period.by_ms)
+        };
+        match trusted_ms.ok_or(Doubt::Unknown)? {
+            trusted if trusted < wall_ms => Err(Doubt::Ahead(wall_ms - trusted)),
+            trusted if trusted > wall_ms => Err(Doubt::Behind(trusted - wall_ms)),
+            now_ms => Ok(ExpiryTime { now_ms, misdated: misdated.iter().map(widen).collect() }),
+        }
+    }
+
+    /// Whether a `copy` of the record is missing, or too old to stand in for it.
+    pub(super) fn outdates(&self, copy: Option<&ClockRecord>) -> bool {
+        let essence = |record: &ClockRecord| {
+            let starts = Vec::from_iter(record.misdated.iter().map(|period| period.from_ms));
+            (record.trusted_ms.map(|trusted| trusted == record.wall_ms), record.confirmed, starts)
+        };
+        let times = |record: &ClockRecord| [record.wall_ms, record.trusted_ms.unwrap_or(0)];
+        copy.is_none_or(|copy| {
+            essence(copy) != essence(&self.record)
+                || times(copy).into_iter().zip(times(&self.record)).any(|(a, b)| a.abs_diff(b) >= REFRESH_MS)
+        })
     }
 }

@@ -17,6 +17,7 @@ use headwater_shard_log::retention::{self, Limits, Plan};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use super::clock::ExpiryTime;
 use crate::config::RING_ENTRIES_MIN;
 use crate::service::Rw;
 
@@ -33,7 +34,7 @@ const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Pass {
-    now_ms: u64,
+    time: ExpiryTime,
     settled: Lsn,
     policies: Policies,
     /// The LSN of `policies`.
@@ -52,10 +53,10 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    /// Removes what exceeds the limits at `now_ms`, of the entries up to `settled`.
-    pub(super) async fn run(rw: &Arc<Rw>, now_ms: u64, settled: Lsn) -> Pass {
+    /// Removes what exceeds the limits at `time`, of the entries up to `settled`.
+    pub(super) async fn run(rw: &Arc<Rw>, time: ExpiryTime, settled: Lsn) -> Pass {
         let mut pass = Pass {
-            now_ms,
+            time,
             settled,
             policies: Policies::default(),
             version: Lsn::ZERO,
@@ -89,7 +90,8 @@ impl Pass {
         while let Some(names) = self.next_page(log).filter(|_| !stop.is_stopped()) {
             let plan = |name: &ShardName| {
                 let policy = self.policies.of(name.as_str())?;
-                Plan::new(log, name, Limits::new(policy, self.now_ms, self.policies.undated_ms, self.settled))
+                let limits = Limits::new(policy, self.time.now_ms, self.policies.undated_ms, self.settled);
+                Plan::new(log, name, limits.with_misdated(&self.time.misdated))
             };
             self.plans = names.iter().filter_map(plan).collect();
             if let Err(error) = retention::complete(log, &mut self.plans, PAGE_BYTES, &|| stop.is_stopped()) {
@@ -143,7 +145,7 @@ impl Pass {
         for batch in truncates.chunks(fitting.min(COMMIT_SHARDS)) {
             let (began, mut pause, earlier_error) = (Instant::now(), RETRY_MIN, rw.retention.status().error);
             loop {
-                if headwater_wal::now_ms() < self.now_ms {
+                if headwater_wal::now_ms() < self.time.now_ms {
                     return ControlFlow::Break(());
                 }
                 let reply = commit(rw, self.version, batch.to_vec()).await;

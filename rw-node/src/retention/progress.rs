@@ -6,6 +6,8 @@ use headwater_protocol::status::RetentionStatus;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
+use super::clock::Doubt;
+
 pub(crate) struct Progress {
     pub(super) status: Mutex<RetentionStatus>,
     /// When the current pass began.
@@ -23,6 +25,19 @@ impl Progress {
         let mut status = self.status.lock().clone();
         status.running_ms = self.began.lock().map_or(0, |began| began.elapsed().as_millis() as u64);
         status
+    }
+
+    /// Logs when age limits start and stop waiting.
+    pub(super) fn set_doubt(&self, doubt: Option<Doubt>) {
+        let mut status = self.status.lock();
+        let doubt = doubt.filter(|_| !status.paused);
+        match (&status.clock_doubt, doubt) {
+            (None, Some(why)) => warn!(%why, "the clock is in doubt; age limits wait"),
+            (Some(_), None) => info!("age limits no longer wait"),
+            _ => {}
+        }
+        status.clock_lag_ms = if let Some(Doubt::Ahead(ms)) = doubt { ms } else { 0 };
+        status.clock_doubt = doubt.as_ref().map(Doubt::to_string);
     }
 
     /// Logs the first of consecutive errors, and their end.

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::Rw;
+use crate::retention::timekeeper;
 use crate::write::writer::Writer;
 
 /// A close record has no body.
@@ -26,6 +27,7 @@ impl Rw {
             (_, Ok(AdminCommand::UpgradeFormat { format })) => {
                 self.clone().upgrade_format(format, deadline).boxed()
             }
+            (_, Ok(AdminCommand::ConfirmClock)) => self.clone().confirm_clock().boxed(),
             (Err(error), _) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
@@ -77,6 +79,12 @@ impl Rw {
             Reply::Error(error) => Err(error),
             _ => Ok(self.committer.last()),
         }
+    }
+
+    async fn confirm_clock(self: Arc<Self>) -> Result<LastRecord, Error> {
+        info!("an operator confirmed the clock");
+        timekeeper::confirm(&self).await;
+        Ok(self.committer.last())
     }
 
     /// Promises `attempt`, commits the pending writes until `deadline` and ends the role. Returns the log's end.

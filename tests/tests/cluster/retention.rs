@@ -1,5 +1,6 @@
 //! Retention, rules T1 to T5 of `docs/retention.md`.
 
+mod clock;
 mod faults;
 
 use std::time::Duration;

@@ -17,7 +17,8 @@ pub(super) fn line(node: &NodeReport) -> Option<String> {
         units::of(retention.removed_entries, "entry", "entries"),
         units::of(retention.passes, "pass", "passes"),
     );
-    if retention.clock_lag_ms > 0 {
+    // A doubt is shown as a problem. Only an RW of version 0.1.1 lags without one.
+    if retention.clock_lag_ms > 0 && retention.clock_doubt.is_none() {
         let lag = units::time(Duration::from_millis(retention.clock_lag_ms));
         text += &format!(
             "\n    Entries expire {lag} late, for up to an hour after a clock jump or downtime. \

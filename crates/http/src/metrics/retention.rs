@@ -10,7 +10,7 @@ impl Text {
         self.counter("headwater_retention_passes_total", "Completed retention passes.", retention.passes);
         let help = "Entries removed by retention policies.";
         self.counter("headwater_retention_removed_entries_total", help, retention.removed_entries);
-        let help = "How much later entries expire, after a clock jump or downtime.";
+        let help = "How far the wall clock is ahead of the trusted time, while age limits wait.";
         self.gauge("headwater_retention_clock_lag_seconds", help, retention.clock_lag_ms as f64 / 1e3);
     }
 }

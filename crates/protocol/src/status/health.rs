@@ -41,6 +41,8 @@ pub struct HealthStatus {
     pub log_dropped_ms_ago: Option<u64>,
     /// On the RW: the latest jump of its wall clock.
     pub clock_jump: Option<ClockJump>,
+    /// The node's wall clock, in Unix ms; `None` from a version that does not report it.
+    pub wall_ms: Option<u64>,
 }
 
 /// A step of a wall clock by more than 2 s.

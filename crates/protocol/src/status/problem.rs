@@ -69,8 +69,8 @@ problem_kinds! {
         "Check that it runs and listens at this address, and check firewalls and credentials.";
     LogInDoubt = 37, "log-in-doubt", Warning, "A log may have lost acknowledged records",
         "Start the absent members; a failover that depends on this node waits for them.";
-    RetentionClock = 35, "retention-clock", Warning, "Retention is about to accept a much later time",
-        "Check the RW's clock now. If it is wrong, correct it before any restart, or entries expire early within an hour.";
+    RetentionClock = 35, "retention-clock", Warning, "Age limits wait, because the RW's clock is in doubt",
+        "Correct the RW's clock if it is wrong. If it is right, run `headwater retention confirm-clock`.";
     HistoryFailing = 28, "history-failing", Warning, "History files cannot be written",
         "Check the data directory's free space and permissions; the memory quota fills meanwhile.";
     OffloadFailing = 36, "offload-failing", Warning, "Shared storage is failing",

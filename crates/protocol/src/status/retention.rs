@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// A pass that runs for longer counts as stalled.
 const PASS_MAX_MS: u64 = 30 * 60_000;
 const HOUR_MS: u64 = 3_600_000;
-/// A restart of an idle cluster causes a lag too, so a shorter one is not reported as a problem.
+/// In version 0.1.1, a restart of an idle cluster causes a lag too, so a shorter one is not reported as a problem.
 const CLOCK_LAG_MAX_MS: u64 = 24 * HOUR_MS;
 
 /// The state of retention on the RW. The counts start at 0 in each epoch.
@@ -23,8 +23,10 @@ pub struct RetentionStatus {
     pub running_ms: u64,
     /// The number of entries that it has removed.
     pub removed_entries: u64,
-    /// How far its clock is behind the wall clock, while it distrusts a jump. It is 0 without an age limit.
+    /// How far the trusted time is behind the wall clock. It is 0 without an age limit.
     pub clock_lag_ms: u64,
+    /// Why age limits wait: the RW does not trust its clock (T5). It is `None` without an age limit.
+    pub clock_doubt: Option<String>,
     /// Why it cannot enforce some policy.
     pub error: Option<String>,
 }
@@ -39,10 +41,14 @@ impl RetentionStatus {
         self.error.clone().or_else(|| (self.running_ms > PASS_MAX_MS).then(stalled))
     }
 
-    /// T5 only delays the effect of a wrong clock, so an operator must learn of it.
+    /// An RW of version 0.1.1 reports only a lag, and does not wait for a confirmation.
     pub(super) fn why_clock_is_suspect(&self) -> Option<String> {
         let hours = self.clock_lag_ms / HOUR_MS;
-        (self.clock_lag_ms > CLOCK_LAG_MAX_MS)
-            .then(|| format!("the clock jumped by {hours} hours, or nothing was written for that long before this RW started"))
+        let lag = || {
+            format!(
+                "the clock jumped by {hours} hours, or the log was idle; this RW's version accepts that within an hour"
+            )
+        };
+        self.clock_doubt.clone().or_else(|| (self.clock_lag_ms > CLOCK_LAG_MAX_MS).then(lag))
     }
 }

@@ -9,6 +9,7 @@ use crate::{Cold, entries_memory};
 
 /// Where a search ends.
 #[derive(Clone, Copy)]
+#[allow(clippy::large_enum_variant, reason = "a pass has one page of searches at a time")]
 pub(super) enum Goal {
     /// After at least this much data.
     Bytes(u64),

@@ -173,7 +173,7 @@ impl Model {
 
     async fn await_limits(&mut self, client: &Client) -> Result<(), String> {
         if kernel::has_wrong_clock() && !self.policies.is_empty() {
-            // Entries may take over an hour to expire.
+            // Age limits may wait for an operator, and entries may be dated too late.
             self.set(client, policy("age").with_max_entries(1)).await?;
         }
         sleep(MAX_AGE).await;

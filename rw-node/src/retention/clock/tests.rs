@@ -1,0 +1,143 @@
+use super::Doubt::{Ahead, Behind, Unknown};
+use super::Vote::{Abstains, Unreachable};
+use super::*;
+
+const NOW: u64 = 1_800_000_000_000;
+const MINUTE: u64 = 60_000;
+const DAY: u64 = 24 * 60 * MINUTE;
+
+fn started() -> ExpiryClock {
+    ExpiryClock::new(None, Some(NOW), NOW)
+}
+
+/// Reads a clock that showed `start_ms` when the RW started.
+fn read(clock: &mut ExpiryClock, start_ms: u64, elapsed_ms: u64) -> Option<Doubt> {
+    clock.observe(Reading { wall_ms: start_ms + elapsed_ms, elapsed_ms });
+    clock.time().err()
+}
+
+/// The log's last record has the new time, as after an earlier start with that clock.
+fn restart(clock: &ExpiryClock, wall_ms: u64) -> ExpiryClock {
+    ExpiryClock::new(Some(clock.record().clone()), Some(wall_ms), wall_ms)
+}
+
+fn vote(wall_ms: u64) -> Vote {
+    Vote::Clock(Reading { wall_ms, elapsed_ms: 0 })
+}
+
+fn corrected(clock: &ExpiryClock, time_ms: u64) -> u64 {
+    clock.time().unwrap().misdated.iter().map(|period| period.correct(time_ms)).fold(time_ms, u64::max)
+}
+
+#[test]
+fn t5_a_jump_is_distrusted_until_it_is_undone_or_confirmed() {
+    let mut clock = started();
+    assert_eq!(read(&mut clock, NOW + MINUTE, 9 * DAY), None, "neither idle time nor a step is a jump");
+    assert_eq!(read(&mut clock, NOW, 10 * DAY), None);
+    assert_eq!(read(&mut clock, NOW + MINUTE + 1, 11 * DAY), Some(Ahead(MINUTE + 1)));
+    assert_eq!(read(&mut clock, NOW + DAY, 99 * DAY), Some(Ahead(DAY)));
+    assert_eq!(read(&mut clock, NOW, 100 * DAY), None);
+    read(&mut clock, NOW + DAY, 101 * DAY);
+    clock.confirm();
+    assert_eq!(clock.time(), Ok(ExpiryTime { now_ms: NOW + 102 * DAY, misdated: Vec::new() }));
+    assert_eq!(read(&mut clock, NOW + 2 * DAY, 102 * DAY), Some(Ahead(DAY)));
+}
+
+#[test]
+fn t5_a_restart_allows_a_brief_downtime_and_hides_no_jump() {
+    assert!(restart(&started(), NOW + 15 * MINUTE).time().is_ok());
+    assert_eq!(restart(&started(), NOW + 16 * MINUTE).time(), Err(Ahead(16 * MINUTE)));
+    for jump in [5 * MINUTE, DAY] {
+        let mut clock = started();
+        read(&mut clock, NOW + jump, 0);
+        let clock = restart(&restart(&clock, NOW + jump), NOW + jump);
+        assert_eq!(clock.time(), Err(Ahead(jump)));
+        assert!(restart(&clock, NOW + 3 * MINUTE).time().is_ok());
+    }
+}
+
+#[test]
+fn t5_without_a_record_only_the_nodes_own_log_counts() {
+    let doubt = |stored, log_ms| ExpiryClock::new(stored, log_ms, NOW).time().err();
+    assert_eq!(doubt(None, Some(NOW - MINUTE)), None);
+    assert_eq!(doubt(None, Some(NOW - DAY)), Some(Ahead(DAY)));
+    assert_eq!(doubt(None, None), Some(Unknown));
+    assert_eq!(doubt(Some(ClockRecord::default()), Some(NOW)), Some(Unknown));
+}
+
+#[test]
+fn t5_a_majority_of_at_least_two_clocks_decides() {
+    let (same, other) = (vote(NOW + MINUTE), vote(NOW - DAY));
+    for (votes, expected) in [
+        (&[][..], Some(Unknown)),
+        (&[Abstains, Abstains], Some(Unknown)),
+        (&[other], Some(Unknown)),
+        (&[other, Unreachable], Some(Unknown)),
+        (&[same, Unreachable, Unreachable], Some(Unknown)),
+        (&[same], None),
+        (&[same, other], None),
+        (&[same, Unreachable], None),
+        (&[same, Abstains, Abstains], None),
+        (&[other, other], Some(Ahead(DAY))),
+    ] {
+        let mut clock = ExpiryClock::new(None, None, NOW);
+        clock.count(votes);
+        assert_eq!(clock.time().err(), expected, "{votes:?}");
+    }
+}
+
+#[test]
+fn t5_a_majority_overrules_a_steady_clock_but_not_the_operator() {
+    let (mut clock, others) = (started(), [vote(NOW - DAY); 2]);
+    clock.count(&[others[0], Unreachable]);
+    assert!(clock.time().is_ok());
+    clock.count(&others);
+    assert_eq!(clock.time(), Err(Ahead(DAY)));
+    clock.confirm();
+    clock = restart(&clock, NOW);
+    clock.count(&others);
+    assert!(clock.time().is_ok());
+    // Agreement ends the confirmation.
+    clock.count(&[vote(NOW); 2]);
+    clock.count(&others);
+    assert_eq!(clock.time(), Err(Ahead(DAY)));
+}
+
+#[test]
+fn t5_entries_that_are_dated_too_early_keep_their_true_age() {
+    let mut clock = started();
+    read(&mut clock, NOW, DAY);
+    assert_eq!(read(&mut clock, NOW - 9 * DAY, 2 * DAY), Some(Behind(9 * DAY)));
+    let ro = ClockRecord::default().following(clock.record(), NOW + 2 * DAY);
+    let promoted = ExpiryClock::new(Some(ro), None, NOW + 2 * DAY);
+    let mut confirmed = restart(&clock, NOW - 7 * DAY);
+    confirmed.confirm();
+    assert_eq!(corrected(&confirmed, NOW - 7 * DAY), NOW - 7 * DAY, "the jump back was a correction");
+    assert_eq!(read(&mut clock, NOW, 3 * DAY), None);
+    for clock in [clock, promoted] {
+        let times = [NOW - 9 * DAY, NOW - 8 * DAY, NOW - 7 * DAY, NOW];
+        assert_eq!(times.map(|time| corrected(&clock, time)), [NOW - 9 * DAY, NOW + DAY, NOW + 2 * DAY, NOW]);
+    }
+}
+
+#[test]
+fn t5_a_promoted_node_judges_its_clock_by_the_previous_rws_trusted_time() {
+    let mut rw = started();
+    read(&mut rw, NOW + DAY, 0);
+    for (wall_ms, expected) in [(NOW, None), (NOW + DAY, Some(Ahead(DAY)))] {
+        let ro = ClockRecord::default().following(rw.record(), wall_ms);
+        assert_eq!(ExpiryClock::new(Some(ro), None, wall_ms).time().err(), expected);
+    }
+}
+
+#[test]
+fn t5_a_record_is_stored_each_minute_and_after_a_jump() {
+    let stored = started().record().clone();
+    for (start_ms, elapsed_ms, expected) in
+        [(NOW, MINUTE - 1, false), (NOW, MINUTE, true), (NOW - DAY, DAY, true)]
+    {
+        let mut clock = started();
+        read(&mut clock, start_ms, elapsed_ms);
+        assert_eq!(clock.outdates(Some(&stored)), expected, "{start_ms} {elapsed_ms}");
+    }
+}
