@@ -103,7 +103,9 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     log.wal.read(Lsn::ZERO, &mut [0; 8000]).unwrap();
     wait_until("no segment is being created", || {
         let mut files = fs::read_dir(&log_dir).unwrap().map(|entry| entry.unwrap().path());
-        files.all(|path| path.extension().is_none_or(|extension| extension != "creating"))
+        files.all(|path| {
+            path.ends_with("state.creating") || path.extension().is_none_or(|found| found != "creating")
+        })
     });
 
     // The last reserved segment stays empty, so that a restart has space for its epoch.

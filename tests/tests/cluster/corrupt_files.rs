@@ -10,8 +10,8 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::promotion::{self, promote};
 use headwater_wal::DataDir;
 
-/// All that there are beside the log.
-const SMALL_FILES: [&str; 6] = ["node", "pledge", "members", "commit", "log.origin", "lock"];
+/// The files beside the log.
+const SMALL_FILES: [&str; 5] = ["node", "pledge", "members", "commit", "lock"];
 
 fn shard() -> ShardName {
     ShardName::new("s").unwrap()
@@ -87,36 +87,42 @@ async fn a_node_with_a_quarantined_log_does_not_bootstrap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_metadata_file_is_reported_or_tolerated() {
+async fn a_corrupt_metadata_file_is_restored() {
     let mut cluster = with_a_new_disk().await;
     // The same node as the RW, and as an RO.
-    for reigns in ["rw", "ro0"] {
-        hand_over(&cluster, reigns).await;
+    for rw in ["rw", "ro0"] {
+        hand_over(&cluster, rw).await;
         let node = &mut cluster.rw;
+        let before = node.status().await;
         for name in SMALL_FILES {
             let file = node.data_dir().join(name);
-            let sound = fs::read(&file).unwrap();
-            let changed: Vec<u8> = sound.iter().map(|byte| byte ^ 0xa5).collect();
-            for left in [Some(&sound[..sound.len() / 2]), Some(&changed), None] {
+            let valid = fs::read(&file).unwrap();
+            let changed: Vec<u8> = valid.iter().map(|byte| byte ^ 0xa5).collect();
+            for left in [Some(&valid[..valid.len() / 2]), Some(&changed), None] {
                 node.kill();
                 match left {
                     Some(bytes) => fs::write(&file, bytes).unwrap(),
                     None => fs::remove_file(&file).unwrap(),
                 }
-                let before = node.log().len();
-                node.spawn();
-                let serves = node.serves().await.is_ok();
-                let said = node.log().split_off(before);
-                // What is only a note is made again; who it is it must know.
-                assert!(left.is_some() || serves == (name != "node"), "{name}: {said}");
-                assert!(serves || said.contains(&format!("{} is corrupt", file.display())), "{name}: {said}");
-                fs::write(&file, &sound).unwrap();
+                node.start().await;
+                let after = node.status().await;
+                assert_eq!((after.node, after.role), (before.node, before.role), "{name}");
             }
         }
-        node.kill();
-        node.start().await;
         for node in cluster.nodes() {
-            assert_head(node, reigns).await;
+            assert_head(node, rw).await;
         }
     }
+}
+
+/// The file belongs to the log, so the node replaces both.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_log_origin_makes_the_node_resynchronize() {
+    let mut cluster = with_a_new_disk().await;
+    cluster.rw.kill();
+    fs::write(cluster.rw.data_dir().join("log.origin"), [0; 4]).unwrap();
+    cluster.rw.start().await;
+    cluster.rw.logged("log.origin is corrupt").await;
+    cluster.rw.attached().await;
+    assert_head(&cluster.rw, "first").await;
 }

@@ -305,13 +305,8 @@ fn a_crash_while_the_next_epoch_begins_is_harmless() {
     assert_eq!(log.replayed.iter().map(|(c, _)| number(c)).collect::<Vec<_>>(), [0, 1]);
     assert_eq!(log.wal.epoch(), epoch.next());
     assert_eq!(fs::metadata(&first).unwrap().len(), BLOCK_BYTES + end.get());
-    assert!(
-        fs::read_dir(dir.path()).unwrap().all(|e| e
-            .unwrap()
-            .path()
-            .extension()
-            .is_none_or(|e| e != "creating"))
-    );
+    let names = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
+    assert_eq!(names.filter(|name| name.ends_with(".creating")).collect::<Vec<_>>(), ["state.creating"]);
 }
 
 #[test]

@@ -60,7 +60,8 @@ async fn stored_policies_are_enforced_and_keep_their_encoding() {
     assert_eq!(enforced(&node, &client).await, [0, 5, 4, 0]);
     client.confirm_clock().await.unwrap();
     let passes = node.report().await.retention.unwrap().passes;
-    node.until_report("two more passes", |report| report.retention.as_ref().unwrap().passes > passes + 2).await;
+    node.until_report("two more passes", |report| report.retention.as_ref().unwrap().passes > passes + 2)
+        .await;
     assert_eq!(enforced(&node, &client).await, [6, 5, 4, 0]);
 
     assert!(client.remove_retention("bytes").await.unwrap());

@@ -15,7 +15,7 @@ use super::node::{Role, writes};
 use super::roles::fence;
 use super::run::{Driver, Round, Run, Step};
 use super::view::{address, host_at};
-use super::{Action, Command, Event, Failover, Mutant, Set, State};
+use super::{Accident, Action, Command, Event, Failover, Mutant, Set, State};
 
 /// What the network does to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +43,9 @@ impl State {
         for host in self.hosts(|node| !node.promises.is_candidate()).iter() {
             let node = &self.nodes[host];
             // A restart forgets an epoch of which the node has no record, but not the promise.
-            let recorded = node.log.last().map_or(Epoch::NONE, |last| last.epoch);
+            // Neither does corruption, which can still remove any record.
+            let is_safe = self.accident != Some(Accident::Corruption);
+            let recorded = node.log.last().filter(|_| is_safe).map_or(Epoch::NONE, |last| last.epoch);
             let open = Some(node.promises.current().epoch).filter(|promised| *promised > recorded);
             let promises = Promises::new(fence(open.unwrap_or(Epoch::NONE)));
             if node.promises != promises {

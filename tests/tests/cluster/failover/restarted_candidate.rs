@@ -42,7 +42,9 @@ impl ControlPlane for CrashBeforePromotion<'_> {
         {
             let ro = cluster.ros.iter_mut().find(|ro| ro.address() == address).unwrap();
             ro.kill();
-            fs::copy(ro.data_dir().join("pledge"), flushed_copy(ro).join("pledge")).unwrap();
+            for name in ["pledge", "state.creating"] {
+                fs::copy(ro.data_dir().join(name), flushed_copy(ro).join(name)).unwrap();
+            }
             fs::remove_dir_all(ro.data_dir()).unwrap();
             fs::rename(flushed_copy(ro), ro.data_dir()).unwrap();
             ro.start().await;
