@@ -24,7 +24,7 @@
 //! | A switchover with lost messages and rollback | 3, 0; 3, 1; 4, 2 |
 //! | The same with recovery by the previous RW | 3, 0; 3, 1 |
 //! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |
-//! | A log that loses any suffix, beside torn writes on the other nodes | 3, 1; 3, 2 |
+//! | A log that loses any suffix, beside torn writes on the other nodes | 3, 1; 3, 2; 4, 2 |
 //!
 //! Not covered:
 //!

@@ -295,6 +295,8 @@ fn a_corrupt_log_loses_no_write() {
         "--crashes 1 --ro-crashes --promotions resume",
         "--promotions election:1,election:2",
         "--replicas 2 --crashes 1 --promotions failover",
+        "--nodes 4 --replicas 2 --promotions failover",
+        "--joins --promotions failover",
     ] {
         holds_and_reaches(
             &format!("--accident corruption --batched {scenario}"),

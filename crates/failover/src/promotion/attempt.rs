@@ -267,10 +267,12 @@ impl Attempt {
         matches!(self.previous, Previous::Former(_)) && !quorum.fences()
     }
 
-    /// F11. Whether a restarted RO has followed an epoch of which no responding node has a record. It persisted
+    /// F11, F17. Whether a restarted RO has followed an epoch of which no responding node has a record. It persisted
     /// that epoch's member list before it acknowledged anything.
     fn misses_epoch(&self, quorum: &Quorum) -> bool {
-        self.voters().any(|ro| quorum.may_have_lost_records(ro) && ro.members.epoch > self.survey.epoch())
+        let epoch = self.survey.epoch();
+        let has_forgotten = |ro: &NodeView| quorum.may_have_lost_records(ro) && ro.members.epoch > epoch;
+        self.voters().any(|ro| has_forgotten(ro) || ro.is_in_doubt(epoch.next()))
     }
 
     fn needs_whole_log(&self) -> bool {
