@@ -114,8 +114,11 @@ impl Attacher {
         let Some(message) = self.difference(last)? else { return Ok(Comparison::Prefix) };
         let history = self.wal.history();
         let is_in_its_epoch = history.epoch_at(last.start).is_some_and(|epoch| epoch.epoch == last.epoch);
-        let is_proven = history.excludes(last)
-            || last.lsn > self.wal.appended()
+        let is_malformed = last.start >= last.lsn || !last.start.get().is_multiple_of(8);
+        // This log's last record is in the ring buffer, so it is never unreadable.
+        let is_proven = is_malformed
+            || history.excludes(last)
+            || last.lsn >= self.wal.appended()
             || last.start >= self.wal.oldest()
                 && (!is_in_its_epoch
                     || self.wal.has_valid_header_for(last.start).map_err(io::Error::other)?);
