@@ -170,7 +170,7 @@ impl Config {
         ),
         Setting(
             "log_format_max",
-            "1|2|3",
+            "1|2|3|4",
             "Newest format to which this node raises the stored log as the RW; lower it so that older releases can join a new cluster",
         ),
         Setting(

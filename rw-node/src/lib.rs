@@ -174,8 +174,8 @@ pub fn run(
     let members = open_members(host, config, &wal, &committer)?;
     let flusher = start_flusher(&wal, &committer)?;
     let mut upkeep = replication::repair::start(host, &wal, &committer, archive.clone())?;
-    if needs_format {
-        host.control().block_on(initial_format::write(&committer));
+    if let Some(format) = needs_format {
+        host.control().block_on(initial_format::write(&committer, format));
     }
     let archive = archive.map(|archive| {
         let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
@@ -275,14 +275,13 @@ fn open_wal(
     initial: LogState,
     options: &EpochOptions,
 ) -> Result<(Arc<Wal>, Appender, Arc<Region>), RwError> {
-    let LogState { dir, identity, log, end, published } = initial;
+    let LogState { dir, identity, log, end, published } = &initial;
     let unconfirmed = config.commit != CommitMode::Local && end.lsn > Lsn::ZERO;
-    let options = EpochOptions { published: unconfirmed.then_some(published), ..options.clone() };
+    let options = EpochOptions { published: unconfirmed.then_some(*published), ..options.clone() };
     // The ring buffer must hold every record of the existing log, so that it can be shipped.
     let ring_bytes = config.ring_bytes.as_u64().max(identity.ring_bytes);
     let log_region = Region::create("headwater-log", log::RING + (ring_bytes / 8) as usize)?;
-    let (wal, appender) =
-        Wal::start_epoch(dir.clone(), identity, end, &options, log_region.clone(), log::RING, ring_bytes)?;
+    let (wal, appender) = initial.start_epoch(&options, log_region.clone(), log::RING, ring_bytes)?;
     info!(
         dir = %dir.path().display(), cluster = %wal.cluster(), id = %wal.cluster_id(), epoch = %wal.epoch(),
         recovered = %wal.recovered(), shards = log.len(), entries = log.entries(), "epoch started"

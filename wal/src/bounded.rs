@@ -69,7 +69,7 @@ impl Budget<'_> {
             AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
                 drop_data(shard, *seqno, data)
             }
-            AnyRecord::V1(_) | AnyRecord::Format => {}
+            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
             AnyRecord::Commit(steps) => {
                 steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
             }
@@ -85,7 +85,7 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
                 entries_memory(1, data.len() as u64) + metas_memory(1)
             }
-            AnyRecord::V1(_) | AnyRecord::Format => 0,
+            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => 0,
             AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64) + metas_memory(1)).sum()
@@ -203,7 +203,7 @@ impl DataDir {
                 AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
                     cuts.extend([(shard, cut.get())])
                 }
-                AnyRecord::V1(_) | AnyRecord::Format => {}
+                AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
                 AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));

@@ -40,7 +40,7 @@ fn later_format(file: &Path) -> OpenError {
 fn format_1_record(record: AnyRecord) -> Option<Record> {
     match record {
         AnyRecord::V1(record) => Some(record),
-        AnyRecord::Format => Some(Record::Close),
+        AnyRecord::Format | AnyRecord::Format4 => Some(Record::Close),
         AnyRecord::Commit(_) => None,
     }
 }
@@ -186,7 +186,8 @@ impl LogCopy {
         let mut received: Received<AnyRecord> = received.clone().into();
         // `Record` cannot represent the format record. Restore it, so that the writer raises the directory's format.
         if is_format_record(received.start, received.end) {
-            received.record = AnyRecord::Format;
+            received.record =
+                if body == Prepared::format().body() { AnyRecord::Format } else { AnyRecord::Format4 };
         }
         self.enqueue(&received, header, body);
     }

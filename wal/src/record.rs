@@ -198,7 +198,16 @@ impl Prepared {
 
     /// Encodes the record that starts log format 3.
     pub fn format() -> Prepared {
-        Prepared::of(AnyKind::Format, 0, WORD_BYTES, vec![formats::ENTRY_META.into()])
+        Prepared::start_of_format(formats::ENTRY_META)
+    }
+
+    /// Encodes the record that starts `format`. Panics unless that is 3 or 4.
+    pub fn start_of_format(format: u32) -> Prepared {
+        assert!(
+            (formats::ENTRY_META..=formats::NEWEST).contains(&format),
+            "no record starts format {format}"
+        );
+        Prepared::of(AnyKind::Format, 0, WORD_BYTES, vec![format.into()])
     }
 
     pub(crate) fn kind(&self) -> AnyKind {
@@ -370,6 +379,7 @@ impl Header {
             AnyKind::V1(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
             AnyKind::Commit => commit::decode(bytes).map(AnyRecord::Commit).ok_or(Flaw::Content),
             AnyKind::Format if body == [u64::from(formats::ENTRY_META)] => Ok(AnyRecord::Format),
+            AnyKind::Format if body == [u64::from(formats::EPOCH_IDS)] => Ok(AnyRecord::Format4),
             AnyKind::Format => Err(Flaw::Content),
         }
     }

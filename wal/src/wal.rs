@@ -1,5 +1,6 @@
 //! The RW's open log: starting an epoch, the log's positions, and reading flushed bytes.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use crossbeam::utils::CachePadded;
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
 use headwater_protocol::status::ClockJump;
 use headwater_protocol::text::rounded;
-use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn, formats};
 use headwater_sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use headwater_sync::{Condvar, Mutex, Parker, Unparker};
 use uuid::Uuid;
@@ -20,7 +21,7 @@ use crate::error::{FileError, OpenError, ReadError};
 use crate::flush::BatchWriter;
 use crate::marker;
 use crate::record::{AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words};
-use crate::recovered::LogIdentity;
+use crate::recovered::{LogIdentity, LogState};
 use crate::ring::{Ring, Words};
 use crate::segment::{Layout, SegmentHeader, valid_segment_bytes};
 
@@ -128,6 +129,24 @@ impl Doorbell {
     }
 }
 
+impl LogState {
+    /// Starts the epoch that continues this state, as [`Wal::start_epoch`] describes. From log format 4 on, the epoch
+    /// gets a random id (E6).
+    pub fn start_epoch(
+        &self,
+        options: &EpochOptions,
+        ring_words: Words,
+        first_word: usize,
+        ring_bytes: u64,
+    ) -> Result<(Arc<Wal>, Appender), OpenError> {
+        // The format record precedes the epoch, so no release that takes the id for a lease can open or receive it.
+        let id = (self.log.format() >= formats::EPOCH_IDS)
+            .then(|| NonZeroU32::new(Uuid::new_v4().as_fields().0).unwrap_or(NonZeroU32::MIN));
+        let ring = (ring_words, first_word, ring_bytes);
+        Wal::open(self.dir.clone(), self.identity.clone(), self.end, options, id, ring)
+    }
+}
+
 impl Wal {
     /// Creates a standalone log, which grants no leases, in a directory that has none.
     pub fn standalone(
@@ -155,6 +174,8 @@ impl Wal {
     ///
     /// The ring buffer occupies `ring_bytes` (a power of two, at least 4,096) of `ring_words`, starting at
     /// `first_word`. Panics if the memory is too small.
+    ///
+    /// The epoch gets no id. [`LogState::start_epoch`] gives it one if the log's format allows that.
     pub fn start_epoch(
         dir: Arc<DataDir>,
         identity: LogIdentity,
@@ -163,6 +184,17 @@ impl Wal {
         ring_words: Words,
         first_word: usize,
         ring_bytes: u64,
+    ) -> Result<(Arc<Wal>, Appender), OpenError> {
+        Wal::open(dir, identity, end, options, None, (ring_words, first_word, ring_bytes))
+    }
+
+    pub(crate) fn open(
+        dir: Arc<DataDir>,
+        identity: LogIdentity,
+        end: LastRecord,
+        options: &EpochOptions,
+        id: Option<NonZeroU32>,
+        (ring_words, first_word, ring_bytes): (Words, usize, u64),
     ) -> Result<(Arc<Wal>, Appender), OpenError> {
         let LogIdentity { cluster, cluster_id, segment_bytes, ring_bytes: ring_bytes_before, mut history } =
             identity;
@@ -195,9 +227,10 @@ impl Wal {
             },
             previous_end: end.lsn,
             previous_chain: end.chain,
-            lease_ms: u64::try_from(options.lease.as_millis()).unwrap_or(u64::MAX),
+            lease_ms: u32::try_from(options.lease.as_millis()).unwrap_or(u32::MAX).into(),
             node: dir.node(),
-        };
+        }
+        .with_id(id);
         // E3: the wait precedes the epoch-start record. After a crash during the wait, the log still ends in the
         // previous epoch, so the next process waits for the same lease again.
         if let Some(before) = history.current() {

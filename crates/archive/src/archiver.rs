@@ -2,6 +2,7 @@
 
 mod audit;
 mod health;
+mod identity;
 mod layers;
 mod repair;
 mod upload;
@@ -33,7 +34,7 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 const PROBE_MAX: Duration = Duration::from_secs(60);
 /// After this many probes, the archive is listed again.
 const PROBES_PER_AUDIT: u32 = 60;
-/// The same while an object is unreadable, so that the problem ends soon after its cause.
+/// The same while an object is unreadable or the archive has diverged, so that the problem ends soon after its cause.
 const PROBES_PER_FAILED_AUDIT: u32 = 6;
 /// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -148,7 +149,7 @@ impl Archiver {
             if !self.health.lock().is_failing(Task::Checkpoints) {
                 self.report(Task::Audit, self.audit(&summary, &mut sampled_to).await.err().as_ref());
             }
-            let is_failing = self.health.lock().is_failing(Task::Audit);
+            let is_failing = self.health.lock().needs_operator();
             for _ in 0..if is_failing { PROBES_PER_FAILED_AUDIT } else { PROBES_PER_AUDIT } {
                 let probe_at = Instant::now() + self.every.clamp(POLL_MIN, PROBE_MAX);
                 loop {

@@ -1,7 +1,7 @@
 //! What an archive holds, judged by the names and sizes of its objects. No I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use headwater_protocol::{EpochStart, History, Lsn};
@@ -121,6 +121,12 @@ impl Contents {
             objects.log.sort_unstable_by_key(|object| (object.from, Reverse(object.to)));
         }
         self
+    }
+
+    /// The directories with any object, including those that have only layers, oldest first.
+    pub(crate) fn all_dirs(&self) -> Vec<EpochDir> {
+        let dirs = self.dirs.keys().copied().chain(self.layers.iter().map(|layer| layer.dir));
+        BTreeSet::from_iter(dirs).into_iter().collect()
     }
 
     pub(crate) fn of(&self, epoch: &EpochStart) -> Option<&EpochObjects> {

@@ -45,7 +45,7 @@ pub enum ArchiveError {
         expected: String,
     },
     /// The history has forked, and the operator must choose a branch.
-    #[error("several nodes started epoch {epoch}; move all but one of these directories out of the archive: {}", folders.join(", "))]
+    #[error("epoch {epoch} was started several times; move all but one of these directories out of the archive: {}", folders.join(", "))]
     Forked {
         /// The newest epoch.
         epoch: Epoch,

@@ -107,6 +107,7 @@ impl Archive {
 
     /// Like [`Archive::newest_log`], but drops each corrupt `history.json` from `contents` and passes on its error.
     /// Without a checkpoint it fails with that error, because nothing else holds the cluster's name.
+    /// It also reports directories of another cluster or branch.
     pub(crate) async fn salvage_log(
         &self,
         contents: &mut Contents,
@@ -129,6 +130,12 @@ impl Archive {
         if !has_checkpoint && !skipped.is_empty() {
             return Err(skipped.remove(0));
         }
+        if let Some(log) = &log {
+            match self.check_unmixed(contents, log).await {
+                Err(mixed @ ArchiveError::Place { .. }) => skipped.push(mixed),
+                checked => drop(checked?),
+            }
+        }
         skipped.into_iter().for_each(report);
         Ok(log)
     }
@@ -144,11 +151,19 @@ impl Archive {
     }
 
     /// The history up to an epoch, from its `history.json` or one of its checkpoints.
-    async fn stored_log(&self, dir: EpochDir, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
+    pub(crate) async fn stored_log(
+        &self,
+        dir: EpochDir,
+        objects: &EpochObjects,
+    ) -> Result<Option<Log>, ArchiveError> {
         if let Some(object) = &objects.history {
             let corrupt = |source| ArchiveError::History { object: self.name(&object.location), source };
             return Log::from_json(dir, &self.get(&object.location).await?).map(Some).map_err(corrupt);
         }
+        self.checkpointed_log(objects).await
+    }
+
+    pub(crate) async fn checkpointed_log(&self, objects: &EpochObjects) -> Result<Option<Log>, ArchiveError> {
         for checkpoint in &objects.checkpoints {
             if let Some(Metadata { cluster, cluster_id, segment_bytes, history, .. }) =
                 self.header(checkpoint).await?
@@ -182,7 +197,10 @@ impl Archive {
         }
     }
 
-    async fn first_record(&self, dir: EpochDir) -> Result<Option<(EpochStart, Uuid)>, ArchiveError> {
+    pub(crate) async fn first_record(
+        &self,
+        dir: EpochDir,
+    ) -> Result<Option<(EpochStart, Uuid)>, ArchiveError> {
         let Some(first) =
             self.select_log(dir, 1, |object| Some((object.from, Reverse(object.to)))).await?.pop()
         else {
@@ -219,5 +237,8 @@ impl Archive {
 
 /// The `report` of [`Archive::salvage_log`] for operations that continue.
 pub(crate) fn warn_skipped(error: ArchiveError) {
-    warn!(%error, "skipping a corrupt history.json in the archive");
+    match error {
+        ArchiveError::History { .. } => warn!(%error, "skipping a corrupt history.json in the archive"),
+        _ => warn!(%error, "the archive has several logs; using the one with the latest epoch"),
+    }
 }

@@ -44,7 +44,7 @@ impl ArchivedLayer {
 impl Archive {
     /// The history files of the log with that history, sorted by name. They can overlap, repeat and have gaps.
     pub async fn layers(&self, history: &History) -> Result<Vec<ArchivedLayer>, ArchiveError> {
-        let mut layers = self.all_layers().await?;
+        let mut layers = self.layers_in(&self.unambiguous_dirs().await?).await?;
         layers.retain(|layer| layer.is_in(history));
         Ok(layers)
     }

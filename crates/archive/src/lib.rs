@@ -9,13 +9,14 @@
 //!
 //! - The log is stored as ranges, not as segments, because a segment can take days to fill.
 //! - Objects are immutable, because a late upload could truncate a growing one.
-//! - Each RW writes under its own epoch and node id, and the latest epoch's history says how much of each
+//! - Each RW writes under its own epoch, node id and epoch id, and the latest epoch's history says how much of each
 //!   counts. RWs thus need no coordination. A shared manifest would need compare-and-swap, which some stores
 //!   lack and a stale RW could win.
 //! - There is no default location: on the data disk, an archive would grow without bound and be lost with the
 //!   data.
 
 mod archiver;
+mod branches;
 mod compat;
 mod contents;
 mod coverage;
@@ -25,10 +26,12 @@ mod layers;
 mod listing;
 mod location;
 mod names;
+mod owner;
 mod period;
 mod prune;
 mod read;
 mod restore;
+mod samples;
 mod shared;
 mod time_search;
 mod timeouts;
@@ -71,7 +74,7 @@ pub struct Archive {
 impl Archive {
     /// The newest checkpoint of the log with that history, if any.
     pub async fn newest_checkpoint(&self, history: &History) -> Result<Option<Checkpoint>, ArchiveError> {
-        for dir in self.epoch_dirs().await?.into_iter().rev() {
+        for dir in self.unambiguous_dirs().await?.into_iter().rev() {
             let mut contents = Contents::default();
             self.each_object(dir, Lsn::ZERO, |object| match object {
                 Object::Log(_) | Object::Layer(_) => {}

@@ -9,7 +9,7 @@ use object_store::ObjectStore;
 use self::runs::Runs;
 use crate::contents::{Contents, LogObject, Object};
 use crate::names::{EpochDir, OBJECT_BYTES};
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, branches};
 
 /// The most runs that one pass over a directory holds.
 const RUNS_MAX: usize = 32 << 10;
@@ -22,6 +22,12 @@ impl Archive {
         let mut dirs = Vec::from_iter(paths.iter().filter_map(|path| EpochDir::parse(path.filename()?)));
         dirs.sort();
         Ok(dirs)
+    }
+
+    /// The directories from which a node may take objects that it knows only by their LSNs (A7).
+    pub(crate) async fn unambiguous_dirs(&self) -> Result<Vec<EpochDir>, ArchiveError> {
+        let dirs = self.epoch_dirs().await?;
+        Ok(dirs.iter().copied().filter(|dir| !branches::is_ambiguous(*dir, &dirs)).collect())
     }
 
     /// Visits a directory's objects in any order. It may skip log that ends before `from`, and earlier checkpoints.

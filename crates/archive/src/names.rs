@@ -1,8 +1,9 @@
 //! The names of an archive's directories and objects.
 
 use std::fmt;
+use std::num::NonZeroU32;
 
-use headwater_protocol::{Epoch, EpochStart, Lsn};
+use headwater_protocol::{Epoch, EpochStart, History, Lsn};
 use object_store::path::Path;
 use uuid::Uuid;
 
@@ -13,28 +14,40 @@ pub(crate) const OBJECT_BYTES: u64 = 8 << 20;
 const HISTORY: &str = "history.json";
 /// Digits of the length in a log object's name. Version 0.1.0 wrote a 20-digit epoch there, and ignores the field.
 const LENGTH_DIGITS: usize = 8;
+const ID_DIGITS: usize = 8;
 
-/// The directory of one epoch. It names the RW too, so two nodes that start the same epoch share no objects.
+/// The directory of one epoch. It names the RW and the epoch's id too, so two runs with one number share no objects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct EpochDir {
     pub(crate) epoch: Epoch,
     pub(crate) node: Uuid,
+    pub(crate) id: Option<NonZeroU32>,
 }
 
 impl EpochDir {
     pub(crate) fn of(start: &EpochStart) -> EpochDir {
-        EpochDir { epoch: start.epoch, node: start.node }
+        EpochDir { epoch: start.epoch, node: start.node, id: start.id() }
     }
 
     pub(crate) fn parse(name: &str) -> Option<EpochDir> {
-        let (epoch, node) = name.split_once('-')?;
-        Some(EpochDir { epoch: Epoch::new(epoch.parse().ok()?), node: node.parse().ok()? })
+        let (epoch, rest) = name.split_once('-')?;
+        let (node, id) = match rest.rsplit_once('-').filter(|(_, id)| id.len() == ID_DIGITS) {
+            Some((node, id)) => (node, Some(NonZeroU32::new(u32::from_str_radix(id, 16).ok()?)?)),
+            None => (rest, None),
+        };
+        Some(EpochDir { epoch: Epoch::new(epoch.parse().ok()?), node: node.parse().ok()?, id })
+    }
+
+    pub(crate) fn is_in(self, history: &History) -> bool {
+        let index = history.0.binary_search_by_key(&self.epoch, |epoch| epoch.epoch);
+        index.is_ok_and(|index| EpochDir::of(&history.0[index]) == self)
     }
 }
 
 impl fmt::Display for EpochDir {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{}", self.epoch.get(), self.node)
+        write!(f, "{:020}-{}", self.epoch.get(), self.node)?;
+        self.id.map_or(Ok(()), |id| write!(f, "-{id:0ID_DIGITS$x}"))
     }
 }
 

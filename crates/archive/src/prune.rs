@@ -133,11 +133,15 @@ impl Archive {
     pub async fn plan_prune(&self, keep_from_ms: u64) -> Result<PrunePlan, ArchiveError> {
         self.check_directory().await?;
         self.check_hold().await?;
-        let contents = self.contents().await?;
+        let mut contents = self.contents().await?;
         let log = self.newest_log(&contents).await?.ok_or(ArchiveError::Nothing)?;
+        let unknown = self.check_unmixed(&contents, &log).await?;
         if let Some(dir) = contents.active_branch(&log.history, keep_from_ms) {
             return Err(self.diverged(*dir, &log.history));
         }
+        // A7: these may be another cluster's only copies.
+        contents.dirs.retain(|dir, _| !unknown.contains(dir));
+        contents.layers.retain(|layer| !unknown.contains(&layer.dir));
         let (layers, mut missing) = (contents.layers_of(&log.history), None);
         // No point before `expired_to` has to stay restorable, and every point from `retained` on has to.
         let (mut expired_to, mut retained) = (Lsn::ZERO, Lsn::new(u64::MAX));

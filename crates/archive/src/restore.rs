@@ -177,7 +177,7 @@ impl Archive {
                 return Err(ArchiveError::TooShort { end: replay.last.lsn });
             }
             if let Some((target, offloaded)) = offload_to.zip(layers.offloaded) {
-                let own = EpochDir { epoch: replay.last.epoch, node: dir.node() };
+                let own = EpochDir { epoch: replay.last.epoch, node: dir.node(), id: None };
                 self.copy_layers(&offloaded, target, own, |done, total| progress(rest + done, rest + total))
                     .await?;
             }

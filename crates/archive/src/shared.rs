@@ -10,7 +10,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
 use crate::names::EpochDir;
-use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
+use crate::{Archive, ArchiveError, ArchivedLayer, branches, coverage};
 
 /// While this object exists, nodes of another branch of the log may rely on the archive's layers (A2).
 const HOLD: &str = "hold";
@@ -38,8 +38,12 @@ impl Catalog {
 
     /// Whether a prune follows `history`. A restored cluster shares epochs with the original, but not its last one.
     pub fn follows(&self, history: &History) -> bool {
-        let newest = self.dirs.chunk_by(|a, b| a.epoch == b.epoch).next_back();
-        matches!(newest, Some([dir]) if history.0.iter().any(|epoch| EpochDir::of(epoch) == *dir))
+        self.dirs.last().is_some_and(|newest| newest.is_in(history)) && !self.has_diverged(history)
+    }
+
+    /// Whether the archive also has a rival branch of `history` (A7).
+    pub fn has_diverged(&self, history: &History) -> bool {
+        !branches::rivals(&self.dirs, history).is_empty()
     }
 
     /// Whether the RW of the last epoch of `history` also writes to this archive.

@@ -1,15 +1,17 @@
 //! Verifying an archive, and finding the points that can be restored.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::checkpoint;
 use headwater_wal::layers::cover;
+use headwater_wal::{FileError, checkpoint};
 use serde::Serialize;
 
 use crate::contents::{Checkpoint, Contents};
 use crate::layers::describe_gap;
+use crate::samples::Samples;
 use crate::time_search::{SKEW_MS_MAX, describe_fall, format_time, now_ms};
 use crate::{Archive, ArchiveError, Log, coverage};
 
@@ -29,7 +31,7 @@ pub struct Verification {
     pub history_files: u64,
     /// The bytes read.
     pub bytes: u64,
-    /// Corrupt objects and gaps. A recent checkpoint that is ahead of the log is not one: the log may be on its way.
+    /// Corrupt objects, gaps, and objects of another log. A recent checkpoint that is ahead of the log is not one: the log may be on its way.
     pub problems: Vec<String>,
     /// Signs of a wrong clock, which make some times ambiguous. Only the first 100 jumps are listed.
     pub warnings: Vec<String>,
@@ -114,14 +116,22 @@ impl Archive {
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(), ArchiveError> {
         let history = &log.history;
-        let (listed, mut layers) = (contents.layers_of(history), Vec::new());
+        let (mut listed, mut layers, mut samples) =
+            (contents.layers_of(history), Vec::new(), Samples::default());
+        listed.sort_by_key(|layer| (layer.name.to, Reverse(layer.name.from)));
         let total = listed.iter().map(|layer| layer.bytes).sum::<u64>()
             + contents.checkpoints_of(history).map(|checkpoint| checkpoint.bytes).sum::<u64>()
             + history
                 .bytes_between(contents.log_start(history).unwrap_or_default(), contents.log_end(history));
         for layer in listed {
             found.bytes += layer.bytes;
-            match self.verify_layer(&layer).await {
+            let sampled = self.verified_copy(&layer).await.and_then(|file| {
+                let object = self.layer_name(&layer);
+                Ok(samples
+                    .add_layer(file, &layer.name, &object)
+                    .map_err(FileError::of("use", object.as_ref()))?)
+            });
+            match sampled {
                 // A prune may have deleted it. If not, it shows as a gap.
                 Err(error) if error.is_not_found() => {}
                 verified => layers.extend(found.record(verified)?.map(|()| layer)),
@@ -136,18 +146,17 @@ impl Archive {
             .unwrap_or_default();
         let (_, gaps) = cover(layers.iter().map(|layer| layer.name), Lsn::ZERO..needed);
         found.problems.extend(gaps.iter().map(describe_gap));
-        for base in Vec::from_iter([None].into_iter().chain(contents.checkpoints_of(history).rev().map(Some)))
-        {
-            let mut last = LastRecord::default();
-            if let Some(checkpoint) = base {
-                found.bytes += checkpoint.bytes;
-                let Some(from) = found.record(self.verify_checkpoint(log, checkpoint).await)? else {
-                    continue;
-                };
+        let mut bases = vec![(None, LastRecord::default())];
+        for checkpoint in contents.checkpoints_of(history).rev() {
+            found.bytes += checkpoint.bytes;
+            if let Some(from) = found.record(self.verify_checkpoint(log, checkpoint).await)? {
                 found.checkpoints += 1;
-                progress(found.bytes, total);
-                last = from;
+                samples.add_checkpoint(&from, self.name(&checkpoint.path));
+                bases.push((Some(checkpoint), from));
             }
+            progress(found.bytes, total);
+        }
+        for (base, mut last) in bases {
             if found.ranges.last().is_some_and(|verified| last.lsn <= verified.to_lsn) {
                 continue;
             }
@@ -165,6 +174,7 @@ impl Archive {
             };
             let mut previous = (last.lsn, last.time_ms);
             let read = self.read_log(history, &extents, &mut last, advance, |info, _| {
+                samples.check_record(info);
                 if info.end >= earliest {
                     first.get_or_insert((info.end, info.time_ms));
                 }
@@ -185,6 +195,7 @@ impl Archive {
                 });
             }
         }
+        found.problems.extend(samples.problems());
         Ok(())
     }
 

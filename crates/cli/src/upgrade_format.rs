@@ -16,7 +16,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs) -> Result<Exit, Fail
         if previous == format {
             format!("the log already has format {format}")
         } else {
-            format!("upgraded the log from format {previous} to {format}; new entries keep their LSN and commit time")
+            format!("upgraded the log from format {previous} to {format}")
         }
     }))
 }

@@ -198,7 +198,7 @@ fn dump_record(
             let (steps, texts): (Vec<Value>, Vec<String>) = steps.iter().map(describe_step).unzip();
             (json!({ "kind": "commit", "steps": steps }), format!("commit      {}", texts.join("; ")))
         }
-        AnyRecord::Format => (
+        AnyRecord::Format | AnyRecord::Format4 => (
             json!({ "kind": "format", "format": record.format() }),
             format!("format      {}", record.format()),
         ),

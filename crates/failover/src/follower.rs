@@ -12,6 +12,8 @@
 //! The caller changes its log and its epoch history only while it follows. A promise is reported, and a promotion
 //! accepted, only while it is detached. So a promotion sees a log that stays as reported, with its own history.
 
+use std::num::NonZeroU32;
+
 use headwater_protocol::order::Pledge;
 use headwater_protocol::{Epoch, History, Lsn};
 use uuid::Uuid;
@@ -62,10 +64,10 @@ pub enum Report {
 }
 
 /// Identifies an RW's history. Two nodes can start one epoch, and a rolled-back disk can repeat one.
-type HistoryId = Option<(Epoch, Uuid, u64)>;
+type HistoryId = Option<(Epoch, Uuid, u64, Option<NonZeroU32>)>;
 
 fn id_of(history: &History) -> HistoryId {
-    history.current().map(|start| (start.epoch, start.node, start.previous_chain))
+    history.current().map(|start| (start.epoch, start.node, start.previous_chain, start.id()))
 }
 
 /// The replication state of one RO. It is not persisted.

@@ -3,9 +3,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_protocol::Error;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::{Error, Lsn};
 use headwater_shard_log::ShardLog;
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -21,6 +21,7 @@ trait Role: Send + Sync {
     fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled;
     fn settle(&self);
     fn write_target(&self) -> Option<WriteTarget>;
+    fn epoch_ids_since(&self) -> Option<Lsn>;
     fn counters(&self) -> &Arc<Counters>;
     fn shard_log(&self) -> Option<&Arc<ShardLog>>;
 }
@@ -36,6 +37,10 @@ impl<S: Service> Role for Arc<S> {
 
     fn write_target(&self) -> Option<WriteTarget> {
         S::write_target(self)
+    }
+
+    fn epoch_ids_since(&self) -> Option<Lsn> {
+        S::epoch_ids_since(self)
     }
 
     fn counters(&self) -> &Arc<Counters> {
@@ -129,6 +134,11 @@ impl Current {
     /// Which node executes writes, if the current role knows one.
     pub fn write_target(&self) -> Option<WriteTarget> {
         self.role().as_ref()?.write_target()
+    }
+
+    /// The LSN from which the epochs of the current role's log have ids (E6).
+    pub fn epoch_ids_since(&self) -> Option<Lsn> {
+        self.role().as_ref()?.epoch_ids_since()
     }
 
     /// Counts an error that did not come from [`Current::call`], and returns it.

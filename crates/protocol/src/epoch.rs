@@ -1,4 +1,5 @@
 use std::fmt;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,7 @@ impl fmt::Display for Epoch {
 
 /// Where an epoch starts, and which log it continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "EpochJson", into = "EpochJson")]
 pub struct EpochStart {
     /// The new epoch.
     pub epoch: Epoch,
@@ -69,6 +71,9 @@ pub struct EpochStart {
     pub previous_chain: u64,
     /// The epoch lease in ms: how long an RO may serve strong reads after the clock reading that the RW last
     /// echoed. The next epoch starts once all these leases have expired (E3, R6).
+    ///
+    /// From log format 4 on, the upper 32 bits hold the epoch's [id](EpochStart::id), so that every copy and
+    /// comparison of this struct includes it. Read the lease with [`EpochStart::lease`].
     pub lease_ms: u64,
     /// The RW's node id. A starting node thus learns from the log alone whether it was the last RW, and no
     /// other file can contradict that. If two nodes start the same epoch at the same LSN, the id makes their
@@ -76,12 +81,58 @@ pub struct EpochStart {
     pub node: Uuid,
 }
 
+/// Keeps the id out of `lease_ms`, which embedded replicas of version 0.1.1 read.
+#[derive(Serialize, Deserialize)]
+struct EpochJson {
+    epoch: Epoch,
+    start: Lsn,
+    previous_end: Lsn,
+    previous_chain: u64,
+    lease_ms: u64,
+    node: Uuid,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<NonZeroU32>,
+}
+
+impl From<EpochJson> for EpochStart {
+    fn from(json: EpochJson) -> EpochStart {
+        let EpochJson { epoch, start, previous_end, previous_chain, lease_ms, node, id } = json;
+        let start = EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node };
+        if id.is_some() { start.with_id(id) } else { start }
+    }
+}
+
+impl From<EpochStart> for EpochJson {
+    fn from(of: EpochStart) -> EpochJson {
+        let EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node } = of.with_id(None);
+        EpochJson { epoch, start, previous_end, previous_chain, lease_ms, node, id: of.id() }
+    }
+}
+
 impl EpochStart {
+    /// The epoch's random id, unless it started before log format 4 or is the log's first (E6).
+    ///
+    /// After a rollback, an RW repeats every other field.
+    pub fn id(&self) -> Option<NonZeroU32> {
+        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32)
+    }
+
+    /// The same epoch with another id.
+    #[must_use]
+    pub fn with_id(self, id: Option<NonZeroU32>) -> EpochStart {
+        let id = u64::from(id.map_or(0, NonZeroU32::get));
+        EpochStart { lease_ms: id << u32::BITS | u64::from(self.lease_ms as u32), ..self }
+    }
+
+    /// The epoch lease.
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(self.with_id(None).lease_ms)
+    }
+
     /// How long ROs may still serve strong reads in this epoch after its RW has stopped: one lease, plus a
     /// quarter for clock drift (E3).
     pub fn outlives_rw(&self) -> Duration {
-        let lease = Duration::from_millis(self.lease_ms);
-        lease + lease / 4
+        self.lease() + self.lease() / 4
     }
 }
 
@@ -117,6 +168,11 @@ impl History {
     /// The newest epoch's number; [`Epoch::NONE`] if there is none.
     pub fn epoch(&self) -> Epoch {
         self.current().map_or(Epoch::NONE, |current| current.epoch)
+    }
+
+    /// The start of the first epoch that has an [id](EpochStart::id). All later ones have one too.
+    pub fn ids_since(&self) -> Option<Lsn> {
+        self.0.iter().find(|epoch| epoch.id().is_some()).map(|epoch| epoch.start)
     }
 
     /// The start of the record after position `end`: `end` itself, or the next epoch's start if the log jumps
@@ -282,6 +338,26 @@ mod tests {
         }
         assert_eq!(history.back(now, 2000), Lsn::ZERO);
         assert_eq!(history.bytes_between(Lsn::new(100), Lsn::new(4104)), 708);
+    }
+
+    #[test]
+    fn e6_the_id_distinguishes_epochs_and_leaves_the_lease_unchanged() {
+        let (zero, node) = (Lsn::ZERO, Uuid::nil());
+        let plain = EpochStart {
+            epoch: Epoch::new(2),
+            start: zero,
+            previous_end: zero,
+            previous_chain: 0,
+            lease_ms: 400,
+            node,
+        };
+        assert!(serde_json::to_value(plain).unwrap().get("id").is_none());
+        let start = plain.with_id(Some(NonZeroU32::MAX));
+        assert!(start != plain && start.with_id(None) == plain);
+        assert_eq!([start.lease(), start.outlives_rw()], [400, 500].map(Duration::from_millis));
+        let json = serde_json::to_value(start).unwrap();
+        assert_eq!((&json["lease_ms"], &json["id"]), (&400.into(), &u32::MAX.into()));
+        assert_eq!(serde_json::from_value::<EpochStart>(json).unwrap(), start);
     }
 
     #[test]

@@ -18,8 +18,10 @@ pub const FIRST: u32 = 1;
 pub const COMMITS: u32 = 2;
 /// The log format in which entries keep their [`EntryMeta`](crate::EntryMeta).
 pub const ENTRY_META: u32 = 3;
+/// The log format in which each new epoch has a random [id](crate::EpochStart::id).
+pub const EPOCH_IDS: u32 = 4;
 /// The newest log format that this program reads.
-pub const NEWEST: u32 = ENTRY_META;
+pub const NEWEST: u32 = EPOCH_IDS;
 
 /// The newest log format that each node is known to read.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

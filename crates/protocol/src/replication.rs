@@ -285,7 +285,7 @@ impl Welcome {
     /// The epoch lease: how long an RO may serve strong reads after the clock reading that the RW last echoed
     /// (E3, R6).
     pub fn lease(&self) -> Duration {
-        Duration::from_millis(self.epoch().map_or(0, |epoch| epoch.lease_ms))
+        self.epoch().map_or(Duration::ZERO, EpochStart::lease)
     }
 }
 

@@ -228,7 +228,9 @@ impl Applier {
                     if let Some(table) = &self.table {
                         match &record.record {
                             AnyRecord::V1(Record::Change(change)) => table.stamp(change, record.end, log),
-                            AnyRecord::V1(Record::EpochStart(..) | Record::Close) | AnyRecord::Format => {}
+                            AnyRecord::V1(Record::EpochStart(..) | Record::Close)
+                            | AnyRecord::Format
+                            | AnyRecord::Format4 => {}
                             AnyRecord::Commit(steps) => table.stamp_commit(steps, record.end),
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }

@@ -51,6 +51,11 @@ impl FormatGate {
         self.state.lock().format_max = format_max;
     }
 
+    /// The setting `log_format_max`.
+    pub(crate) fn format_max(&self) -> u32 {
+        self.state.lock().format_max
+    }
+
     /// Permits records of `format` from now on, or names what prevents it. The first success writes to the disk.
     pub(crate) fn open(&self, format: u32) -> Result<(), Error> {
         let mut state = self.state.lock();
@@ -199,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_reads_format_2_bars_only_format_3() {
+    fn a_node_that_reads_format_2_bars_only_later_formats() {
         let (_files, dir) = data_dir();
         let gate = FormatGate::new(dir.clone(), FIRST);
         let Hello { node, name, address, .. } = hello("down");
@@ -207,7 +212,7 @@ mod tests {
         assert_eq!(gate.open(COMMITS), Ok(()));
         let reader = gate.admit(&hello("up"), COMMITS).unwrap();
         let error = gate.open(NEWEST).unwrap_err().to_string();
-        assert!(error.contains("format 3: member down") && error.contains("RO up"), "{error}");
+        assert!(error.contains("format 4: member down") && error.contains("RO up"), "{error}");
         assert_eq!(dir.format(), COMMITS);
         drop(reader);
         gate.set_members(Vec::new());

@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::Rw;
 use crate::retention::timekeeper;
-use crate::write::writer::Writer;
 
 /// A close record has no body.
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
@@ -64,14 +63,17 @@ impl Rw {
 
     /// Commits the format record in the default commit mode.
     async fn upgrade_format(self: Arc<Self>, format: u32, deadline: Instant) -> Result<LastRecord, Error> {
-        if format != formats::ENTRY_META {
-            let why = format!("this RW upgrades only to log format {}, not {format}", formats::ENTRY_META);
+        if !(formats::ENTRY_META..=formats::NEWEST).contains(&format) {
+            let why = format!("this RW upgrades only to log formats 3 to {}, not {format}", formats::NEWEST);
             return Err(Error::InvalidArgument(why));
         }
+        // `log_format_max = 3` permits the upgrade to 3. The client reads the resulting format from the status.
+        let format = format.min(self.committer.writer.gate.format_max().max(formats::ENTRY_META));
         // Use a blocking thread, because the upgrade takes the writer lock and writes the node file (C2).
         let rw = self.clone();
         let decided = tokio::task::spawn_blocking(move || {
-            let handled = rw.decide(None, deadline, Writer::upgrade_format);
+            let handled =
+                rw.decide(None, deadline, |writer, condition| writer.upgrade_format(format, condition));
             rw.wal.wake_flusher();
             handled
         });

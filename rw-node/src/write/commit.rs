@@ -112,7 +112,7 @@ impl Committer {
         let visible = Position::new(wal.published());
         let applied = Applied::default();
         let last = Mutex::new(wal.first_record());
-        let lease = Duration::from_millis(wal.history().current().map_or(0, |epoch| epoch.lease_ms));
+        let lease = wal.history().current().map_or(Duration::ZERO, |epoch| epoch.lease());
         let quorum_lease = QuorumLease::new(settings.default, replicas.clone(), lease, wal.recovered());
         let read_leases = Mutex::new(ReadLeases::new(settings.read_lease_us));
         let (waits_aborted, stages) = (Stop::default(), Stages::default());

@@ -7,11 +7,14 @@ use tracing::warn;
 use crate::write::commit::Committer;
 use crate::write::condition::CommitCondition;
 
-/// Whether the epoch must begin with the format record. Call it before the epoch starts.
+/// The format whose record must begin the epoch, if any. Call it before the epoch starts.
 ///
 /// A bootstrap first raises the format in the node file. If it is interrupted between its two records, the next start
 /// can therefore tell the empty log from that of an older cluster.
-pub(crate) fn prepare(LogState { dir, log, end, .. }: &LogState, format_max: u32) -> Result<bool, FileError> {
+pub(crate) fn prepare(
+    LogState { dir, log, end, .. }: &LogState,
+    format_max: u32,
+) -> Result<Option<u32>, FileError> {
     if log.format() > format_max {
         warn!(
             format = log.format(),
@@ -19,18 +22,19 @@ pub(crate) fn prepare(LogState { dir, log, end, .. }: &LogState, format_max: u32
         );
     }
     if format_max < formats::ENTRY_META || log.format() >= formats::ENTRY_META {
-        return Ok(false);
+        return Ok(None);
     }
     if end.lsn == Lsn::ZERO {
-        dir.raise_format(formats::ENTRY_META)?;
+        dir.raise_format(format_max)?;
     }
-    Ok(dir.format() >= formats::ENTRY_META && log.last_name().is_none())
+    Ok((dir.format() >= formats::ENTRY_META && log.last_name().is_none())
+        .then(|| dir.format().min(format_max)))
 }
 
 /// Logs the format record before any client or RO connects. Like the first epoch's start, it waits for no RO.
-pub(crate) async fn write(committer: &Committer) {
+pub(crate) async fn write(committer: &Committer, format: u32) {
     let decided =
-        committer.writer.upgrade_format(CommitCondition { mode: CommitMode::Local, fallback: None });
+        committer.writer.upgrade_format(format, CommitCondition { mode: CommitMode::Local, fallback: None });
     committer.wal.wake_flusher();
     if let Some(error) = decided.reply.error() {
         warn!(%error, "cannot raise the log format; run `headwater upgrade-format`");

@@ -47,8 +47,8 @@ pub(crate) enum Write {
     One(Change, Seqno),
     /// A format 2 record.
     Commit(Vec<Step>),
-    /// The start of format 3.
-    Format,
+    /// The start of this format: 3 or later.
+    Format(u32),
 }
 
 impl Write {
@@ -64,7 +64,7 @@ impl Write {
             Write::Commit(steps) => {
                 steps.iter().for_each(|step| table.stamp_range(step.shard.as_str(), step.touched(), lsn));
             }
-            Write::Format => {}
+            Write::Format(_) => {}
         }
     }
 
@@ -87,8 +87,8 @@ impl Write {
                 visible.extend(runs.map(|run| (run[0].shard.clone(), lsn)));
                 applier.commit(steps)
             }
-            Write::Format => {
-                applier.start_meta();
+            Write::Format(format) => {
+                applier.start_format(format);
                 Ok(())
             }
         }
@@ -183,8 +183,9 @@ struct State {
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
     added: quota::Added,
-    /// The LSN of the format record, committed or not.
+    /// The LSNs of the format records, committed or not.
     meta_since: Option<Lsn>,
+    format_4_since: Option<Lsn>,
     /// The newest retention policies and their LSN, committed or not.
     policies: Option<(Bytes, Lsn)>,
     /// The node is stepping down or stopping, and rejects all writes.
@@ -205,6 +206,7 @@ impl Writer {
             in_flight: VecDeque::new(),
             added: Default::default(),
             meta_since: log.features().meta_since,
+            format_4_since: log.features().format_4_since,
             policies: Policies::stored(&log),
             refuses: false,
         };
@@ -433,7 +435,7 @@ impl State {
         let format = match write {
             Write::One(..) => formats::FIRST,
             Write::Commit(_) => formats::COMMITS,
-            Write::Format => formats::ENTRY_META,
+            Write::Format(format) => format,
         };
         if format > formats::FIRST {
             // Raising the log format cannot be undone, so first check that the WAL accepts the record.

@@ -1,4 +1,4 @@
-//! Log format 3: how a cluster gets it, and that entries keep their LSN and time wherever they are stored.
+//! Log formats 3 and 4: how a cluster gets them, and that entries keep their LSN and time wherever they are stored.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -41,14 +41,14 @@ async fn write(rw: &Node) -> Result<Lsn, ClientError> {
 }
 
 fn bars_older_releases(node: &Node) -> bool {
-    fs::read_to_string(node.data_dir().join("node")).unwrap().ends_with("\nlog format 3\n")
+    fs::read_to_string(node.data_dir().join("node")).unwrap().ends_with("\nlog format 4\n")
 }
 
 #[tokio::test]
-async fn a_new_cluster_starts_in_format_3_without_waiting_for_an_ro() {
+async fn a_new_cluster_starts_in_format_4_without_waiting_for_an_ro() {
     let cluster = Cluster::start(&[("commit", "flushed 1")], &[]).await;
     let report = cluster.rw.report().await;
-    assert_eq!((report.log_format, report.positions.visible), (Some(3), report.positions.appended));
+    assert_eq!((report.log_format, report.positions.visible), (Some(4), report.positions.appended));
     assert!(bars_older_releases(&cluster.rw));
 }
 
@@ -72,11 +72,16 @@ async fn the_setting_pins_the_format_and_only_the_command_raises_it() {
     let (code, refusal) = upgrade(&cluster.rw);
     assert!(code == 1 && refusal.to_string().contains("log_format_max = 1"), "{code} {refusal}");
 
-    cluster.rw.unset(PIN);
-    cluster.crash_rw().await;
-    assert!(!bars_older_releases(&cluster.rw));
-    for previous in [1, 3] {
-        assert_eq!(upgrade(&cluster.rw), (0, json!({ "previous_format": previous, "format": 3 })));
+    for (max, formats) in [("3", [1, 3]), ("4", [3, 4])] {
+        cluster.rw.set(PIN, max);
+        cluster.crash_rw().await;
+        assert!(!bars_older_releases(&cluster.rw));
+        for previous in formats {
+            assert_eq!(
+                upgrade(&cluster.rw),
+                (0, json!({ "previous_format": previous, "format": formats[1] }))
+            );
+        }
     }
     cluster.rw.set(PIN, "1");
     cluster.crash_rw().await;
@@ -98,7 +103,7 @@ async fn the_upgrade_waits_for_the_commit_quorum() {
         assert_eq!(cluster.rw.report().await.log_format, Some(1));
         cluster.ros[0].start().await;
     });
-    assert_eq!(upgrade.unwrap().format, 3);
+    assert_eq!(upgrade.unwrap().format, 4);
     assert!(bars_older_releases(&cluster.ros[0]));
 }
 
@@ -147,11 +152,11 @@ async fn w11_metadata_survives_restarts_rebuilds_failovers_and_restores() {
     promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
     assert_eq!(metas(&cluster.ros[0]).await, expected);
 
-    for (lsn, entries, format) in [(before, 2, 2), (lsns[0], 4, 3), (last, expected.len(), 3)] {
+    for (lsn, entries, format) in [(before, 2, 2), (lsns[0], 4, 4), (last, expected.len(), 4)] {
         let mut node = Node::rw(cluster.dir.path(), &format!("restored-{lsn}"));
         let (lsn, to) = (lsn.to_string(), node.data_dir());
         assert_eq!(headwater(&["restore", archive, "--lsn", &lsn, "--to", to.to_str().unwrap()]).0, 0);
-        assert_eq!(bars_older_releases(&node), format == 3);
+        assert_eq!(bars_older_releases(&node), format == 4);
         node.start().await;
         assert_eq!(metas(&node).await, expected[..entries]);
         assert_eq!(node.report().await.log_format, Some(format));

@@ -30,6 +30,7 @@ const NAME_AT: usize = HISTORY_HASH_AT + WORD_BYTES;
 const META_SINCE_AT: usize = NAME_AT + CLUSTER_NAME_BYTES_MAX;
 const HAS_COMMITS_AT: usize = META_SINCE_AT + WORD_BYTES;
 const HAS_LAYERS_AT: usize = HAS_COMMITS_AT + WORD_BYTES;
+const FORMAT_4_SINCE_AT: usize = HAS_LAYERS_AT + WORD_BYTES;
 const CHECKSUM_AT: usize = HEADER_BYTES - WORD_BYTES;
 const _: () = assert!(NAME_AT == 104 && META_SINCE_AT == 168 && CHECKSUM_AT == 4088);
 
@@ -88,6 +89,7 @@ pub(super) fn encode_head(
     put(NAME_AT, metadata.cluster.as_bytes());
     if let Some(since) = format.meta_since {
         put(META_SINCE_AT, &words([since.get(), format.has_commits.into(), has_layers.into()]));
+        put(FORMAT_4_SINCE_AT, &words([format.format_4_since.unwrap_or_default().get()]));
     }
     let checksum = xxh3_64(&head[..CHECKSUM_AT]);
     head[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
@@ -214,7 +216,7 @@ impl Opened {
         let whole = Lsn::new(field(2));
         if !from.lsn.is_possible()
             || !whole.is_possible()
-            || format.meta_since > Some(whole)
+            || format.meta_since.max(format.format_4_since) > Some(whole)
             || layers_end.is_some_and(|end| end > whole || !end.is_possible())
         {
             return Err(bad(
@@ -318,6 +320,11 @@ impl Header {
                 (since, flag @ 0..=1) if since.is_possible() => (Some(since), flag == 1),
                 _ => return Err(bad(META_SINCE_AT, CheckpointFlaw::Content("invalid log format"))),
             };
+        format.format_4_since = match Lsn::new(word(block, FORMAT_4_SINCE_AT)) {
+            _ if version < formats::EPOCH_IDS => None,
+            since if since.is_possible() && format.meta_since <= Some(since) => Some(since),
+            _ => return Err(bad(FORMAT_4_SINCE_AT, CheckpointFlaw::Content("invalid log format"))),
+        };
         let has_layers = match word(block, HAS_LAYERS_AT) {
             _ if version < formats::ENTRY_META => false,
             flag @ 0..=1 => flag == 1,

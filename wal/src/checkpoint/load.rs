@@ -60,6 +60,9 @@ fn install_all(
     if let Some(since) = opened.format.meta_since {
         log.record(since, None).start_meta();
     }
+    if let Some(since) = opened.format.format_4_since {
+        log.record(since, None).start_format(formats::EPOCH_IDS);
+    }
     let mut previous = None;
     while !blocks.at_end() {
         let mut shard = match Item::read(&mut blocks, opened, budget, log.memory_bytes())? {

@@ -132,8 +132,8 @@ fn create(
     let newest = format.meta_since.unwrap_or_default();
     let mut shards = ShardWriter { log, blocks, run, shards: 0, entries: 0, data_bytes: 0, newest };
     shards.write_all()?;
-    // Start over if the log has begun to use atomic commits, entry metadata or eviction since the header was written,
-    // because the header must declare them. Each begins only once, so there are at most three restarts.
+    // Start over if the log has begun to use a later format or eviction since the header was written, because the
+    // header must declare them. Each begins only once, so there are at most four restarts.
     if (log.features(), log.has_evicted()) != (format, has_layers) {
         return create(temp, path, metadata, log, whole, stop, pause);
     }

@@ -51,6 +51,8 @@ pub enum AnyRecord {
     Commit(Vec<Step>),
     /// Starts log format 3: the entries of all later records keep their LSN and time (W11).
     Format,
+    /// Starts log format 4, which includes format 3: all later epochs have ids (E6).
+    Format4,
 }
 
 impl AnyRecord {
@@ -60,6 +62,7 @@ impl AnyRecord {
             AnyRecord::V1(_) => formats::FIRST,
             AnyRecord::Commit(_) => formats::COMMITS,
             AnyRecord::Format => formats::ENTRY_META,
+            AnyRecord::Format4 => formats::EPOCH_IDS,
         }
     }
 
@@ -70,8 +73,8 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(change)) => applier.change(change).map(drop),
             AnyRecord::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
             AnyRecord::Commit(steps) => applier.commit(steps),
-            AnyRecord::Format => {
-                applier.start_meta();
+            AnyRecord::Format | AnyRecord::Format4 => {
+                applier.start_format(self.format());
                 Ok(())
             }
         }
@@ -83,7 +86,9 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
                 (Some(shard), &[][..])
             }
-            AnyRecord::V1(Record::EpochStart(..) | Record::Close) | AnyRecord::Format => (None, &[][..]),
+            AnyRecord::V1(Record::EpochStart(..) | Record::Close)
+            | AnyRecord::Format
+            | AnyRecord::Format4 => (None, &[][..]),
             AnyRecord::Commit(steps) => (None, &steps[..]),
         };
         one.into_iter().chain(steps.iter().map(|step| &step.shard)).map(|shard| shard.as_str())

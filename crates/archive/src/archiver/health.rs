@@ -27,7 +27,7 @@ pub(super) struct Health {
     pub(super) consistent_at: Lsn,
     /// The end of the last range that neither the archive nor this node has.
     pub(super) gap_end: Lsn,
-    /// Set while a restore would ignore this RW's uploads.
+    /// Set while the archive has another branch of the log.
     pub(super) divergence: Option<String>,
     /// The end of the last range that is corrupt on this node.
     pub(super) corrupt_end: Lsn,
@@ -52,6 +52,11 @@ impl Health {
 
     pub(super) fn is_failing(&self, task: Task) -> bool {
         self.errors[task as usize].is_some()
+    }
+
+    /// Whether there is a problem whose end only a new listing shows.
+    pub(super) fn needs_operator(&self) -> bool {
+        self.is_failing(Task::Audit) || self.divergence.is_some()
     }
 
     /// Whether the log from `next` on is urgent: its upload failed, or an archived checkpoint is ahead of it.

@@ -39,8 +39,8 @@ fn ranges(contents: &Contents, from: u64) -> (Vec<(u64, u64)>, u64) {
     (stretches.iter().map(|s| (s.from.get(), s.to.get())).collect(), end.get())
 }
 
-pub(crate) const IN_A: EpochDir = EpochDir { epoch: Epoch::new(1), node: A };
-pub(crate) const IN_B: EpochDir = EpochDir { epoch: Epoch::new(2), node: B };
+pub(crate) const IN_A: EpochDir = EpochDir { epoch: Epoch::new(1), node: A, id: None };
+pub(crate) const IN_B: EpochDir = EpochDir { epoch: Epoch::new(2), node: B, id: None };
 
 #[test]
 fn records_of_a_superseded_rw_are_not_part_of_the_log() {

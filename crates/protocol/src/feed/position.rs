@@ -103,7 +103,7 @@ impl Cursor {
     }
 }
 
-/// Hashes of a cluster id and of one epoch's start. The latter includes the checksum of all earlier log.
+/// Hashes of a cluster id and of one epoch's start. The latter includes its id, and the checksum of all earlier log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LogId {
     cluster: u32,
@@ -114,9 +114,10 @@ impl LogId {
     fn at(log: &Lineage, lsn: Lsn) -> LogId {
         let epoch = log.history.0.iter().rfind(|epoch| epoch.start < lsn).map_or(0, |epoch| {
             let words = [epoch.epoch.get(), epoch.start.get(), epoch.previous_chain].map(u64::to_le_bytes);
-            xxh3_64_with_seed(words.as_flattened(), xxh3_64(epoch.node.as_bytes()))
+            let hash = xxh3_64_with_seed(words.as_flattened(), xxh3_64(epoch.node.as_bytes())) as u32;
+            hash ^ epoch.id().map_or(0, u32::from)
         });
-        LogId { cluster: xxh3_64(log.cluster_id.as_bytes()) as u32, epoch: epoch as u32 }
+        LogId { cluster: xxh3_64(log.cluster_id.as_bytes()) as u32, epoch }
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use headwater_protocol::{EntryMeta, Lsn, PackedMeta};
+use headwater_protocol::{EntryMeta, Lsn, PackedMeta, formats};
 
 use super::{Applied, ShardLog};
 use crate::{Change, LogFormat, Violation};
 
-/// The value of `ShardLog::meta_since` before log format 3.
+/// The LSN of a format record that the log does not have.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// Applies one record. Use it from one thread, in log order.
@@ -32,8 +32,11 @@ impl ShardLog {
 
     /// The features that the log has used. Each is set before its first effect becomes visible.
     pub fn features(&self) -> LogFormat {
-        let meta_since = Some(self.meta_since.load(SeqCst)).filter(|lsn| *lsn != NEVER).map(Lsn::new);
-        LogFormat { has_commits: self.has_commits.load(SeqCst), meta_since }
+        let since = |lsn: u64| (lsn != NEVER).then(|| Lsn::new(lsn));
+        // Loaded first and stored last, so that format 4 is never seen without format 3.
+        let format_4_since = since(self.format_4_since.load(SeqCst));
+        let meta_since = since(self.meta_since.load(SeqCst));
+        LogFormat { has_commits: self.has_commits.load(SeqCst), meta_since, format_4_since }
     }
 
     /// The oldest log format that can describe this state's history.
@@ -62,6 +65,14 @@ impl RecordApplier<'_> {
     /// Starts log format 3: the entries of all later records keep their metadata.
     pub fn start_meta(self) {
         self.log.meta_since.fetch_min(self.lsn.get(), SeqCst);
+    }
+
+    /// Starts a log format from 3 on, and any earlier one that the log lacks.
+    pub fn start_format(self, format: u32) {
+        self.start_meta();
+        if format >= formats::EPOCH_IDS {
+            self.log.format_4_since.fetch_min(self.lsn.get(), SeqCst);
+        }
     }
 
     #[inline]

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
+use headwater_protocol::LastRecord;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
-use headwater_protocol::formats::{Formats, NEWEST, WithFormats};
+use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, WithFormats};
 use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, send};
 use headwater_security::Wire;
 use headwater_shard_log::copy;
@@ -51,6 +52,14 @@ impl Attacher {
             None => Ok(()),
             Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, stream)?),
             Some(Request::Link(ToRw::Probe { transport })) => self.probe(stream, transport),
+            Some(Request::Link(ToRw::Attach(attach)))
+                if self.precedes_unreadable(&attach.stand.applied, format) =>
+            {
+                let why = format!(
+                    "the replica cannot read a record of log format {EPOCH_IDS}, so it needs a new copy"
+                );
+                self.refuse(&mut stream, Refusal::TooFarBack, why)
+            }
             Some(Request::Link(ToRw::Attach(attach))) => {
                 let (shipper, start) = self.open(stream, hello, 0, attach)?;
                 let replica = shipper.replica.clone();
@@ -64,14 +73,26 @@ impl Attacher {
         }
     }
 
+    /// Whether a replica that reads `format` would reject a record after `applied`: the start of format 4, or of an
+    /// epoch with an id. It can read all others, so it keeps working if it copies the state after each such record.
+    fn precedes_unreadable(&self, applied: &LastRecord, format: u32) -> bool {
+        let has_id = self.welcome.epoch().is_some_and(|epoch| epoch.id().is_some());
+        let last =
+            if has_id { Some(self.wal.recovered()) } else { self.committer.log.features().format_4_since };
+        format < EPOCH_IDS && Some(applied.lsn) < last
+    }
+
     /// The reason to refuse an embedded replica, if any. Temporary refusals use `Stopping`, so that it retries.
     fn check_embedded(&self, hello: &Hello, format: u32) -> Option<(Refusal, String)> {
         let embedded = &self.committer.replicas.embedded;
         Some(if hello.name.len() > NAME_BYTES_MAX {
             (Refusal::Invalid, format!("the replica's name exceeds {NAME_BYTES_MAX} bytes"))
-        } else if format < NEWEST {
+        } else if format < ENTRY_META {
             // An application must not keep the cluster from raising its log format.
-            (Refusal::Invalid, format!("the replica cannot read log format {NEWEST}; upgrade its library"))
+            (
+                Refusal::Invalid,
+                format!("the replica cannot read log format {ENTRY_META}; upgrade its library"),
+            )
         } else if !embedded.has_room_for(hello.node) {
             let refusal = if embedded.max == 0 { Refusal::Invalid } else { Refusal::Stopping };
             (refusal, format!("it serves at most {} embedded replicas; raise embedded_max", embedded.max))

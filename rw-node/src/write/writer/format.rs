@@ -1,26 +1,29 @@
-//! Appends the record that starts log format 3 (W11).
+//! Appends the record that starts log format 3 (W11) or 4 (E6).
 
 use headwater_node::Reply;
 use headwater_protocol::commit::Outcome;
+use headwater_protocol::formats::EPOCH_IDS;
 use headwater_wal::Prepared;
 
 use super::{Decided, Write, Writer};
 use crate::write::condition::CommitCondition;
 
 impl Writer {
-    /// Appends the format record, unless the log has one. The reply is that of a commit without operations.
-    pub(crate) fn upgrade_format(&self, condition: CommitCondition) -> Decided {
+    /// Appends the record of `format`, unless the log has that format. The reply is that of a commit without operations.
+    pub(crate) fn upgrade_format(&self, format: u32, condition: CommitCondition) -> Decided {
         let committed = |lsn| Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() });
         let mut state = self.state.lock();
         if state.refuses {
             return Decided::not_writable();
         }
-        if let Some(lsn) = state.meta_since {
+        if let Some(lsn) = if format >= EPOCH_IDS { state.format_4_since } else { state.meta_since } {
             return Decided::observed(committed(lsn), lsn);
         }
-        match state.append(Write::Format, &Prepared::format(), condition, self.log.memory_bytes(), self) {
+        let record = Prepared::start_of_format(format);
+        match state.append(Write::Format(format), &record, condition, self.log.memory_bytes(), self) {
             Ok(lsn) => {
-                state.meta_since = Some(lsn);
+                state.meta_since.get_or_insert(lsn);
+                state.format_4_since = (format >= EPOCH_IDS).then_some(lsn);
                 Decided::written(committed(lsn), lsn)
             }
             Err(error) => Decided::refused(error),

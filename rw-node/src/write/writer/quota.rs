@@ -114,7 +114,7 @@ impl State {
     #[inline]
     pub(super) fn admit(&self, write: &Write, stored: u64, writer: &Writer) -> Result<u64, Error> {
         let added = match write {
-            Write::One(Change::Truncate { .. }, _) | Write::Format => return Ok(0),
+            Write::One(Change::Truncate { .. }, _) | Write::Format(_) => return Ok(0),
             Write::One(Change::Append { shard, seqno, data }, lo) => {
                 self.entry_overhead() + data.len() as u64 + if lo == seqno { shard_memory(shard) } else { 0 }
             }
@@ -154,7 +154,7 @@ impl State {
             Write::Commit(steps) if steps.iter().all(|step| step.shard.as_str() == retention::SHARD) => {
                 return Ok(added);
             }
-            Write::One(..) | Write::Format => Demand::new(added, 0),
+            Write::One(..) | Write::Format(_) => Demand::new(added, 0),
             Write::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 let shards: HashSet<_> = adding.map(|step| &step.shard).collect();

@@ -6,6 +6,9 @@ use headwater_client::Promotion;
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_harness::promotion::{hand_over, promote};
 use headwater_protocol::commit::Commit;
+use headwater_protocol::embedded::{Request as EmbeddedRequest, Selection};
+use headwater_protocol::order::AdminCommand;
+use headwater_protocol::replication::{Hello, ToRw};
 use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
 use serde_json::{Value, json};
@@ -198,7 +201,7 @@ async fn a_rejected_write_does_not_raise_the_format() {
 }
 
 #[tokio::test]
-async fn a_member_of_release_f1d3f16_blocks_only_format_3() {
+async fn a_member_of_release_f1d3f16_blocks_only_later_formats() {
     let mut cluster = Cluster::start(&[FORMAT_2], &[]).await;
     let (_reserved, address) = closed_address();
     let mut old = hello(&address, true);
@@ -209,7 +212,7 @@ async fn a_member_of_release_f1d3f16_blocks_only_format_3() {
     commit(&cluster.rw, two_appends()).unwrap();
     let client = cluster.rw.client(PATIENCE).await;
     let error = client.upgrade_format().await.unwrap_err().to_string();
-    assert!(error.contains("cannot use log format 3: member old at"), "{error}");
+    assert!(error.contains("cannot use log format 4: member old at"), "{error}");
     assert!(fs::read_to_string(cluster.rw.data_dir().join("node")).unwrap().ends_with("log format 2\n"));
 
     client.forget("old").await.unwrap();
@@ -217,8 +220,74 @@ async fn a_member_of_release_f1d3f16_blocks_only_format_3() {
     for _ in 0..2 {
         let mut peer = Peer::connect(&cluster.rw);
         peer.send(&old);
-        let refusal = "the cluster's log has format 3, but old reads only format 2; upgrade it";
+        let refusal = "the cluster's log has format 4, but old reads only format 2; upgrade it";
         assert_eq!(peer.receive_any()["message"], refusal);
         cluster.crash_rw().await;
     }
+}
+
+#[tokio::test]
+async fn a_member_of_release_be823bd_blocks_format_4_and_its_client_upgrades_only_to_3() {
+    let mut cluster = Cluster::start(&[FORMAT_2], &[]).await;
+    let (_reserved, address) = closed_address();
+    let mut old = hello(&address, true);
+    old["formats"] = json!({ old["node"].as_str().unwrap(): 3 });
+    drop(welcomed(&cluster.rw, &old));
+    cluster.rw.unset(FORMAT_2.0);
+    cluster.crash_rw().await;
+    let client = cluster.rw.client(PATIENCE).await;
+    let error = client.upgrade_format().await.unwrap_err().to_string();
+    assert!(error.contains("cannot use log format 4: member old at"), "{error}");
+    let command = headwater_client::operation::order(&AdminCommand::UpgradeFormat { format: 3 });
+    cluster.rw.open(PATIENCE).await.unwrap().perform(command, PATIENCE).await.unwrap();
+    cluster.crash_rw().await;
+    assert_eq!(cluster.rw.report().await.log_format, Some(3));
+    let mut peer = Peer::connect(&cluster.rw);
+    peer.send(&old);
+    let welcome = peer.receive_any();
+    assert!(
+        welcome["history"].as_array().unwrap().iter().all(|epoch| epoch.get("id").is_none()),
+        "{welcome}"
+    );
+}
+
+#[tokio::test]
+async fn an_embedded_replica_of_release_be823bd_copies_the_state_instead_of_a_record_of_format_4() {
+    let mut cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
+    let mut old = serde_json::to_value(ToRw::Hello(Hello::embedded(
+        Uuid::max(),
+        "old".into(),
+        "headwater".into(),
+        None,
+    )))
+    .unwrap();
+    old["formats"] = json!({ Uuid::max().to_string(): 3 });
+    let copy = |rw: &Node| {
+        let mut peer = welcomed(rw, &old);
+        peer.send(&serde_json::to_value(EmbeddedRequest::Copy(Selection::default())).unwrap());
+        peer.receive_any()
+    };
+    let attach = |rw: &Node, applied: &Value| {
+        let (mut peer, mut attach) = (welcomed(rw, &old), message("to-rw/attach"));
+        attach["stand"] = json!({ "applied": applied, "received": applied });
+        peer.send(&attach);
+        peer.receive_any()
+    };
+    let in_format_3 = copy(&cluster.rw);
+    cluster.rw.unset("log-format-max");
+    cluster.crash_rw().await;
+    assert_eq!(attach(&cluster.rw, &in_format_3)["say"], "attached");
+
+    cluster.rw.client(PATIENCE).await.upgrade_format().await.unwrap();
+    assert_eq!(attach(&cluster.rw, &in_format_3)["refusal"], "too-far-back");
+    let in_format_4 = copy(&cluster.rw);
+    assert_eq!(attach(&cluster.rw, &in_format_4)["say"], "attached");
+
+    cluster.crash_rw().await;
+    assert_eq!(attach(&cluster.rw, &in_format_4)["refusal"], "too-far-back");
+    assert_eq!(attach(&cluster.rw, &copy(&cluster.rw))["say"], "attached");
+    let mut peer = Peer::connect(&cluster.rw);
+    peer.send(&old);
+    let history = peer.receive_any()["history"].take();
+    assert!(history[2]["id"].is_u64() && history[2]["lease_ms"] == history[0]["lease_ms"], "{history}");
 }

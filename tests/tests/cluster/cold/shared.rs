@@ -1,5 +1,6 @@
 //! Shared storage, rules A1 to A6 of `docs/shared-storage.md`.
 
+mod branches;
 mod bucket;
 mod only_copy;
 

@@ -75,6 +75,37 @@ async fn a_watch_resumes_and_reports_removed_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn e6_a_stream_does_not_resume_after_a_rollback_that_repeats_its_epoch_and_lsn() {
+    let mut cluster = cluster(&[], 0).await;
+    cluster.history().waive("the test rolls the log back");
+    let (rw, backup) = (&mut cluster.rw, cluster.dir.path().join("backup"));
+    rw.kill();
+    headwater_harness::files::copy_all(&rw.data_dir(), &backup).unwrap();
+    rw.start().await;
+    let mut http = Http::to(rw).await;
+    let lsn = http.call("POST /shards/a", "same").await.ok()["lsn"].take();
+    let mut resumptions = Vec::new();
+    for path in ["/feed?follow=false", "/watch/a?from=0&follow=false"] {
+        let (id, _) = Http::to(rw).await.stream(path).await.event("message").await;
+        resumptions.push(format!("{path} | Last-Event-ID: {id}"));
+    }
+    rw.kill();
+    rw.start().await;
+    for resumption in &resumptions {
+        Http::to(rw).await.stream(resumption).await.event("caught-up").await;
+    }
+    rw.kill();
+    std::fs::remove_dir_all(rw.data_dir()).unwrap();
+    std::fs::rename(backup, rw.data_dir()).unwrap();
+    rw.start().await;
+    let mut http = Http::to(rw).await;
+    assert_eq!(http.call("POST /shards/a", "size").await.ok()["lsn"], lsn);
+    for resumption in &resumptions {
+        http.get(resumption).await.error(410, "history-changed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stream_does_not_resume_after_a_lost_write() {
     let mut cluster = cluster(&[], 1).await;
     let client = client(&cluster).await;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use headwater_json::{EntryJson, SeqnoJson};
 use headwater_node::{Operation, Read, Reply};
-use headwater_protocol::{Consistency, EntryMeta, Error, Seqno};
+use headwater_protocol::{Consistency, EntryMeta, Error, Lsn, Seqno};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -29,24 +29,34 @@ pub(super) struct Watch {
     follow: bool,
 }
 
-/// An event's id, written `NEXT-LSN`. Clients store it, so the text must stay readable.
+/// An event's id, written `NEXT-LSN` or `NEXT-LSN-TIME`. Clients store it, so the text must stay readable.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Position {
     /// The seqno of the next entry.
     next: u64,
-    /// The LSN of the entry before it, or 0 if that is unknown. LSNs never repeat (E2), so it identifies the history.
+    /// The LSN of the entry before it, or 0 if that is unknown. No failover reuses an LSN (E2).
     lsn: u64,
+    /// That entry's time, because a rollback does reuse LSNs. Nodes before log format 4 cannot parse it, so it is
+    /// present only in epochs with an id (E6).
+    time_ms: Option<u64>,
 }
 
 impl Position {
-    fn after(seqno: Seqno, meta: Option<EntryMeta>) -> Position {
-        Position { next: seqno.get() + 1, lsn: meta.map_or(0, |meta| meta.lsn.get()) }
+    fn after(seqno: Seqno, meta: Option<EntryMeta>, ids_since: Option<Lsn>) -> Position {
+        let time_ms =
+            meta.zip(ids_since).and_then(|(meta, since)| (meta.lsn > since).then_some(meta.time_ms));
+        Position { next: seqno.get() + 1, lsn: meta.map_or(0, |meta| meta.lsn.get()), time_ms }
+    }
+
+    fn is_after(self, meta: EntryMeta) -> bool {
+        self.lsn == meta.lsn.get() && self.time_ms.is_none_or(|time_ms| time_ms == meta.time_ms)
     }
 }
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.next, self.lsn)
+        write!(f, "{}-{}", self.next, self.lsn)?;
+        self.time_ms.map_or(Ok(()), |time_ms| write!(f, "-{time_ms}"))
     }
 }
 
@@ -54,13 +64,14 @@ impl FromStr for Position {
     type Err = ();
 
     fn from_str(text: &str) -> std::result::Result<Position, ()> {
-        let (next, lsn) = text.split_once('-').ok_or(())?;
-        Ok(Position { next: next.parse().map_err(drop)?, lsn: lsn.parse().map_err(drop)? })
+        let mut numbers = text.splitn(3, '-').map(|number| number.parse().map_err(drop));
+        let (next, lsn) = (numbers.next().ok_or(())??, numbers.next().ok_or(())??);
+        Ok(Position { next, lsn, time_ms: numbers.next().transpose()? })
     }
 }
 
 pub(super) async fn watch(call: Call, query: Watch, (): ()) -> Result<Events<EntryJson>> {
-    let from = query.from.map(|from| Position { next: Seqno::from(from).get(), lsn: 0 });
+    let from = query.from.map(|from| Position { next: Seqno::from(from).get(), ..Position::default() });
     let start = last_event_id(&call)?.or(from);
     Ok(Events::start(call, |producer| produce(producer, start, query.follow)))
 }
@@ -77,7 +88,7 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
         return Err(ApiError::new(StatusCode::GONE, "history-changed", why));
     }
     // A start right after the head gets its LSN, so that a resumption can check it.
-    let start = start.filter(|start| *start != Position { lsn: 0, ..end });
+    let start = start.filter(|start| *start != Position { next: end.next, ..Position::default() });
     let (mut position, mut has_caught_up) = (start.unwrap_or(end), false);
     let from = Seqno::new(position.next).map_err(ApiError::invalid)?;
     let mut replies =
@@ -95,9 +106,10 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
         let (Reply::Watched { entries, .. }, metas) = producer.next(&mut replies).await? else {
             return Err(ApiError::unexpected_reply());
         };
+        let ids_since = producer.call.api.current.epoch_ids_since();
         let write = |out: &mut Buffer| {
             entries.iter().enumerate().try_for_each(|(index, entry)| {
-                position = Position::after(entry.seqno, metas.get(index));
+                position = Position::after(entry.seqno, metas.get(index), ids_since);
                 write_event(out, "message", Some(&position), &EntryJson::new(entry, metas.get(index)))
             })
         };
@@ -111,9 +123,12 @@ async fn end_of_shard(call: &Call) -> Result<Position> {
     let (Reply::Heads { mut shards, .. }, metas) = call.read(read).await? else {
         return Err(ApiError::unexpected_reply());
     };
+    let ids_since = call.api.current.epoch_ids_since();
     match shards.pop().flatten() {
         Some(shard) if shard.deleted => Err(Error::shard_deleted(&shard.name, shard.head).into()),
-        shard => Ok(shard.map(|shard| Position::after(shard.head, metas.get(0))).unwrap_or_default()),
+        shard => {
+            Ok(shard.map(|shard| Position::after(shard.head, metas.get(0), ids_since)).unwrap_or_default())
+        }
     }
 }
 
@@ -127,5 +142,5 @@ async fn is_lost(call: &Call, position: Position, consistency: Consistency) -> R
     };
     Ok(entries
         .first()
-        .is_none_or(|entry| entry.seqno == from && Position::after(from, metas.get(0)) != position))
+        .is_none_or(|entry| entry.seqno == from && !metas.get(0).is_some_and(|meta| position.is_after(meta))))
 }

@@ -181,7 +181,7 @@ fn a_prefix_check_in_steps_sees_a_change_behind_it() {
 fn w11_the_format_record_is_logged_once_and_divides_the_writes_in_flight() {
     let test = unflushed(100, 64 << 10);
     test.cas("a", None);
-    let (first, again) = (test.writer.upgrade_format(LOCAL), test.writer.upgrade_format(LOCAL));
+    let (first, again) = (test.writer.upgrade_format(3, LOCAL), test.writer.upgrade_format(3, LOCAL));
     assert_eq!([first.after, again.after], [test.wal.appended(); 2]);
     let later = test.cas("a", Some(0)).after;
     let expected = test.writer.uncommitted.load(Relaxed);
@@ -195,7 +195,7 @@ fn w11_the_format_record_is_logged_once_and_divides_the_writes_in_flight() {
 fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
     let mut test = unflushed(100, 64 << 10);
     test.cas("old", None);
-    test.writer.upgrade_format(LOCAL);
+    test.writer.upgrade_format(3, LOCAL);
     test.cas("new", None);
     test.make_visible();
     let mut plan = headwater_node::memory::Plan::default();
@@ -211,7 +211,7 @@ fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
 fn a_record_that_the_log_refuses_does_not_raise_the_format() {
     let test = unflushed(100, 64 << 10);
     test.writer.close().unwrap();
-    assert_eq!(test.writer.upgrade_format(LOCAL).reply, Error::Stopping.into());
+    assert_eq!(test.writer.upgrade_format(3, LOCAL).reply, Error::Stopping.into());
     assert_eq!(
         test.commit(Commit::new().append(&name("a"), "").append(&name("b"), "")).0,
         Err(Error::Stopping)

@@ -173,13 +173,19 @@ async fn a2_a_file_of_a_discarded_epoch_is_uploaded_again() {
     let mut cluster = start(&backup, |rw| rw).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
+    let mut ro = join(&cluster, &backup, |ro| ro).await;
+    cluster.rw.on_an_ros_disk(archived(&cluster.rw).await).await;
+    let old = cluster.rw.status().await.node;
     cluster.rw.kill();
-    let discarded =
-        PathBuf::from(format!("{}/{:020}-00000000-0000-0000-0000-000000000000/history", backup.place, 1));
+    ro.kill();
+    // As if the RW had restarted and uploaded the file, and the RO had received no record of that epoch.
+    let discarded = PathBuf::from(format!("{}/{:020}-{old}/history", backup.place, 2));
     let first = backup.files().remove(0);
     fs::create_dir_all(&discarded).unwrap();
     fs::rename(&first, discarded.join(first.file_name().unwrap())).unwrap();
-    cluster.rw.start().await;
+    ro.start().await;
+    promote(&ro.client(PATIENCE).await, &Promotion::default()).await;
+    cluster.rw = ro;
     backup.next_checkpoint(&cluster.rw).await;
     backup.make_prunable(&cluster.rw, Lsn::ZERO).await;
     backup.prune(0).await;
