@@ -15,6 +15,7 @@ mod create;
 mod evict;
 mod feed;
 mod file;
+mod lost;
 mod offload;
 mod remote;
 mod source;
@@ -181,7 +182,7 @@ impl LayerStore {
     }
 
     /// If the layers end before `end`, adds a placeholder that marks the remaining LSNs as missing.
-    pub(crate) fn require(&self, end: Lsn) {
+    pub fn require(&self, end: Lsn) {
         if self.end() < end {
             self.insert(Layer::missing(&self.dir, self.end()..end));
         }

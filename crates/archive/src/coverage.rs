@@ -74,16 +74,19 @@ pub(crate) fn choose(
     range: Range<Lsn>,
     lsn: Lsn,
 ) -> Result<Vec<ArchivedLayer>, Range<Lsn>> {
+    let (chosen, gaps) = available(layers, range, lsn);
+    gaps.into_iter().next().map_or(Ok(chosen), Err)
+}
+
+/// The layers that cover the most of `range` for a replay that stops at `lsn`, and the gaps. Both are in order.
+pub(crate) fn available(
+    layers: &[ArchivedLayer],
+    range: Range<Lsn>,
+    lsn: Lsn,
+) -> (Vec<ArchivedLayer>, Vec<Range<Lsn>>) {
     let (current, _) = split(layers, lsn);
     let (names, gaps) = cover(current.iter().map(|layer| layer.name), range);
-    match gaps.into_iter().next() {
-        Some(gap) => Err(gap),
-        None => Ok(current
-            .into_iter()
-            .filter(|layer| names.binary_search(&layer.name).is_ok())
-            .cloned()
-            .collect()),
-    }
+    (current.into_iter().filter(|layer| names.binary_search(&layer.name).is_ok()).cloned().collect(), gaps)
 }
 
 /// The indexes of the `local` layers whose upload lets a prune free substantial space. `local` has the names and sizes

@@ -28,6 +28,7 @@ mod location;
 mod names;
 mod owner;
 mod period;
+mod provenance;
 mod prune;
 mod read;
 mod restore;
@@ -55,7 +56,7 @@ pub use crate::error::ArchiveError;
 pub use crate::history::Log;
 pub use crate::layers::ArchivedLayer;
 pub use crate::prune::PrunePlan;
-pub use crate::restore::{Restored, Until};
+pub use crate::restore::{Restored, Salvaged, Until};
 pub use crate::shared::Catalog;
 pub use crate::verify::{RestorableRange, Verification};
 

@@ -1,6 +1,7 @@
 //! Point-in-time restore into the data directory of a new cluster.
 
 mod offload;
+mod salvage;
 mod staging;
 
 use std::fs;
@@ -13,8 +14,9 @@ use headwater_wal::{AnyRecord, AnyRecordInfo, DataDir, OpenError};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+pub use self::salvage::Salvaged;
 use self::staging::Staging;
-use crate::contents::{Checkpoint, Extent};
+use crate::contents::{Checkpoint, Contents, Extent};
 use crate::history::warn_skipped;
 use crate::names::EpochDir;
 use crate::{Archive, ArchiveError, ArchivedLayer, Log, coverage};
@@ -71,14 +73,30 @@ struct Replay {
     last: LastRecord,
     /// Replay stopped at a record after the requested point.
     is_over: bool,
+    /// It stopped at a corrupt record.
+    damage: Option<ArchiveError>,
 }
 
 /// The archive's layers, less those that a download has found corrupt or deleted.
 struct Layers {
     usable: Vec<ArchivedLayer>,
-    corruption: Option<ArchiveError>,
+    corruption: Vec<ArchiveError>,
+    /// Whether a range without a valid layer becomes a missing one, instead of failing the attempt.
+    accepts_gaps: bool,
     /// If the restore offloads: those for which the current attempt has stubs.
     offloaded: Option<Vec<ArchivedLayer>>,
+}
+
+/// What all attempts of one restore share.
+struct Job<'a> {
+    archive: &'a Archive,
+    contents: Contents,
+    log: Log,
+    dir: DataDir,
+    offload_to: Option<&'a Archive>,
+    target: Target,
+    /// Why the requested time is ambiguous.
+    doubts: Vec<String>,
 }
 
 impl Archive {
@@ -98,33 +116,10 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(Restored, Vec<String>), ArchiveError> {
-        let mut contents = self.stable_contents().await?;
-        let log = self.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
-        let dir = DataDir::open(dir)?;
-        if dir.has_log()? {
-            return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
-        }
-        if let Some(target) = offload_to {
-            target.check_unused(|other| other.node == dir.node()).await?;
-        }
-        let (lsn, doubts) = match until {
-            Until::End => (Lsn::new(u64::MAX), Vec::new()),
-            Until::Lsn(lsn) => (lsn, Vec::new()),
-            Until::Time(time_ms) => self.find_time(&contents, &log.history, time_ms).await?,
-        };
-        let target = Target { until, lsn };
-        // Try the checkpoints from newest to oldest, then the start of the log.
-        let candidates =
-            contents.checkpoints_of(&log.history).filter(|checkpoint| checkpoint.whole <= target.lsn);
-        let candidates = Vec::from_iter(candidates.map(Some).chain([None]));
-        let mut why = ArchiveError::Nothing;
-        let mut layers =
-            Layers { usable: contents.layers_of(&log.history), corruption: None, offloaded: None };
-        let had_layers = !layers.usable.is_empty()
-            || contents.checkpoints_of(&log.history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
-        for begin in candidates {
-            let from = begin.map_or(Lsn::ZERO, |checkpoint| checkpoint.from);
-            let (extents, end) = contents.log_from(&log.history, from);
+        let job = Job::new(self, dir, offload_to, until).await?;
+        let (mut layers, mut why) = (job.layers(false), ArchiveError::Nothing);
+        for begin in job.bases() {
+            let (extents, end) = job.log_from(begin);
             let needed = begin.map_or(Lsn::new(1), |checkpoint| checkpoint.whole);
             let needed = if let Until::Lsn(lsn) = until { needed.max(lsn) } else { needed };
             if end < needed {
@@ -134,57 +129,43 @@ impl Archive {
                 continue;
             }
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
-            let (staging, rest) = (Staging::new(&dir, whole)?, replay_bytes(begin, &extents));
-            layers.offloaded = offload_to.map(|_| Vec::new());
+            let (staging, rest) = (Staging::new(&job.dir, whole)?, replay_bytes(begin, &extents));
             let advance = |fetched, total| progress(fetched, total + rest);
             let fetched = match self
-                .restore_layers(&staging, &mut layers, layers_end, target.lsn.min(end), advance)
+                .restore_layers(&staging, &mut layers, layers_end, job.target.lsn.min(end), advance)
                 .await?
             {
                 Ok(fetched) => fetched,
                 Err(gap) => {
-                    let error =
-                        self.missing_layers(&gap, "`headwater archive verify` lists what can be restored");
+                    let remark = "`headwater archive verify` lists what can be restored, and `headwater restore \
+                                  --salvage` restores the rest";
+                    let (error, from) =
+                        (self.missing_layers(&gap, remark), begin.map_or(Lsn::ZERO, |begin| begin.from));
                     warn!(%error, checkpoint = %from, "skipping a checkpoint without its history files");
                     if !why.is_corruption() {
-                        why = layers.corruption.take().unwrap_or(error);
+                        why = layers.corruption.pop().unwrap_or(error);
                     }
                     continue;
                 }
             };
             let progress = |done, total| progress(fetched + done, fetched + total);
-            let replay = match self.replay(&staging, &log, begin, &extents, target, &progress).await {
+            let replay = match job.replay(&staging, begin, &extents, &progress).await {
                 Err(error @ ArchiveError::Open(OpenError::Checkpoint { .. } | OpenError::Version { .. })) => {
                     warn!(%error, "skipping an unreadable checkpoint in the archive");
                     why = error;
                     continue;
                 }
+                Ok(Replay { damage: Some(error), .. }) => return Err(error),
                 replay => replay?,
             };
+            let is_cut_short = job.is_cut_short(&replay, end);
             // The gap may hold changes from before the requested time.
-            let has_gap =
-                contents.log_end(&log.history) > end || contents.orphans(&log.history).next().is_some();
-            // Checkpoints are uploaded sooner than log. One that is ahead shows that changes are missing.
-            let is_behind = contents.checkpoints_of(&log.history).any(|checkpoint| checkpoint.whole > end);
-            let is_cut_short = !replay.is_over && (has_gap || is_behind);
-            if is_cut_short && has_gap && matches!(until, Until::Time(_)) {
+            if is_cut_short && job.has_gap(end) && matches!(until, Until::Time(_)) {
                 return Err(ArchiveError::TooShort { end });
             }
-            if replay.last.lsn == Lsn::ZERO {
-                return Err(ArchiveError::Nothing);
-            }
-            if replay.last.lsn < staging.store.horizon() {
-                return Err(ArchiveError::TooShort { end: replay.last.lsn });
-            }
-            if let Some((target, offloaded)) = offload_to.zip(layers.offloaded) {
-                let own = EpochDir { epoch: replay.last.epoch, node: dir.node(), id: None };
-                self.copy_layers(&offloaded, target, own, |done, total| progress(rest + done, rest + total))
-                    .await?;
-            }
-            return Ok((
-                bootstrap_cluster(&dir, log.clone(), &staging, &replay, had_layers, is_cut_short)?,
-                doubts,
-            ));
+            let progress = |done, total| progress(rest + done, rest + total);
+            let restored = job.finish(&staging, &replay, &layers, is_cut_short, progress).await?;
+            return Ok((restored, job.doubts.clone()));
         }
         Err(why)
     }
@@ -199,57 +180,126 @@ impl Archive {
         progress: impl Fn(u64, u64),
     ) -> Result<Result<u64, Range<Lsn>>, ArchiveError> {
         let mut fetched = 0;
-        while staging.store.end() < end {
-            let chosen = match coverage::choose(&layers.usable, staging.store.end()..end, lsn) {
-                Ok(chosen) => chosen,
-                Err(gap) => return Ok(Err(gap)),
-            };
+        layers.offloaded.iter_mut().for_each(Vec::clear);
+        'choose: loop {
+            let (chosen, gaps) = coverage::available(&layers.usable, staging.store.end()..end, lsn);
+            if let Some(gap) = gaps.into_iter().next().filter(|_| !layers.accepts_gaps) {
+                return Ok(Err(gap));
+            }
             let total = fetched + chosen.iter().map(|layer| layer.bytes).sum::<u64>();
             for layer in chosen {
                 progress(fetched, total);
-                let file = match layers.offloaded {
-                    Some(_) => self.verify_layer(&layer).await.map(|()| None),
-                    None => self.fetch_layer(&layer, &staging.path).await.map(Some),
-                };
-                let file = match file {
+                match self.restore_layer(staging, layers, &layer).await {
                     Err(error) if error.is_corruption() || error.is_not_found() => {
                         warn!(%error, "skipping an unreadable history file in the archive");
                         layers.usable.retain(|other| *other != layer);
-                        if error.is_corruption() {
-                            layers.corruption = Some(error);
-                        }
-                        break;
+                        layers.corruption.extend(Some(error).filter(ArchiveError::is_corruption));
+                        continue 'choose;
                     }
-                    file => file?,
-                };
-                fetched += layer.bytes;
-                if let Some(file) = file {
-                    staging.store.extend(&file)?;
-                    // The file is still there if only a part of it was copied.
-                    let _ = fs::remove_file(&file.path);
-                } else {
-                    staging.store.extend_offloaded(&[layer.name])?;
-                    layers.offloaded.get_or_insert_default().push(layer);
+                    restored => restored?,
                 }
+                fetched += layer.bytes;
             }
+            staging.store.require(end);
+            return Ok(Ok(fetched));
         }
-        Ok(Ok(fetched))
+    }
+
+    /// Verifies `layer`, and extends the store with it or its stub. A range before it is marked as missing.
+    async fn restore_layer(
+        &self,
+        staging: &Staging,
+        layers: &mut Layers,
+        layer: &ArchivedLayer,
+    ) -> Result<(), ArchiveError> {
+        let Some(offloaded) = &mut layers.offloaded else {
+            let file = self.fetch_layer(layer, &staging.path).await?;
+            staging.store.require(layer.name.from);
+            staging.store.extend(&file)?;
+            // The file is still there if only a part of it was copied.
+            let _ = fs::remove_file(&file.path);
+            return Ok(());
+        };
+        let file = self.verified_copy(layer).await?;
+        staging.store.require(layer.name.from);
+        staging.store.extend_offloaded(&[layer.name])?;
+        offloaded.push(layer.clone());
+        if layers.accepts_gaps {
+            staging.fill_last_stub(&file)?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Job<'a> {
+    async fn new(
+        archive: &'a Archive,
+        dir: &Path,
+        offload_to: Option<&'a Archive>,
+        until: Until,
+    ) -> Result<Job<'a>, ArchiveError> {
+        let mut contents = archive.stable_contents().await?;
+        let log = archive.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
+        let dir = DataDir::open(dir)?;
+        if dir.has_log()? {
+            return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
+        }
+        if let Some(target) = offload_to {
+            target.check_unused(|other| other.node == dir.node()).await?;
+        }
+        let (lsn, doubts) = match until {
+            Until::End => (Lsn::new(u64::MAX), Vec::new()),
+            Until::Lsn(lsn) => (lsn, Vec::new()),
+            Until::Time(time_ms) => archive.find_time(&contents, &log.history, time_ms).await?,
+        };
+        Ok(Job { archive, contents, log, dir, offload_to, target: Target { until, lsn }, doubts })
+    }
+
+    /// The checkpoints up to the target, newest first, and then the start of the log.
+    fn bases(&self) -> Vec<Option<&Checkpoint>> {
+        let checkpoints = self.contents.checkpoints_of(&self.log.history);
+        checkpoints.filter(|checkpoint| checkpoint.whole <= self.target.lsn).map(Some).chain([None]).collect()
+    }
+
+    fn layers(&self, accepts_gaps: bool) -> Layers {
+        let (usable, offloaded) =
+            (self.contents.layers_of(&self.log.history), self.offload_to.map(|_| Vec::new()));
+        Layers { usable, corruption: Vec::new(), accepts_gaps, offloaded }
+    }
+
+    /// The log after `begin` up to the first gap, and its end.
+    fn log_from(&self, begin: Option<&Checkpoint>) -> (Vec<Extent<'_>>, Lsn) {
+        self.contents.log_from(&self.log.history, begin.map_or(Lsn::ZERO, |begin| begin.from))
+    }
+
+    /// Whether the archive has log beyond a gap at `end`.
+    fn has_gap(&self, end: Lsn) -> bool {
+        self.contents.log_end(&self.log.history) > end
+            || self.contents.orphans(&self.log.history).next().is_some()
+    }
+
+    /// Whether `replay` lacks changes, because its log stops at `end`.
+    fn is_cut_short(&self, replay: &Replay, end: Lsn) -> bool {
+        // Checkpoints are uploaded sooner than log. One that is ahead shows that changes are missing.
+        let is_behind =
+            self.contents.checkpoints_of(&self.log.history).any(|checkpoint| checkpoint.whole > end);
+        !replay.is_over && (self.has_gap(end) || is_behind)
     }
 
     async fn replay(
         &self,
         staging: &Staging,
-        log: &Log,
         begin: Option<&Checkpoint>,
         extents: &[Extent<'_>],
-        target: Target,
         progress: &(impl Fn(u64, u64) + Send + Sync),
     ) -> Result<Replay, ArchiveError> {
+        let (archive, log, target) = (self.archive, &self.log, self.target);
         let (total, state) = (replay_bytes(begin, extents), &staging.state);
         let mut last = LastRecord::default();
         if let Some(begin) = begin {
-            last =
-                self.read_checkpoint(log, begin, &staging.path, |path| checkpoint::load(path, state)).await?;
+            last = archive
+                .read_checkpoint(log, begin, &staging.path, |path| checkpoint::load(path, state))
+                .await?;
             staging.advance(last.lsn)?;
         }
         let mut fetched = replay_bytes(begin, &[]);
@@ -267,39 +317,55 @@ impl Archive {
             staging.advance(info.end)?;
             Ok(ControlFlow::Continue(()))
         };
-        let is_over = match self.read_log(&log.history, extents, &mut last, advance, apply).await {
+        let (is_over, damage) = match archive.read_log(&log.history, extents, &mut last, advance, apply).await
+        {
             // The corrupt record comes after the requested point.
-            Err(ArchiveError::Damaged { lsn, .. }) if target.until == Until::Lsn(lsn) => true,
-            read => read?.is_break(),
+            Err(ArchiveError::Damaged { lsn, .. }) if target.until == Until::Lsn(lsn) => (true, None),
+            Err(error @ ArchiveError::Damaged { .. }) => (false, Some(error)),
+            read => (read?.is_break(), None),
         };
-        Ok(Replay { last, is_over })
+        Ok(Replay { last, is_over, damage })
+    }
+
+    /// Copies the offloaded layers, and writes the checkpoint from which the new cluster's RW starts.
+    async fn finish(
+        &self,
+        staging: &Staging,
+        replay: &Replay,
+        layers: &Layers,
+        is_cut_short: bool,
+        progress: impl Fn(u64, u64),
+    ) -> Result<Restored, ArchiveError> {
+        let (dir, from) = (&self.dir, replay.last);
+        if from.lsn == Lsn::ZERO {
+            return Err(ArchiveError::Nothing);
+        }
+        if from.lsn < staging.store.horizon() {
+            return Err(ArchiveError::TooShort { end: from.lsn });
+        }
+        if let Some((target, offloaded)) = self.offload_to.zip(layers.offloaded.as_ref()) {
+            let own = EpochDir { epoch: from.epoch, node: dir.node(), id: None };
+            self.archive.copy_layers(offloaded, target, own, progress).await?;
+        }
+        let Log { cluster, segment_bytes, mut history, .. } = self.log.clone();
+        let had_layers = self.contents.layers.iter().any(|layer| layer.is_in(&history))
+            || self.contents.checkpoints_of(&history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
+        history.0.retain(|epoch| epoch.epoch <= from.epoch);
+        if let Some(current) = history.0.last_mut() {
+            // The new cluster has no leases to wait for, and this directory's node is its first RW.
+            (current.node, current.lease_ms) = (dir.node(), 0);
+        }
+        let cluster_id = Uuid::new_v4();
+        let about = Metadata { cluster, cluster_id, segment_bytes, history, from };
+        let checkpoint::Info { shards, entries, data_bytes, .. } =
+            staging.install(dir, &about, had_layers)?;
+        info!(dir = %dir.path().display(), lsn = %from.lsn, "restored");
+        let (cluster, lsn, time_ms) = (about.cluster, from.lsn, from.time_ms);
+        let is_last = !replay.is_over;
+        Ok(Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes })
     }
 }
 
 fn replay_bytes(begin: Option<&Checkpoint>, extents: &[Extent<'_>]) -> u64 {
     extents.iter().map(|extent| extent.to.since(extent.from)).chain(begin.map(|begin| begin.bytes)).sum()
-}
-
-/// Writes the checkpoint from which the new cluster's RW starts.
-fn bootstrap_cluster(
-    dir: &DataDir,
-    log: Log,
-    staging: &Staging,
-    replay: &Replay,
-    had_layers: bool,
-    is_cut_short: bool,
-) -> Result<Restored, ArchiveError> {
-    let Log { cluster, segment_bytes, mut history, .. } = log;
-    let (cluster_id, from) = (Uuid::new_v4(), replay.last);
-    history.0.retain(|epoch| epoch.epoch <= from.epoch);
-    if let Some(current) = history.0.last_mut() {
-        // The new cluster has no leases to wait for, and this directory's node is its first RW.
-        (current.node, current.lease_ms) = (dir.node(), 0);
-    }
-    let about = Metadata { cluster, cluster_id, segment_bytes, history, from };
-    let written = staging.install(dir, &about, had_layers)?;
-    info!(dir = %dir.path().display(), lsn = %from.lsn, "restored");
-    let checkpoint::Info { shards, entries, data_bytes, .. } = written;
-    let (cluster, lsn, time_ms, is_last) = (about.cluster, from.lsn, from.time_ms, !replay.is_over);
-    Ok(Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes })
 }

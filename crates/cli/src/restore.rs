@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_archive::{Archive, ArchiveError, Restored, Until};
+use headwater_archive::{Archive, ArchiveError, Restored, Salvaged, Until};
 use headwater_protocol::Lsn;
 use headwater_protocol::text::{Name, needs_escape};
 use headwater_wal::layers::cover;
@@ -14,6 +14,9 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::time::{self, Time};
 use crate::units;
+
+/// The text output lists this many ranges of lost entries.
+const LISTED_MAX: usize = 20;
 
 /// What to restore, and where to.
 #[derive(Args, Debug)]
@@ -33,6 +36,9 @@ pub(crate) struct RestoreArgs {
     /// Copy the history files to this new, empty archive instead of DIR, for a cluster with shared storage
     #[arg(long, value_name = "ARCHIVE", requires = "to")]
     offload_to: Option<String>,
+    /// If the archive is damaged, restore all that is readable and list what is lost
+    #[arg(long, requires = "to")]
+    salvage: bool,
 }
 
 pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure> {
@@ -53,18 +59,33 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
     };
     let offload_to = args.offload_to.as_deref().map(Archive::open).transpose()?;
     let progress = out.progress("restore", 0);
-    let (restored, doubts) = archive
-        .restore_into(&to, offload_to.as_ref(), until, |done, total| progress.set_of(done, total))
-        .await?;
+    let advance = |done, total| progress.set_of(done, total);
+    let (restored, doubts, salvaged) = if args.salvage {
+        let salvaged = archive.salvage_into(&to, offload_to.as_ref(), until, advance).await?;
+        (salvaged.restored.clone(), salvaged.ambiguities.clone(), Some(salvaged))
+    } else {
+        let restored = archive.restore_into(&to, offload_to.as_ref(), until, advance).await;
+        restored.map(|(restored, doubts)| (restored, doubts, None)).map_err(suggest_salvage)?
+    };
     drop(progress);
     let Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes } =
         restored;
-    let json = json!({
+    let mut json = json!({
         "dir": to.display().to_string(), "cluster": cluster, "cluster_id": cluster_id,
         "lsn": lsn, "time_ms": time_ms, "is_cut_short": is_cut_short, "is_last": is_last,
         "shards": shards, "entries": entries, "data_bytes": data_bytes,
         "requested_time_ms": args.time.map(|time| time.unix_ms), "ambiguities": doubts,
     });
+    if let Some(Salvaged { lost_ranges, lost_entries, damage, .. }) = &salvaged {
+        json["lost_ranges"] =
+            lost_ranges.iter().map(|lsns| json!({ "from": lsns.start, "to": lsns.end })).collect();
+        json["lost_entries"] = lost_entries
+            .iter()
+            .map(|(shard, seqnos)| json!({ "shard": shard.as_str(), "first": seqnos.start, "last": seqnos.end - 1 }))
+            .collect();
+        json["damage"] = json!(damage);
+        damage.iter().for_each(|error| out.note(format_args!("warning: {error}")));
+    }
     if !doubts.is_empty() {
         out.note(format_args!(
             "warning: the requested time is ambiguous: {}. Check the result; --lsn selects another point",
@@ -83,7 +104,7 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
     Ok(out.outcome(Exit::Done, &json, || {
         let shared = args.offload_to.as_ref().map(|to| format!(" --archive {} --offload-above 10GiB", shell_word(to)));
         format!(
-            "restored up to LSN {lsn} ({}): {} with {}, {}\n\
+            "restored up to LSN {lsn} ({}): {} with {}, {}\n{}\
              Start it with: rw-node --data-dir {} --cluster {}{}\n\
              Add your usual settings. This is a new cluster: give it {} new archive, start its ROs with empty data directories, and restart its clients.\n\
              Any retention policies are restored too. To keep entries that have since expired, add --retention-every off.",
@@ -91,12 +112,44 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
             units::of(shards, "shard", "shards"),
             units::of(entries, "entry", "entries"),
             units::bytes(data_bytes),
+            salvaged.as_ref().map(describe_losses).unwrap_or_default(),
             shell_word(&to.to_string_lossy()),
             shell_word(&cluster),
             shared.as_deref().unwrap_or_default(),
             if shared.is_some() { "that" } else { "a" },
         )
     }))
+}
+
+/// Names `--salvage` in an error that damage can cause. That for missing history files already does.
+fn suggest_salvage(error: ArchiveError) -> Failure {
+    let (is_gap, is_history) =
+        (matches!(error, ArchiveError::TooShort { .. }), matches!(error, ArchiveError::History { .. }));
+    match Failure::from(error) {
+        failure if is_gap || (failure.exit() == Exit::Damaged && !is_history) => {
+            let advice = "If the archive is damaged for good, pass --salvage to restore all that is readable";
+            Failure::Advised { failure: failure.into(), advice: advice.into(), seqno: None }
+        }
+        failure => failure,
+    }
+}
+
+/// Complete lines, or nothing if no history is lost.
+fn describe_losses(Salvaged { lost_ranges, lost_entries, .. }: &Salvaged) -> String {
+    let mut text = String::new();
+    for lsns in lost_ranges {
+        text += &format!("lost: the history from LSN {} to {}\n", lsns.start, lsns.end);
+    }
+    for (shard, seqnos) in lost_entries.iter().take(LISTED_MAX) {
+        text += &format!("  {}: seqnos {} to {}\n", Name(shard.as_str()), seqnos.start, seqnos.end - 1);
+    }
+    if lost_entries.len() > LISTED_MAX {
+        text += &format!("  and {} more; --json lists all\n", lost_entries.len() - LISTED_MAX);
+    }
+    if !lost_ranges.is_empty() {
+        text += "Reads of these entries fail, and nodes report history-corrupt, until you truncate them.\n";
+    }
+    text
 }
 
 async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failure> {

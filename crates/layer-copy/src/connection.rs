@@ -16,6 +16,13 @@ pub(crate) struct Connection {
     pub(crate) end: Lsn,
 }
 
+/// A source's response to a request for one layer.
+pub(crate) enum Offer<T> {
+    Layer(T),
+    /// The source has lost the history from the requested LSN up to this one.
+    Lost(Lsn),
+}
+
 impl Connection {
     pub(crate) fn open(address: &str, identity: &Identity) -> io::Result<Connection> {
         let mut wire = headwater_attach::dial(address, identity).map_err(|error| match error {
@@ -30,13 +37,14 @@ impl Connection {
     }
 
     /// Requests the layer that contains the LSN after `after`. Returns its name and size.
-    pub(crate) fn request(&self, after: Lsn) -> io::Result<(LayerName, u64)> {
+    pub(crate) fn request(&self, after: Lsn) -> io::Result<Offer<(LayerName, u64)>> {
         send(&mut &self.wire, &Request::after(after))?;
         match receive(&mut &self.wire)? {
             Response::Layer { name, bytes } => LayerName::parse(&name)
                 .filter(|name| name.range().contains(&after))
-                .map(|name| (name, bytes))
+                .map(|name| Offer::Layer((name, bytes)))
                 .ok_or_else(|| io::Error::other("the node sent the wrong history file")),
+            Response::Lost { to } if to > after => Ok(Offer::Lost(to)),
             other => Err(unexpected(other)),
         }
     }

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Offer};
 
 const PART_BYTES: u64 = 1 << 20;
 /// How often a download checks whether it is cancelled.
@@ -85,6 +85,8 @@ enum State {
 pub struct Fetcher<'a> {
     job: Job<'a>,
     sources: Vec<(Source, State)>,
+    /// The address of the node whose losses are accepted.
+    rw: Option<String>,
 }
 
 struct Job<'a> {
@@ -102,7 +104,14 @@ impl<'a> Fetcher<'a> {
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> Fetcher<'a> {
         let sources = sources.into_iter().map(|source| (source, State::Unknown)).collect();
-        Fetcher { job: Job { access, lineage, is_cancelled }, sources }
+        Fetcher { job: Job { access, lineage, is_cancelled }, sources, rw: None }
+    }
+
+    /// Leaves a gap where the source at `rw` has lost its layer and no other source provides one. The store treats such
+    /// a gap as a missing file (H7).
+    #[must_use]
+    pub fn accepting_losses_of(self, rw: &str) -> Fetcher<'a> {
+        Fetcher { rw: Some(rw.into()), ..self }
     }
 
     /// The current end of a node's layers. Fails unless the node has exactly the epochs of this log.
@@ -118,7 +127,7 @@ impl<'a> Fetcher<'a> {
     pub fn fetch(&mut self, staging: &Staging, range: Range<Lsn>) -> Result<(), FetchError> {
         staging.prepare(&self.job.lineage)?;
         staging.set_stubs(&[])?;
-        self.fill_gaps(staging, range, Duration::MAX)
+        self.fill_gaps(staging, range, Duration::MAX).map(drop)
     }
 
     /// Like [`Fetcher::fetch`], but with stubs for the layers that the archive has (A4).
@@ -136,25 +145,36 @@ impl<'a> Fetcher<'a> {
                 }
                 layers => staging.set_stubs(&cover(layers?, linked.clone()).0)?,
             }
-            self.fill_gaps(staging, range.clone(), RELIST)?;
-        }
-        Ok(())
-    }
-
-    /// Starts no download after the time `limit`.
-    fn fill_gaps(&mut self, staging: &Staging, range: Range<Lsn>, limit: Duration) -> Result<(), FetchError> {
-        let (mut at, began) = (range.start, Instant::now());
-        for gap in staging.gaps(range)? {
-            at = at.max(gap.start);
-            while at < gap.end && began.elapsed() < limit {
-                at = self.fetch_one(staging, at)?.to;
+            if self.fill_gaps(staging, range.clone(), RELIST)? {
+                break;
             }
         }
         Ok(())
     }
 
-    fn fetch_one(&mut self, staging: &Staging, after: Lsn) -> Result<LayerName, FetchError> {
-        let (job, count) = (&self.job, self.sources.len());
+    /// Returns false if it stops early, after a download that ends past the time `limit`.
+    fn fill_gaps(
+        &mut self,
+        staging: &Staging,
+        range: Range<Lsn>,
+        limit: Duration,
+    ) -> Result<bool, FetchError> {
+        let (mut at, began) = (range.start, Instant::now());
+        for gap in staging.gaps(range)? {
+            at = at.max(gap.start);
+            while at < gap.end {
+                at = match self.fetch_one(staging, at)? {
+                    Offer::Layer(_) if began.elapsed() >= limit => return Ok(false),
+                    Offer::Layer(name) => name.to,
+                    Offer::Lost(to) => to.min(gap.end),
+                };
+            }
+        }
+        Ok(true)
+    }
+
+    fn fetch_one(&mut self, staging: &Staging, after: Lsn) -> Result<Offer<LayerName>, FetchError> {
+        let (job, count, mut lost_to) = (&self.job, self.sources.len(), None);
         let mut message = format!("no node or archive has provided the history after LSN {after}");
         for (index, (source, state)) in self.sources.iter_mut().enumerate() {
             let (source, fetched) = match (&*source, &job.access.archive) {
@@ -163,16 +183,27 @@ impl<'a> Fetcher<'a> {
                 }
                 (Source::Archive, Some(archive)) => {
                     let listing_max = if index + 1 < count { LISTING_MAX } else { Duration::MAX };
-                    ("archive", job.try_archive(archive, listing_max, state, staging, after))
+                    (
+                        "archive",
+                        job.try_archive(archive, listing_max, state, staging, after).map(Offer::Layer),
+                    )
                 }
                 (Source::Archive, None) => continue,
             };
             match fetched {
                 Err(FetchError::Unavailable(why)) => message += &format!("; {source}: {why}"),
-                fetched => return fetched.inspect(|file| debug!(%file, source, "history file fetched")),
+                Err(error) => return Err(error),
+                Ok(Offer::Lost(to)) => {
+                    message += &format!("; {source}: the history file is corrupt or missing");
+                    lost_to = lost_to.or(Some(to).filter(|_| self.rw.as_deref() == Some(source)));
+                }
+                Ok(Offer::Layer(file)) => {
+                    debug!(%file, source, "history file fetched");
+                    return Ok(Offer::Layer(file));
+                }
             }
         }
-        Err(FetchError::Unavailable(message))
+        lost_to.map(Offer::Lost).ok_or(FetchError::Unavailable(message))
     }
 }
 
@@ -196,7 +227,7 @@ impl Job<'_> {
         state: &mut State,
         staging: &Staging,
         after: Lsn,
-    ) -> Result<LayerName, FetchError> {
+    ) -> Result<Offer<LayerName>, FetchError> {
         match state {
             State::Down(why) => return Err(unavailable(why)),
             State::Connected(connection) => match self.download(connection, staging, after) {
@@ -222,9 +253,12 @@ impl Job<'_> {
         connection: &Arc<Connection>,
         staging: &Staging,
         after: Lsn,
-    ) -> Result<LayerName, FetchError> {
+    ) -> Result<Offer<LayerName>, FetchError> {
         let shared = connection.clone();
-        let (name, bytes) = self.blocking(move || shared.request(after))?;
+        let (name, bytes) = match self.blocking(move || shared.request(after))? {
+            Offer::Layer(layer) => layer,
+            Offer::Lost(to) => return Ok(Offer::Lost(to)),
+        };
         if !self.lineage.shares(&connection.lineage, name.horizon) {
             return Err(unavailable("the history file belongs to another log"));
         }
@@ -233,7 +267,7 @@ impl Job<'_> {
             let shared = connection.clone();
             self.blocking(move || shared.read(PART_BYTES.min(bytes - at)))
         });
-        if staging.add(name, parts)? { Ok(name) } else { Err(unavailable("checksum mismatch")) }
+        if staging.add(name, parts)? { Ok(Offer::Layer(name)) } else { Err(unavailable("checksum mismatch")) }
     }
 
     fn try_archive(

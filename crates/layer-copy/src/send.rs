@@ -86,6 +86,10 @@ impl Sender {
         send(wire, &Response::Layers { lineage: log.lineage, end: self.store.end() })?;
         loop {
             let Request { after, .. } = receive(&mut wire.take(MESSAGE_BYTES_MAX))?;
+            if let Some(lost) = self.store.layer_after(after).filter(|layer| self.store.is_lost(layer)) {
+                check_stop().and_then(|()| send(wire, &Response::Lost { to: lost.name.to }))?;
+                continue;
+            }
             let (layer, file) = match check_stop().and_then(|()| self.store.open_after(after)) {
                 Ok((layer, file)) if layer.name.horizon <= log.end => (layer, file),
                 // The epochs that were sent need not describe that horizon.

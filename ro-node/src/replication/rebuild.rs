@@ -138,7 +138,7 @@ impl Rebuilder<'_> {
     ) -> Result<(), OpenError> {
         let Some(archive) = self.archive else { return Ok(()) };
         let is_obsolete = || self.is_obsolete(rw, stop);
-        let mut fetcher = layers::fetcher(access, peer, rw, &is_obsolete);
+        let mut fetcher = self.fetcher(access, peer, rw, &is_obsolete);
         let begun = self.in_download_dir(|dir| match archive.fetch(dir, rw, Lsn::ZERO, stop)? {
             Some(file) => self.stage_and_install(&mut fetcher, dir, &file, rw, held),
             None => Ok(()),
@@ -167,7 +167,7 @@ impl Rebuilder<'_> {
         let rw = describe_rw(peer)?;
         self.check_history(held, &rw)?;
         let is_obsolete = || self.is_obsolete(&rw, stop);
-        let mut fetcher = layers::fetcher(access, peer, &rw, &is_obsolete);
+        let mut fetcher = self.fetcher(access, peer, &rw, &is_obsolete);
         self.in_download_dir(|dir| {
             let archived = match self.archive.filter(|_| try_archive) {
                 Some(archive) => archive.fetch(dir, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {

@@ -118,8 +118,10 @@ impl Worker {
                 draft => draft?.publish(self.durable_horizon()?)?,
             }
         }
+        let began = Instant::now();
+        let count = groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed);
         let error = skipped.filter(|error| error.source.kind() != UNAVAILABLE);
-        error.map_or(Ok((groups.len() + usize::from(is_postponed), took)), Err)
+        error.map_or(Ok((count, took + began.elapsed())), Err)
     }
 
     /// Waits up to [`RETRY`] for offloading to free disk space (A5). Returns whether there is room.
@@ -167,9 +169,7 @@ impl Worker {
                 }
                 Err(error) if !layer.is_corrupt() => return Err(error),
                 // A corrupt layer is dropped once all its entries are removed.
-                usage => usage
-                    .map_or_else(|_| self.is_unused(layer), |usage| usage.live == 0)
-                    .then_some(Usage { total: 1, live: 0 }),
+                usage => usage.is_ok_and(|usage| usage.live == 0).then_some(Usage { total: 1, live: 0 }),
             });
         }
         let _working = self.store.working.read();
@@ -220,14 +220,6 @@ impl Worker {
             }
         }
         Ok(usage)
-    }
-
-    /// Whether no shard can have an entry in the layer's range.
-    fn is_unused(&self, layer: &Layer) -> bool {
-        let _working = self.store.working.read();
-        let mut is_unused = (self.progress)().is_some_and(|progress| progress.applied >= layer.name.to);
-        self.log.for_each_shard(|_, shard| is_unused = is_unused && !shard.may_overlap(&layer.name.range()));
-        is_unused
     }
 
     /// Verifies the layer that is due next, and returns its size. A corrupt one is checked again sooner, because the

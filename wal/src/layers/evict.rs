@@ -165,7 +165,8 @@ impl Worker {
         }
     }
 
-    fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {
+    /// Writes the resident entries of `range` to a layer. The caller holds `extending`.
+    pub(super) fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {
         let mut draft = Draft::new(&self.store, range)?;
         for name in self.log.shards_where(|shard| !shard.resident_in(&draft.range).is_empty()) {
             let mut next = Some(0);

@@ -29,6 +29,8 @@ pub struct Offloading {
     pub bytes: AtomicU64,
     /// The bytes that were read from the archive.
     pub fetched_bytes: Arc<AtomicU64>,
+    /// Whether the archive is the one to which the layers were offloaded, so that one it lacks is lost (A2).
+    pub is_confirmed: AtomicBool,
     /// Why the archive cannot be used.
     pub error: Mutex<Option<String>>,
 }

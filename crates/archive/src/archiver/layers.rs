@@ -6,6 +6,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use headwater_protocol::Lsn;
+use headwater_wal::checkpoint::Info;
 use headwater_wal::layers::{Layer, cover};
 use tracing::debug;
 
@@ -21,15 +22,30 @@ pub(super) struct Inventory {
     layers: Vec<ArchivedLayer>,
     /// The highest LSN up to which a checkpoint has needed layers.
     needed: Lsn,
+    /// The start and size of the newest checkpoint, which may lack layers.
+    checkpoint: Option<(Lsn, u64)>,
     /// The node's layers when there was last nothing left to do.
     compared: Option<Arc<[Arc<Layer>]>>,
+}
+
+/// Whether a checkpoint may be uploaded (H8).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Clearance {
+    /// The archive has all its layers.
+    Complete,
+    /// It lacks only lost layers. A salvage can start from it, but it replaces no earlier checkpoint or log.
+    Partial,
+    /// It waits for the repair of a layer, or is archived already.
+    Denied,
 }
 
 impl Archiver {
     pub(super) fn inventory(&self, summary: &Contents) -> Inventory {
         let layers = summary.layers_of(self.wal.history());
         self.health.lock().layers = (layers.len() as u64, layers.iter().map(|layer| layer.bytes).sum());
-        Inventory { layers, needed: Lsn::ZERO, compared: None }
+        let checkpoint =
+            summary.checkpoints_of(self.wal.history()).next().map(|newest| (newest.from, newest.bytes));
+        Inventory { layers, needed: Lsn::ZERO, checkpoint, compared: None }
     }
 
     /// Drops the layers that this node has with another size, so that they are uploaded again.
@@ -65,26 +81,33 @@ impl Archiver {
         Ok(())
     }
 
-    /// Archives what a checkpoint with the consistency point `whole` needs up to `end` (H8). False if a range has no
-    /// valid copy, which [`Archiver::archive_layers`] then reports.
+    /// Archives the layers that `checkpoint` needs up to `end` (H8). [`Archiver::archive_layers`] then reports a range
+    /// without a valid copy.
     pub(super) async fn archive_layers_to(
         &self,
         inventory: &mut Inventory,
         end: Lsn,
-        whole: Lsn,
-    ) -> Result<bool, ArchiveError> {
+        checkpoint: &Info,
+    ) -> Result<Clearance, ArchiveError> {
         self.fill_gaps(inventory, end).await?;
         let Ok(horizon) = coverage::horizon(&inventory.layers, end) else {
             (inventory.needed, inventory.compared) = (end, None);
-            return Ok(false);
+            let local = self.store.layers();
+            let lost = local.iter().filter(|layer| self.store.is_lost(layer)).map(|layer| layer.name);
+            let (_, gaps) =
+                cover(inventory.layers.iter().map(|layer| layer.name).chain(lost), Lsn::ZERO..end);
+            let id = (checkpoint.from.lsn, checkpoint.bytes);
+            // If the upload fails, the next listing replaces the inventory.
+            let is_due = gaps.is_empty() && inventory.checkpoint.replace(id) != Some(id);
+            return Ok(if is_due { Clearance::Partial } else { Clearance::Denied });
         };
         // H3: layers that were compacted after the checkpoint need more log.
-        if horizon > whole {
+        if horizon > checkpoint.whole {
             self.health.lock().consistent_at = horizon;
             // Cannot fail, because `self` owns the sender.
             let _ = self.archived.subscribe().wait_for(|archived| *archived >= horizon).await;
         }
-        Ok(true)
+        Ok(Clearance::Complete)
     }
 
     /// This ends, because `end` is fixed and an uploaded range stays covered whatever compaction does.

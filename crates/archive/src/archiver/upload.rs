@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 
 use super::Archiver;
 use super::health::Task;
-use super::layers::Inventory;
+use super::layers::{Clearance, Inventory};
 use crate::names::{EpochDir, OBJECT_BYTES, ObjectName};
 use crate::{ArchiveError, blocking};
 
@@ -115,7 +115,8 @@ impl Archiver {
         let time_ms = if info.whole == info.from.lsn { info.from.time_ms } else { self.wal.time_ms() };
         let name = ObjectName::Checkpoint { from: info.from.lsn, whole: info.whole, time_ms, layers_end };
         let Some(epoch) = about.history.current() else { return Ok(true) };
-        if !self.archive_layers_to(inventory, layers_end, info.whole).await? {
+        let clearance = self.archive_layers_to(inventory, layers_end, &info).await?;
+        if clearance == Clearance::Denied {
             return Ok(false);
         }
         let path = self.archive.path(EpochDir::of(epoch), name);
@@ -123,7 +124,7 @@ impl Archiver {
         let mut health = self.health.lock();
         (health.consistent_at, health.verified) = (info.whole, None);
         info!(from = %info.from.lsn, bytes = info.bytes, took = ?rounded(began.elapsed()), "checkpoint archived");
-        Ok(true)
+        Ok(clearance == Clearance::Complete)
     }
 }
 

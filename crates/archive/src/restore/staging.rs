@@ -1,12 +1,13 @@
 //! The state of one restore attempt. Its files stay in a subdirectory until they are complete.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use headwater_protocol::Lsn;
+use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, Info, Metadata};
 use headwater_wal::layers::{self, LayerStore, Limits, Progress, Worker};
@@ -15,6 +16,9 @@ use headwater_wal::{DataDir, FileError};
 const DIRECTORY: &str = "restore.tmp";
 /// The memory for entries below the heads.
 const EVICT_ABOVE: u64 = 32 << 20;
+
+/// The LSN ranges without a layer, and the seqnos that they lack.
+type Losses = (Vec<Range<Lsn>>, Vec<(ShardName, Range<u64>)>);
 
 /// Dropping it deletes whatever was not installed.
 pub(super) struct Staging {
@@ -53,6 +57,27 @@ impl Staging {
         self.worker.evict_excess()
     }
 
+    /// Copies the index of `file` into the stub of the last layer, so that [`Staging::losses`] finds its entries.
+    pub(super) fn fill_last_stub(&self, file: &Arc<File>) -> Result<(), FileError> {
+        let layers = self.store.layers();
+        let stub = layers.last().expect("a stub was added");
+        let fill = || {
+            let mut out = File::create(&stub.path)?;
+            headwater_layer::write_stub(file.clone(), &stub.name.range(), |part| out.write_all(part))?;
+            out.sync_all()
+        };
+        fill().map_err(FileError::of("write", &stub.path))
+    }
+
+    /// What a node will find missing in `dir`, once this is installed there.
+    pub(super) fn losses(&self, dir: &DataDir) -> Result<Losses, FileError> {
+        let store = LayerStore::open(dir.path(), Limits::default())?;
+        store.require(self.store.end());
+        let layers = store.layers();
+        let missing = layers.iter().filter(|layer| layer.is_corrupt()).map(|layer| layer.name.range());
+        Ok((missing.collect(), store.lost_entries(&self.state)))
+    }
+
     /// Moves the layers and a checkpoint of the state into `dir`. The returned counts include evicted entries.
     ///
     /// The original's memory is unknown. If it `had_layers`, or the restore has needed any, only heads stay resident.
@@ -65,6 +90,7 @@ impl Staging {
         let has_layers =
             (had_layers || self.store.end() > Lsn::ZERO) && self.state.features().meta_since.is_some();
         if has_layers {
+            self.store.create_dir()?;
             self.worker.evict_to(about.from.lsn)?;
             // This also corrects the sizes that truncates have estimated.
             self.worker.compact()?;

@@ -7,7 +7,8 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use headwater_archive::{Archive, Catalog};
-use headwater_wal::layers::{LayerName, Pending, Remote, UNAVAILABLE};
+use headwater_protocol::History;
+use headwater_wal::layers::{Layer, LayerName, Pending, Remote, UNAVAILABLE};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -59,6 +60,18 @@ impl Client {
             Arc::new(listed.inspect_err(|error| *failure = Some((Instant::now(), error.to_string())))?);
         *self.catalog.lock() = (Some(began), catalog.clone());
         Ok(catalog)
+    }
+
+    /// Whether the archive shows that it once had the layer of `stub`.
+    pub(super) fn has_held(&self, stub: &Layer, history: &History) -> io::Result<bool> {
+        let (archive, name, history) = (self.archive.clone(), stub.name, history.clone());
+        let offloaded = stub.path.metadata()?.modified()?;
+        self.start(async move {
+            archive
+                .has_held(&name, offloaded, &history)
+                .await
+                .map_err(|error| io::Error::new(UNAVAILABLE, error))
+        })()
     }
 
     /// Whether a read has failed since the last successful [probe](Client::probe).

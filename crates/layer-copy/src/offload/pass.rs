@@ -57,9 +57,12 @@ impl Passes {
         // They were not corrupt, so a whole history that reappears need not be verified again.
         listed.iter().filter(|layer| self.missing.contains(&layer.name)).for_each(|layer| layer.set_valid());
         let probed = self.client.probe(listed.first().map(|layer| layer.name));
-        // A2: without any of the offloaded layers, it is probably the wrong archive, and gets no later ones.
-        let end =
-            absent.last().filter(|_| listed.is_empty()).map_or(Lsn::new(u64::MAX), |layer| layer.name.to);
+        // A2: an archive that has none of the offloaded layers, and shows no sign of having had them, is probably the
+        // wrong one, and gets no later ones.
+        let has_held = |stub: &Layer| self.client.has_held(stub, &log.lineage.history).unwrap_or(false);
+        let doubted = absent.last().filter(|stub| listed.is_empty() && !has_held(stub));
+        self.store.offloading.is_confirmed.store(doubted.is_none(), Relaxed);
+        let end = doubted.map_or(Lsn::new(u64::MAX), |stub| stub.name.to);
         let result = self.replace(&layers, &catalog, log, end).and_then(|()| self.recall(&catalog, log));
         self.missing.clear();
         for layer in absent.into_iter().filter(|layer| self.store.has(layer)) {
@@ -188,7 +191,8 @@ impl Passes {
         } else if let Some(copy) = self.corrupt.keys().find_map(|name| catalog.find(name)) {
             format!("{} is corrupt in the archive", self.client.archive.layer_name(copy))
         } else if self.store.offload_above().is_some() && catalog.has_diverged(&log.lineage.history) {
-            "the archive has diverged: it also has another branch of the log, which the RW's status names".into()
+            "the archive has diverged: it also has another branch of the log, which the RW's status names"
+                .into()
         } else if self.store.offload_above().is_some() && !catalog.is_current(&log.lineage.history) {
             format!(
                 "the archive's latest epoch is not this node's epoch {}; all nodes need the archive to which the RW writes",

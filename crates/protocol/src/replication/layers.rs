@@ -5,7 +5,7 @@
 //! hello, with ADDRESS        ->
 //!                            <-      layers | refused
 //! { "after": LSN }           ->                                   (repeated)
-//!                            <-      layer, and the file | refused
+//!                            <-      layer, and the file | lost | refused
 //! ```
 //!
 //! The encoding is that of the [handshake](super), and the receiver needs the permissions of an RO. Either side may
@@ -99,6 +99,11 @@ pub enum Response {
         name: String,
         /// Its size.
         bytes: u64,
+    },
+    /// Neither the sender nor its archive has that layer. An earlier release cannot decode this, and tries another source.
+    Lost {
+        /// The end of the layer's range.
+        to: Lsn,
     },
     /// Ends the connection. [`ToRo::Refused`](super::ToRo::Refused) also decodes as this.
     Refused {

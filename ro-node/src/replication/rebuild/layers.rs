@@ -13,21 +13,25 @@ use tracing::info;
 
 use super::{LOG_TARGET, Rebuilder};
 
-/// Fetches layers from the archive if possible, then from the RW, and from other members if the RW's copy is corrupt.
-pub(super) fn fetcher<'a>(
-    access: &'a Access,
-    peer: &Peer,
-    rw: &Welcome,
-    is_obsolete: &'a dyn Fn() -> bool,
-) -> Fetcher<'a> {
-    let others =
-        rw.members.others(peer.hello.node, &peer.hello.address).filter(|member| member.node != rw.node);
-    let others = others.map(|member| Source::Node(member.address.clone()));
-    let sources = [Source::Archive, Source::Node(peer.rw.clone())].into_iter().chain(others);
-    Fetcher::new(access, Lineage::new(rw.cluster_id, rw.history.clone()), sources, is_obsolete)
-}
-
 impl Rebuilder<'_> {
+    /// Fetches layers from the archive if possible, then from the RW, and from other members if the RW's copy is corrupt.
+    pub(super) fn fetcher<'a>(
+        &self,
+        access: &'a Access,
+        peer: &Peer,
+        rw: &Welcome,
+        is_obsolete: &'a dyn Fn() -> bool,
+    ) -> Fetcher<'a> {
+        let others =
+            rw.members.others(peer.hello.node, &peer.hello.address).filter(|member| member.node != rw.node);
+        let others = others.map(|member| Source::Node(member.address.clone()));
+        let sources = [Source::Archive, Source::Node(peer.rw.clone())].into_iter().chain(others);
+        let fetcher =
+            Fetcher::new(access, Lineage::new(rw.cluster_id, rw.history.clone()), sources, is_obsolete);
+        // A node without a data directory holds every entry in memory, and cannot mark one as missing.
+        if self.durable.is_some() { fetcher.accepting_losses_of(&peer.rw) } else { fetcher }
+    }
+
     /// The layers with which a checkpoint in `dir` is loaded.
     pub(super) fn store(&self, dir: &Path) -> Result<Arc<LayerStore>, FetchError> {
         Ok(LayerStore::of(&self.state.log).map_or_else(|| LayerStore::open(dir, Limits::default()), Ok)?)

@@ -2,6 +2,7 @@
 
 mod branches;
 mod bucket;
+mod lost;
 mod only_copy;
 
 use headwater_client::Consistency::Eventual;

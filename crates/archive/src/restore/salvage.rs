@@ -1,0 +1,131 @@
+//! Restores as much as a damaged archive allows, and reports what is lost.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::path::Path;
+
+use headwater_protocol::{Lsn, ShardName};
+use tracing::warn;
+
+use super::staging::Staging;
+use super::{Job, Restored, Until, replay_bytes};
+use crate::contents::Checkpoint;
+use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
+
+/// The result of [`Archive::salvage_into`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// What was restored. Its counts include the lost entries.
+    pub restored: Restored,
+    /// Why the requested time may mean another point.
+    pub ambiguities: Vec<String>,
+    /// The ranges `(start, end]` that have no history file.
+    pub lost_ranges: Vec<Range<Lsn>>,
+    /// The seqnos in those ranges that cannot be read, by shard.
+    pub lost_entries: Vec<(ShardName, Range<u64>)>,
+    /// The errors of the corrupt objects that were skipped.
+    pub damage: Vec<String>,
+}
+
+/// A place to start from.
+#[derive(Clone, Copy)]
+struct Base<'a> {
+    /// `None` is the start of the log.
+    checkpoint: Option<&'a Checkpoint>,
+    /// How far a replay from it gets, as far as is known.
+    reach: Lsn,
+}
+
+/// The index of the base that reaches furthest. Among those, it needs the least missing history, and then is newest.
+fn best(bases: &[Base<'_>], layers: &[ArchivedLayer]) -> Option<usize> {
+    let is_usable = |base: &Base<'_>| base.reach >= base.checkpoint.map_or(Lsn::new(1), |begin| begin.whole);
+    let reach = bases.iter().filter(|base| is_usable(base)).map(|base| base.reach).max()?;
+    let (_, gaps) = coverage::available(layers, Lsn::ZERO..reach, reach);
+    let candidates = bases.iter().enumerate().filter(|(_, base)| is_usable(base) && base.reach == reach);
+    let cost = |(_, base): &(usize, &Base<'_>)| {
+        let (from, end) = base.checkpoint.map(|begin| (begin.from, begin.layers_end)).unwrap_or_default();
+        (gaps.iter().map(|gap| gap.end.min(end).since(gap.start.min(end))).sum::<u64>(), Reverse(from))
+    };
+    candidates.min_by_key(cost).map(|(index, _)| index)
+}
+
+impl Archive {
+    /// Like [`Archive::restore_into`], but accepts losses if no complete restore exists.
+    ///
+    /// A range without a valid history file becomes a missing file of the new cluster, so reads of its entries fail
+    /// (H7). Replay ends at corrupt or missing log, unless a later checkpoint passes it.
+    pub async fn salvage_into(
+        &self,
+        dir: &Path,
+        offload_to: Option<&Archive>,
+        until: Until,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<Salvaged, ArchiveError> {
+        let job = Job::new(self, dir, offload_to, until).await?;
+        let (mut layers, mut damage) = (job.layers(true), Vec::<ArchiveError>::new());
+        let mut bases =
+            Vec::from_iter(job.bases().into_iter().map(|checkpoint| Base {
+                checkpoint,
+                reach: job.log_from(checkpoint).1.min(job.target.lsn),
+            }));
+        // This ends, because each repetition drops a layer or a base, or lowers a base's reach.
+        while let Some(index) = best(&bases, &layers.usable) {
+            let Base { checkpoint: begin, reach } = bases[index];
+            let (extents, end) = job.log_from(begin);
+            let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
+            let (staging, rest) = (Staging::new(&job.dir, whole)?, replay_bytes(begin, &extents));
+            let advance = |fetched, total| progress(fetched, total + rest);
+            let fetched = self.restore_layers(&staging, &mut layers, layers_end, reach, advance).await?;
+            let fetched = fetched.expect("a salvage accepts gaps");
+            if best(&bases, &layers.usable) != Some(index) {
+                continue;
+            }
+            let progress = |done, total| progress(fetched + done, fetched + total);
+            let mut replay = match job.replay(&staging, begin, &extents, &progress).await {
+                Err(error) if error.is_corruption() => {
+                    warn!(%error, "skipping an unreadable checkpoint in the archive");
+                    damage.push(error);
+                    bases.remove(index);
+                    continue;
+                }
+                replay => replay?,
+            };
+            let (last, is_damaged) = (replay.last.lsn, replay.damage.is_some());
+            damage.extend(replay.damage.take());
+            let is_consistent = last >= whole.max(staging.store.horizon());
+            if last < reach && (is_damaged || !is_consistent) {
+                for base in &mut bases {
+                    if base.checkpoint.is_none_or(|other| other.from <= last) {
+                        base.reach = base.reach.min(last);
+                    }
+                }
+                bases[index].reach = last;
+                if !is_consistent || best(&bases, &layers.usable) != Some(index) {
+                    continue;
+                }
+            }
+            let is_cut_short = is_damaged || job.is_cut_short(&replay, end);
+            if !is_cut_short && matches!(until, Until::Lsn(lsn) if end < lsn) {
+                return Err(ArchiveError::TooShort { end });
+            }
+            let mut restored = job
+                .finish(&staging, &replay, &layers, is_cut_short, |done, total| {
+                    progress(rest + done, rest + total)
+                })
+                .await?;
+            restored.is_last &= !is_damaged;
+            let mut damage = Vec::from_iter(layers.corruption.iter().chain(&damage).map(ToString::to_string));
+            damage.dedup();
+            let (lost_ranges, lost_entries) = staging.losses(&job.dir)?;
+            return Ok(Salvaged {
+                restored,
+                ambiguities: job.doubts.clone(),
+                lost_ranges,
+                lost_entries,
+                damage,
+            });
+        }
+        Err(damage.pop().unwrap_or(ArchiveError::Nothing))
+    }
+}

@@ -1,0 +1,213 @@
+//! H7: a history file without any valid copy loses only its own entries.
+
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use headwater_client::{ClientError, FeedError, FeedStart};
+use headwater_protocol::Error;
+use headwater_tests::cluster::{connect, program};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::archive::support::{delete, flip_bit, objects, rfc3339};
+use crate::cold::replicas::outrun_log;
+use crate::commits::support::options;
+
+fn short_log(node: &mut Node) -> &mut Node {
+    node.set("log-keep-bytes", "128KiB")
+}
+
+/// Checks that the node refuses to read the seqnos `lost`, and serves `kept`.
+async fn assert_lacks(node: &Node, shard: &str, lost: &[u64], kept: Range<u64>) {
+    let connection = direct(node).await;
+    let scan = async |from| connection.scan(&name(shard), seqno(from), 100_000, Strong, PATIENCE).await;
+    for from in lost {
+        let result = scan(*from).await.map(|scan| scan.entries.len());
+        assert!(matches!(result, Err(ClientError::Refused(Error::ReplicaBehind { .. }))), "{result:?}");
+    }
+    assert_entries(shard, &scan(kept.start).await.unwrap().entries, kept);
+}
+
+/// The first seqno after the lost ones of a shard, which start at 0.
+fn first_kept(report: &Value, shard: &str) -> u64 {
+    let lost = report["lost_entries"].as_array().unwrap().iter().find(|lost| lost["shard"] == shard).unwrap();
+    assert_eq!(lost["first"], 0);
+    lost["last"].as_u64().unwrap() + 1
+}
+
+/// Checks that the node lacks exactly the entries that a salvage has reported.
+async fn assert_matches(node: &Node, report: &Value, end: u64) {
+    for shard in SHARDS {
+        let kept = first_kept(report, shard);
+        assert_lacks(node, shard, &[0, kept - 1], kept..end).await;
+    }
+    assert_eq!(history(node).await.corrupt_files, 1);
+}
+
+async fn salvage(backup: &Backup, node: &Node, flags: &[&str]) -> Value {
+    backup
+        .run(&[&["restore", "--salvage", "--to", node.data_dir().to_str().unwrap()], flags].concat(), 0)
+        .await
+}
+
+fn assert_suggests_salvage(backup: &Backup, to: &Path, code: i32) {
+    let output =
+        Command::new(program("headwater")).args(["restore", &backup.place, "--to"]).arg(to).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(code) && error.contains("--salvage"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, short_log).await;
+    let mut lagging = join(&cluster, &backup, |ro| ro).await;
+    lagging.kill();
+    fill(&cluster, 0..80).await;
+    assert_eq!(offloaded(&cluster.rw).await.offloaded_files, 1);
+    cluster.rw.kill();
+    delete(backup.files());
+    cluster.rw.start().await;
+    until(&cluster.rw, "it finds the loss", |status| status.corrupt_files == 1).await;
+    fill(&cluster, 80..160).await;
+    until(&cluster.rw, "it offloads", |status| status.offloaded_files > 1 && status.files == 0).await;
+    let end = outrun_log(&cluster, &cluster.rw, 160).await;
+    backup.next_checkpoint(&cluster.rw).await;
+
+    let mut full = cluster.ro("full", cluster.rw.address(), "tcp");
+    for ro in [&mut lagging, &mut full] {
+        ro.start().await;
+        ro.attached().await;
+    }
+    for node in [&cluster.rw, &lagging, &full] {
+        assert_lacks(node, "a", &[0], 80..end).await;
+        assert_eq!(history(node).await.corrupt_files, 1);
+    }
+    assert!(cluster.rw.report().await.archive.unwrap().error.is_some());
+}
+
+/// Salvages a pruned archive without its first history file, and uses the new cluster.
+async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
+    let (original, new) = (Backup::new(), Backup::new());
+    let mut cluster = start(&original, short_log).await;
+    let idle = name("idle");
+    client(&cluster).await.append(&idle, "head".into()).await.unwrap();
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    original.make_prunable(&cluster.rw, Lsn::ZERO).await;
+    cluster.rw.kill();
+    original.prune(0).await;
+    let first = original.files().remove(0);
+    damage(&first);
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster { rw: Node::rw(dir.path(), "rw"), ros: Vec::new(), dir };
+    assert_suggests_salvage(&original, &cluster.rw.data_dir(), code);
+    let flags = if is_shared { &["--offload-to", &new.place][..] } else { &[] };
+    let report = salvage(&original, &cluster.rw, flags).await;
+    assert_eq!(report["lost_ranges"], json!([{ "from": 0, "to": name_of(&first).to }]));
+    assert_eq!(report["lost_entries"].as_array().unwrap().len(), SHARDS.len());
+    drop(original);
+
+    let configure = |node: &mut Node| {
+        share(node, &new).set("offload-above", if is_shared { "0" } else { "off" });
+    };
+    configure(&mut cluster.rw);
+    cluster.rw.start().await;
+    fill(&cluster, 200..260).await;
+    cluster.crash_rw().await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
+    configure(&mut ro);
+    ro.start().await;
+    ro.attached().await;
+    for node in [&cluster.rw, &ro] {
+        assert_matches(node, &report, 260).await;
+    }
+    let reader = connect(options(ro.address())).await.with_deadline(Duration::from_millis(300));
+    let mut feed = reader.feed("a", FeedStart::Beginning, Strong);
+    let error = loop {
+        match feed.next().await {
+            Ok(batch) => assert!(batch.changes.is_empty() && !batch.caught_up),
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(error, FeedError::Client(_)), "{error}");
+    let exported = Command::new(program("headwater"))
+        .args(["--deadline", "300ms", "--nodes", ro.address(), "export"])
+        .arg(cluster.dir.path().join("export"))
+        .output();
+    let (status, error) =
+        exported.map(|output| (output.status, String::from_utf8(output.stderr).unwrap())).unwrap();
+    assert!(!status.success() && error.contains(".parquet"), "{error}");
+
+    new.next_checkpoint(&cluster.rw).await;
+    let mut again = Node::rw(cluster.dir.path(), "again");
+    assert_eq!(salvage(&new, &again, &[]).await["lost_entries"], report["lost_entries"]);
+    again.start().await;
+    assert_matches(&again, &report, 260).await;
+
+    let (writer, kept) = (client(&cluster).await, first_kept(&report, "a"));
+    for shard in SHARDS {
+        writer.truncate(&name(shard), seqno(first_kept(&report, shard))).await.unwrap();
+    }
+    for node in [&cluster.rw, &ro] {
+        until(node, "the problem ends", |status| status.corrupt_files == 0).await;
+        assert_lacks(node, "a", &[], kept..260).await;
+    }
+    // The rewritten file has the old head, which is evicted once it has a successor.
+    writer.append(&idle, "next".into()).await.unwrap();
+    fill(&cluster, 260..340).await;
+    new.next_checkpoint(&cluster.rw).await;
+    let mut complete = Node::rw(cluster.dir.path(), "complete");
+    new.run(&["restore", "--to", complete.data_dir().to_str().unwrap()], 0).await;
+    complete.start().await;
+    assert_lacks(&complete, "a", &[], kept..340).await;
+    let scan = direct(&complete).await.scan(&idle, seqno(0), 9, Strong, PATIENCE).await.unwrap();
+    assert_eq!(Vec::from_iter(scan.entries.into_iter().map(|entry| entry.data)), ["head", "next"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_a_salvage_restores_all_but_a_corrupt_file() {
+    salvages(flip_bit, 6, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_a_salvage_offloads_all_but_a_missing_file() {
+    salvages(|file| delete([file]), 1, true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_ends_at_corrupt_log_and_uses_the_log_in_place_of_other_damage() {
+    let backup = Backup::new();
+    let mut cluster = start(&backup, |rw| rw.set("log-keep-bytes", "1GiB")).await;
+    fill(&cluster, 0..100).await;
+    offloaded(&cluster.rw).await;
+    backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
+    cluster.rw.set("checkpoint-bytes", "1GiB");
+    cluster.crash_rw().await;
+    fill(&cluster, 100..102).await;
+    let intact = archived(&cluster.rw).await;
+    fill(&cluster, 102..104).await;
+    let end = archived(&cluster.rw).await.to_string();
+    cluster.rw.kill();
+    flip_bit(objects(backup.place.as_ref(), ".log").last().unwrap());
+    flip_bit(&backup.files()[0]);
+
+    let now = rfc3339(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
+    for (index, until) in [&[][..], &["--lsn", &end], &["--time", &now]].into_iter().enumerate() {
+        let mut node = Node::rw(cluster.dir.path(), &format!("restored-{index}"));
+        assert_suggests_salvage(&backup, &node.data_dir(), 6);
+        let report = salvage(&backup, &node, until).await;
+        assert!(report["lsn"] == intact.get() && report["is_cut_short"] == true, "{report}");
+        assert!(
+            report["lost_ranges"] == json!([]) && report["damage"].to_string().contains(".log"),
+            "{report}"
+        );
+        node.start().await;
+        assert_serves(&node, 0..102).await;
+        // The last restore has no checkpoint to start from.
+        if index == 1 {
+            objects(backup.place.as_ref(), ".checkpoint").iter().for_each(|file| flip_bit(file));
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Finds the entries that only corrupt or missing layers have, and rewrites those layers once they have none.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_shard_log::{Cold, ShardLog};
+
+use super::source::Reach;
+use super::{Layer, LayerStore, Worker};
+use crate::error::FileError;
+
+/// Which of a shard's evicted entries the valid layers lack.
+struct Tally {
+    cold: Cold,
+    /// The entries below it were either found, or are in `gaps`.
+    next: u64,
+    gaps: Vec<Range<u64>>,
+}
+
+impl Tally {
+    fn new(cold: &Cold) -> Tally {
+        Tally { cold: cold.clone(), next: cold.seqnos().start, gaps: Vec::new() }
+    }
+
+    /// Notes a run of entries. Runs come in the order of their layers.
+    fn add(&mut self, run: &Range<u64>) {
+        let gap = self.next..run.start.min(self.cold.seqnos().end);
+        self.gaps.extend(Some(gap).filter(|gap| !gap.is_empty()));
+        self.next = self.next.max(run.end);
+    }
+
+    /// The gaps that may have an entry of a layer of `range`.
+    fn gaps_in(&self, range: Range<Lsn>) -> impl Iterator<Item = &Range<u64>> {
+        self.gaps.iter().filter(move |gap| {
+            *self.cold.lsn_of(gap.start).start() <= range.end
+                && (range.start == Lsn::ZERO || *self.cold.lsn_of(gap.end - 1).end() > range.start)
+        })
+    }
+}
+
+/// Where the entries of some corrupt layers can be.
+#[derive(Default)]
+struct Census {
+    evicted: BTreeMap<ShardName, Tally>,
+    /// The first resident seqno of each shard that may have such an entry in memory.
+    resident: Vec<(ShardName, Seqno)>,
+}
+
+/// The LSNs from the first of `layers` to the last.
+fn span(layers: &[Arc<Layer>]) -> Option<Range<Lsn>> {
+    Some(layers.first()?.name.from..layers.last()?.name.to)
+}
+
+impl LayerStore {
+    /// Whether neither the disk nor the archive can provide `layer`. A wrong archive is no evidence of that (A2).
+    pub fn is_lost(&self, layer: &Layer) -> bool {
+        layer.is_corrupt()
+            && layer.bytes == 0
+            && (!layer.is_offloaded() || self.offloading.is_confirmed.load(Relaxed))
+    }
+
+    /// The evicted entries of `log` that only corrupt or missing layers have, in order.
+    ///
+    /// It reads only the disk, so the result can include entries of offloaded layers whose stubs are empty.
+    pub fn lost_entries(&self, log: &ShardLog) -> Vec<(ShardName, Range<u64>)> {
+        let (corrupt, mut lost) = (self.corrupt_layers(), Vec::new());
+        let Some(span) = span(&corrupt) else { return lost };
+        for (name, tally) in self.census(log, &corrupt).evicted {
+            lost.extend(tally.gaps_in(span.clone()).map(|gap| (name.clone(), gap.clone())));
+        }
+        lost
+    }
+
+    fn corrupt_layers(&self) -> Vec<Arc<Layer>> {
+        self.layers().iter().filter(|layer| layer.is_corrupt()).cloned().collect()
+    }
+
+    /// Invariant: an entry that is evicted, and whose LSN is in a `corrupt` layer's range, is in a gap of the result.
+    fn census(&self, log: &ShardLog, corrupt: &[Arc<Layer>]) -> Census {
+        let mut census = Census::default();
+        let Some(span) = span(corrupt) else { return census };
+        log.for_each_shard(|name, shard| {
+            if let Some(cold) = shard.cold().filter(|_| shard.may_overlap(&span)) {
+                census.evicted.insert(name.clone(), Tally::new(cold));
+            }
+            if !shard.resident_in(&span).is_empty() {
+                census.resident.push((name.clone(), shard.first_resident()));
+            }
+        });
+        let is_apart = |layer: &&Arc<Layer>| {
+            let next = corrupt.get(corrupt.partition_point(|other| other.name.to <= layer.name.from));
+            next.is_none_or(|other| layer.name.to <= other.name.from)
+        };
+        for layer in self.layers().iter().filter(is_apart) {
+            // An unreadable index only leaves more gaps. The survey reports its error.
+            let _ = self.tally(layer, &mut census.evicted);
+        }
+        census.evicted.retain(|_, tally| {
+            tally.add(&(u64::MAX..u64::MAX));
+            !tally.gaps.is_empty()
+        });
+        census
+    }
+
+    fn tally(&self, layer: &Layer, tallies: &mut BTreeMap<ShardName, Tally>) -> io::Result<()> {
+        let mut cursor = self.cursor(layer, Reach::Disk)?;
+        while !tallies.is_empty() && cursor.advance()? {
+            if let Some(tally) = tallies.get_mut(str::from_utf8(&cursor.run().shard).unwrap_or_default()) {
+                tally.add(&cursor.run().seqnos);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Worker {
+    /// Rewrites each corrupt layer whose entries are all removed or resident, such as heads. Returns the number of
+    /// rewritten or postponed ones.
+    pub(super) fn rewrite_corrupt(&self) -> Result<usize, FileError> {
+        let (corrupt, loads) = (self.store.corrupt_layers(), self.log.loads());
+        let Some(progress) = (self.progress)() else { return Ok(0) };
+        let (Census { evicted, resident }, mut count) = (self.store.census(&self.log, &corrupt), 0);
+        for layer in &corrupt {
+            if evicted.values().any(|tally| tally.gaps_in(layer.name.range()).next().is_some()) {
+                continue;
+            }
+            count += 1;
+            // H3: the new layer must have every live entry of its range. None was evicted at the census, and these
+            // locks keep any from being evicted or loaded from here on.
+            let _exclusive =
+                (self.store.working.read(), self.store.replacing.lock(), self.store.extending.lock());
+            let has_evicted = |(name, first): &(ShardName, Seqno)| {
+                self.log.read(name.as_str(), |shard| shard.cold_from(*first).is_some()) == Some(true)
+            };
+            if progress.applied >= layer.name.to
+                && loads == self.log.loads()
+                && self.store.has(layer)
+                && !resident.iter().any(has_evicted)
+            {
+                self.write(layer.name.range())?;
+            }
+        }
+        Ok(count)
+    }
+}
