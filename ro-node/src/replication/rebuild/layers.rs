@@ -8,7 +8,7 @@ use headwater_layer_copy::{Access, FetchError, Fetcher, Source};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::replication::layers::Lineage;
-use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging};
+use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging, Worker};
 use tracing::info;
 
 use super::{LOG_TARGET, Rebuilder};
@@ -54,6 +54,9 @@ impl Rebuilder<'_> {
             Some(_) => fetcher.link(&staging, at..end)?,
             None => fetcher.fetch(&staging, at..end)?,
         }
+        if staging.gaps(at..end)?.first().is_some_and(|gap| gap.start < self.state.positions.applied.get()) {
+            at = self.save_resident_entries()?.max(at);
+        }
         // Installing rewrites each layer that overlaps the previous one. Check for space now, because waiting for it
         // during the installation would block responses to promises.
         for layer in staging.layers(at..end)? {
@@ -62,6 +65,18 @@ impl Rebuilder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Writes the applied entries to a layer, and returns its end. The RW has lost some of them, so this node may have
+    /// their only copy, which the checkpoint would replace.
+    fn save_resident_entries(&self) -> Result<Lsn, FetchError> {
+        let (progress, log) = (crate::progress(self.state), &self.state.log);
+        let has_meta = log.features().meta_since.is_some_and(|since| since <= progress.applied);
+        let Some(worker) = Worker::new(log, move || Some(progress)).filter(|_| has_meta) else {
+            return Ok(Lsn::ZERO);
+        };
+        worker.evict_to(progress.applied)?;
+        Ok(progress.applied)
     }
 
     /// Fetches the RW's layers, and then those that it has written meanwhile, for as long as that backlog shrinks.

@@ -6,7 +6,7 @@ use headwater_client::Promotion;
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_harness::promotion::{hand_over, promote};
 use headwater_protocol::commit::Commit;
-use headwater_protocol::embedded::{Request as EmbeddedRequest, Selection};
+use headwater_protocol::embedded::Selection;
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::{Hello, ToRw};
 use headwater_protocol::v2::Request;
@@ -238,8 +238,8 @@ async fn a_member_of_release_be823bd_blocks_format_4_and_its_client_upgrades_onl
     let client = cluster.rw.client(PATIENCE).await;
     let error = client.upgrade_format().await.unwrap_err().to_string();
     assert!(error.contains("cannot use log format 4: member old at"), "{error}");
-    let command = headwater_client::operation::order(&AdminCommand::UpgradeFormat { format: 3 });
-    cluster.rw.open(PATIENCE).await.unwrap().perform(command, PATIENCE).await.unwrap();
+    let command = serde_json::to_vec(&AdminCommand::UpgradeFormat { format: 3 }).unwrap();
+    call(&cluster.rw, 60_000, Request::V1(headwater_protocol::request::Request::Order(command.into())));
     cluster.crash_rw().await;
     assert_eq!(cluster.rw.report().await.log_format, Some(3));
     let mut peer = Peer::connect(&cluster.rw);
@@ -264,7 +264,7 @@ async fn an_embedded_replica_of_release_be823bd_copies_the_state_instead_of_a_re
     old["formats"] = json!({ Uuid::max().to_string(): 3 });
     let copy = |rw: &Node| {
         let mut peer = welcomed(rw, &old);
-        peer.send(&serde_json::to_value(EmbeddedRequest::Copy(Selection::default())).unwrap());
+        peer.send(&serde_json::to_value(Selection::new(Vec::new(), None)).unwrap());
         peer.receive_any()
     };
     let attach = |rw: &Node, applied: &Value| {

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod application;
+mod cluster_rollback;
 mod eviction;
 mod faults;
 mod format_upgrade;
@@ -13,6 +14,7 @@ mod shared_storage;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -110,6 +112,8 @@ struct Cluster {
     lease_reads: LeaseReadTally,
     application: Option<Application>,
     has_retention: bool,
+    /// The archive's directories of a branch that was rolled back.
+    abandoned: Vec<PathBuf>,
     /// Their present processes.
     processes: Vec<usize>,
     /// Why each of these has ended, if it says so.
@@ -205,6 +209,7 @@ impl Cluster {
             lease_reads: LeaseReadTally::default(),
             application: None,
             has_retention: false,
+            abandoned: Vec::new(),
             processes: vec![0; NODES_MAX],
             errors: vec![Arc::default(); NODES_MAX],
             disks: [Faults::default(); NODES_MAX],
@@ -231,6 +236,9 @@ impl Cluster {
             self.spawn(node);
         }
         self.heal().await?;
+        if self.rolls_back() {
+            self.roll_back_cluster().await?;
+        }
         self.check_write_pause().await?;
         // Many writes at once, or each on its own.
         load.pace(ms([1, 5, 20][self.chance.usize(..3)]));

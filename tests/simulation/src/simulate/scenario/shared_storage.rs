@@ -26,6 +26,7 @@ impl Cluster {
 
     /// Keeps only the newest checkpoint, so the result does not depend on the files' real modification times.
     pub(super) async fn prune(&mut self) -> Result<(), String> {
+        self.remove_abandoned_branch().await?;
         let failed = |error| format!("cannot prune the archive: {error}");
         let archive = Archive::open(ARCHIVE).map_err(failed)?;
         let plan =
@@ -40,6 +41,7 @@ impl Cluster {
     }
 
     pub(super) async fn check_shared_storage(&mut self) -> Result<(), String> {
+        self.remove_abandoned_branch().await?;
         for node in &self.nodes {
             self.outcome.archive_read_bytes += archive_read_bytes(node, PATIENCE).await?;
         }

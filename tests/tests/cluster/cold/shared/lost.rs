@@ -62,8 +62,10 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
     let backup = Backup::new();
     let mut cluster = start(&backup, short_log).await;
     let mut lagging = join(&cluster, &backup, |ro| ro).await;
+    fill(&cluster, 0..22).await;
+    cluster.rw.on_an_ros_disk(archived(&cluster.rw).await).await;
     lagging.kill();
-    fill(&cluster, 0..80).await;
+    fill(&cluster, 22..80).await;
     assert_eq!(offloaded(&cluster.rw).await.offloaded_files, 1);
     cluster.rw.kill();
     delete(backup.files());
@@ -80,9 +82,15 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
         ro.attached().await;
     }
     for node in [&cluster.rw, &lagging, &full] {
-        assert_lacks(node, "a", &[0], 80..end).await;
-        assert_eq!(history(node).await.corrupt_files, 1);
+        assert_lacks(node, "a", &[22], 80..end).await;
+        assert!(history(node).await.corrupt_files > 0);
     }
+    // It had the only copy of these entries, and only in memory.
+    assert_entries(
+        "a",
+        &direct(&lagging).await.scan(&name("a"), seqno(0), 20, Strong, PATIENCE).await.unwrap().entries,
+        0..20,
+    );
     assert!(cluster.rw.report().await.archive.unwrap().error.is_some());
 }
 
