@@ -21,13 +21,14 @@
 //! | `doubt` | the latest epoch whose records the log may have lost, JSON (`data_dir/doubt.rs`) |
 //! | `clock` | the time that retention trusts (`data_dir/clock_file.rs`) |
 //! | `state.creating` | a checksummed copy of `node`, `pledge`, `members`, `commit` and `doubt` (`data_dir/small_files.rs`) |
-//! | `<why>-<n>/` | quarantined files |
+//! | `<why>-<n>/` | quarantined files, whose layers may be reused (`data_dir/reuse.rs`) |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
 mod adopt;
 mod clock_file;
 mod doubt;
 mod node_file;
+mod reuse;
 mod small_files;
 
 use std::fs::{self, File};

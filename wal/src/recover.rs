@@ -315,7 +315,7 @@ impl LogFiles {
     }
 
     /// The end of the LSN space that the files hold.
-    fn files_end(&self) -> Lsn {
+    pub(crate) fn files_end(&self) -> Lsn {
         self.epochs.last().map_or(self.origin.lsn, EpochFiles::end)
     }
 

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use crate::initial_state::DurableLog;
 use crate::replication::quota::checkpoint_memory;
-use crate::replication::storage::{identity_of, report_full_disk};
+use crate::replication::storage::{identity_of, report_full_disk, reuse_quarantined};
 use crate::state::State;
 
 /// Log filters match this name, so it does not follow the module path.
@@ -138,6 +138,7 @@ impl Rebuilder<'_> {
     ) -> Result<(), OpenError> {
         let Some(archive) = self.archive else { return Ok(()) };
         let is_obsolete = || self.is_obsolete(rw, stop);
+        reuse_quarantined(self.state, rw, &is_obsolete);
         let mut fetcher = self.fetcher(access, peer, rw, &is_obsolete);
         let begun = self.in_download_dir(|dir| match archive.fetch(dir, rw, Lsn::ZERO, stop)? {
             Some(file) => self.stage_and_install(&mut fetcher, dir, &file, rw, held),
@@ -167,6 +168,7 @@ impl Rebuilder<'_> {
         let rw = describe_rw(peer)?;
         self.check_history(held, &rw)?;
         let is_obsolete = || self.is_obsolete(&rw, stop);
+        reuse_quarantined(self.state, &rw, &is_obsolete);
         let mut fetcher = self.fetcher(access, peer, &rw, &is_obsolete);
         self.in_download_dir(|dir| {
             let archived = match self.archive.filter(|_| try_archive) {

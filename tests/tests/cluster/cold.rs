@@ -5,6 +5,7 @@ mod archive;
 mod deferred;
 mod export;
 mod monitoring;
+mod quarantine;
 mod reads;
 pub(crate) mod repair;
 mod replicas;
