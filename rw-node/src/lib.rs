@@ -44,6 +44,7 @@
 //! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
 //! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
 //! | `checkpoint` | Writes checkpoints. | A timer |
+//! | `scrub` | [Verifies](headwater_wal::Scrubber) the log, checkpoints and history files. | A timer |
 //! | `history-*` | Write, compact and read [history files](headwater_wal::layers). | Timers and queues |
 //! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
 //! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |

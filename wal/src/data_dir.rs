@@ -277,6 +277,11 @@ impl DataDir {
         Ok(!files_of_log(&self.path)?.is_empty())
     }
 
+    /// Whether a fetched checkpoint is replacing the log, so that the files of both are incomplete.
+    pub(crate) fn is_adopting(&self) -> Result<bool, FileError> {
+        Ok(!files_with(&self.path, &[ADOPTING])?.is_empty())
+    }
+
     /// Quarantines the log in a new subdirectory whose name starts with `why`, so that the node can
     /// resynchronize and an operator can inspect the files (E1). Returns the subdirectory, or `None` if there
     /// was nothing to move.
@@ -297,6 +302,7 @@ impl DataDir {
         let (_changing, mut node) = (self.changing_node.lock(), self.node.lock());
         let target = move_log(&self.path, &self.files, &target)?;
         *node = NodeFile::read_or_create(&self.path, &self.files)?;
+        *self.checkpoint_request.lock() = Lsn::ZERO;
         Ok(Some(target))
     }
 }

@@ -54,6 +54,8 @@ pub struct DiskHealth {
     checkpoint_error: Mutex<Option<String>>,
     reserve_error: Mutex<Option<String>>,
     low_space: Mutex<Option<u64>>,
+    scrubbed_at: Mutex<Option<Instant>>,
+    corruptions: Mutex<u64>,
 }
 
 impl DiskHealth {
@@ -76,6 +78,16 @@ impl DiskHealth {
         health.disk_low_bytes = *self.low_space.lock();
         health.reserve_error.clone_from(&self.reserve_error.lock());
         health.checkpoint_error.clone_from(&self.checkpoint_error.lock());
+        health.scrubbed_ms_ago = self.scrubbed_at.lock().map(|at| at.elapsed().as_millis() as u64);
+        health.scrub_corruptions = Some(*self.corruptions.lock());
+    }
+
+    pub(crate) fn end_scrub(&self) {
+        *self.scrubbed_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn count_corruption(&self) {
+        *self.corruptions.lock() += 1;
     }
 
     pub(crate) fn set_checkpoint_error(&self, error: Option<&FileError>) {

@@ -6,7 +6,7 @@
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
 //! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
-//! | `history-compact` | Rewrites layers without their removed entries, corrects sizes and verifies checksums. | A timer |
+//! | `history-compact` | Rewrites layers without their removed entries, and corrects sizes. | A timer |
 //! | `history-index`, after a join | Fetches the indexes of offloaded layers. | The archive |
 //! | `history-read`, on demand | Reads evicted entries for sessions, from the disk or the archive. | Its queue; it ends when idle |
 
@@ -24,6 +24,7 @@ mod merge;
 mod policy;
 mod read;
 mod readers;
+mod scrub;
 mod search;
 mod staging;
 mod transfer;

@@ -39,6 +39,7 @@ mod reader;
 mod segment_reader;
 mod range_verifier;
 mod integrity;
+mod scrub;
 mod copy;
 pub mod checkpoint;
 pub mod layers;
@@ -67,5 +68,6 @@ pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record,
 pub use recover::{Report, Torn, check_log};
 pub use recovered::{LogIdentity, LogState, Recovered};
 pub use ring::{Ring, Words};
+pub use scrub::Scrubber;
 pub use segment_reader::{SegmentRange, SegmentReader};
 pub use wal::{EpochOptions, Wal};

@@ -6,6 +6,7 @@
 //! | --- | --- | --- |
 //! | `history-send`, per receiver | Sends layers ([`Sender`]). | The socket |
 //! | `history-repair` | Replaces corrupt and missing layers ([`Upkeep`]). | A timer |
+//! | `scrub` | Verifies the log, checkpoints and layers ([`Scrubber`](headwater_wal::Scrubber)). | A timer |
 //! | `history-offload`, with shared storage | Replaces layers with stubs of the archive's. | A timer |
 //! | `history-archive`, with shared storage | Sends the requests for offloaded layers. | Its sockets |
 
@@ -27,6 +28,7 @@ pub use upkeep::Upkeep;
 /// This node's log, up to some LSN.
 #[derive(Clone, Debug)]
 pub struct LogPrefix {
+    identity: LogIdentity,
     lineage: Lineage,
     end: Lsn,
 }
@@ -34,7 +36,7 @@ pub struct LogPrefix {
 impl LogPrefix {
     /// Read `end` before `identity`, so that the epochs include that of `end`.
     pub fn new(end: Lsn, identity: LogIdentity) -> LogPrefix {
-        LogPrefix { lineage: Lineage::new(identity.cluster_id, identity.history), end }
+        LogPrefix { lineage: Lineage::new(identity.cluster_id, identity.history.clone()), identity, end }
     }
 
     /// Whether it contains `horizon` of the log `of`.

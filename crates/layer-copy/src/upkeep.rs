@@ -1,4 +1,4 @@
-//! Runs repair and offloading for as long as a role lasts.
+//! Runs scrubbing, repair and offloading for as long as a role lasts.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use headwater_archive::Archive;
 use headwater_node::{Host, Stop};
 use headwater_wal::layers::LayerStore;
-use headwater_wal::{DataDir, FileError};
+use headwater_wal::{DataDir, FileError, Scrubber};
 use tokio::runtime::Runtime;
 use tracing::error;
 
@@ -44,6 +44,13 @@ impl Upkeep {
                 upkeep.requests = Some(requests);
                 upkeep.start("history-offload", run)?;
             }
+            let (every, scrubbed) = (host.scrub_every(), (dir.clone(), store.clone(), log.clone()));
+            upkeep.start("scrub", move |stop| {
+                let (dir, store, log) = scrubbed;
+                // Downloads cost money, and all nodes share the objects, so only the RW reads them.
+                let log = || log().map(|log| (log.identity, log.end));
+                Scrubber::new(&dir, &store, &|| stop.is_stopped()).run(every, is_rw, &log);
+            })?;
             let worker = repair::Worker::new(host, dir, store, archive, log, upkeep.stop.clone());
             upkeep.start("history-repair", move |_| worker.run()).map(|()| upkeep)
         };

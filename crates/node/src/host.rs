@@ -72,11 +72,15 @@ pub struct Host {
     listener: Runtime,
     memory: Memory,
     rdma_tos: Option<u8>,
+    scrub_every: Option<Duration>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
 
 impl Host {
+    /// The default of [`Host::scrub_every`].
+    pub const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+
     /// Starts the runtimes, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
@@ -140,6 +144,7 @@ impl Host {
                 listener,
                 memory: Memory::default(),
                 rdma_tos: None,
+                scrub_every: Some(Host::SCRUB_EVERY),
                 listen,
                 held_port: Mutex::default(),
             },
@@ -182,6 +187,16 @@ impl Host {
     /// Sets the type of service of RDMA links, for the roles that start later.
     pub fn set_rdma_tos(&mut self, tos: Option<u8>) {
         self.rdma_tos = tos;
+    }
+
+    /// The interval at which the node verifies its files; `None` if it does not.
+    pub fn scrub_every(&self) -> Option<Duration> {
+        self.scrub_every
+    }
+
+    /// Sets the scrub interval, for the roles that start later.
+    pub fn set_scrub_every(&mut self, every: Option<Duration>) {
+        self.scrub_every = every;
     }
 
     /// Removes a stale ready file. Call it only after the data directory is locked.

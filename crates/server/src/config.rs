@@ -4,11 +4,13 @@ mod warnings;
 
 use std::ffi::OsString;
 use std::num::NonZero;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_http::ApiOptions;
+use headwater_node::Host;
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
 use headwater_node::memory::Quota;
 use headwater_settings::{Given, InvalidValue, bytes, de, is_off, list, number, switch};
@@ -16,6 +18,9 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Program;
+
+const SCRUB_EVERY: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(30 * 24 * 60 * 60);
 
 /// A node's settings for every role. Not `Debug`: `etcd` may contain a password.
 #[derive(Clone, Serialize, Deserialize)]
@@ -30,6 +35,8 @@ pub(crate) struct Config {
     pub(crate) evict_above: Quota,
     #[serde(serialize_with = "show_size_or_off", deserialize_with = "size_or_off")]
     pub(crate) offload_above: Option<u64>,
+    #[serde(serialize_with = "show_duration_or_off", deserialize_with = "duration_or_off")]
+    pub(crate) scrub_every: Option<Duration>,
     #[serde(deserialize_with = "session_threads")]
     pub(crate) session_threads: Option<NonZero<usize>>,
     #[serde(deserialize_with = "rdma_tos")]
@@ -93,6 +100,14 @@ fn show_size_or_off<S: Serializer>(size: &Option<u64>, serializer: S) -> Result<
     size.map_or(Quota::Off, Quota::Bytes).serialize(serializer)
 }
 
+fn duration_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
+    de::optional(input, headwater_settings::duration)
+}
+
+fn show_duration_or_off<S: Serializer>(value: &Option<Duration>, out: S) -> Result<S::Ok, S::Error> {
+    if value.is_some() { humantime_serde::serialize(value, out) } else { out.serialize_str("off") }
+}
+
 fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
     let tos = de::optional(input, |text| {
         if text.trim().eq_ignore_ascii_case("auto") {
@@ -125,7 +140,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 15] = [
+    const SETTINGS: [Setting; 16] = [
         Setting(
             "http_api",
             "on|off",
@@ -154,6 +169,13 @@ impl Config {
             "on|off",
             "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on\n\n\
              off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
+        ),
+        Setting(
+            "scrub_every",
+            "TIME|off",
+            "Interval at which the node verifies its log, checkpoints and history files, and repairs corrupt ones\n\n\
+             From 10ms to 30 days. A pass also follows each start, and reads 4MiB per second. In each pass, the RW \
+             downloads 1/30 of the offloaded history files.",
         ),
         Setting(
             "evict_above",
@@ -265,6 +287,7 @@ impl Config {
             memory_quota: Quota::Auto,
             evict_above: Quota::Auto,
             offload_above: None,
+            scrub_every: Some(Host::SCRUB_EVERY),
             session_threads: None,
             rdma_tos: None,
             direct_io: Switch::On,
@@ -324,6 +347,9 @@ impl Config {
             && (self.common.archive().is_none() || self.common.data_dir().is_none())
         {
             return Err(ConfigError("offload_above: needs `archive` and a data directory".into()));
+        }
+        if let Some(every) = self.scrub_every.filter(|every| !SCRUB_EVERY.contains(every)) {
+            return Err(ConfigError(format!("scrub_every: must be 10ms to 30 days, or off, not {every:?}")));
         }
         if self.http_api == Switch::On && self.common.http_listen == "off" {
             return Err(ConfigError("http_api: needs `http_listen`".into()));

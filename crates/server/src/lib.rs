@@ -127,6 +127,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         Host::start_with_threads(config.common.clone(), config.session_threads)?;
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
+    host.set_scrub_every(config.scrub_every);
     let etcd = config.etcd_security();
     host.watch_certificates(etcd.cert.as_deref(), etcd.ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);

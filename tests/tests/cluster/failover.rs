@@ -10,6 +10,7 @@ mod doubt;
 mod gate;
 mod handshakes;
 mod restarted_candidate;
+mod scrub;
 mod slow_nodes;
 
 use headwater_protocol::{Consistency, ShardName};

@@ -123,9 +123,9 @@ impl<'a> Blocks<'a> {
         self.reader.chain
     }
 
-    /// Verifies and discards the rest.
-    pub(super) fn skip_all(&mut self) -> Result<(), OpenError> {
-        while self.reader.left() > 0 {
+    /// Verifies and discards the rest, for as long as `proceed` accepts the next block's size.
+    pub(super) fn skip_while(&mut self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), OpenError> {
+        while self.reader.left() > 0 && proceed(self.reader.content_bytes() as u64) {
             self.from = self.to;
             self.next_block()?;
         }

@@ -108,8 +108,13 @@ fn install_all(
 /// Verifies all checksums of a checkpoint without loading it, and returns its metadata.
 pub fn verify(path: &Path) -> Result<(Metadata, Info), OpenError> {
     let opened = Opened::open(path)?;
-    Blocks::new(&opened).skip_all()?;
+    Blocks::new(&opened).skip_while(&mut |_| true)?;
     Ok((opened.metadata, opened.info))
+}
+
+/// Like [`verify`], but passes each block's size to `proceed`, and succeeds early if that returns false.
+pub(crate) fn verify_while(path: &Path, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), OpenError> {
+    Blocks::new(&Opened::open(path)?).skip_while(proceed)
 }
 
 /// About the memory that a checkpoint's evicted entries take in a state without a store. Reads one shard at a time.

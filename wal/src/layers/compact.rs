@@ -1,7 +1,6 @@
-//! Frees the disk space of removed entries, corrects the sizes and removals of truncated shards, and verifies layers.
+//! Frees the disk space of removed entries, and corrects the sizes and removals of truncated shards.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,9 +20,6 @@ const ROW_BYTES: u64 = 16;
 const SURVEY_PAUSE_FACTOR: u32 = 20;
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(10);
-/// Each local layer is verified after startup and then at this interval, as far as [`SCRUB_BYTES_PER_TICK`] allows.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-const SCRUB_BYTES_PER_TICK: u64 = 4 << 20;
 
 struct Survey {
     layers: Vec<Arc<Layer>>,
@@ -55,7 +51,7 @@ pub(super) fn lowest(log: &ShardLog, shard: &[u8]) -> (u64, Option<Removal>) {
 
 impl Worker {
     pub(super) fn run_compactions(&self) {
-        let (mut surveyed, mut not_before, mut scrub_debt) = (None, Instant::now(), 0u64);
+        let (mut surveyed, mut not_before) = (None, Instant::now());
         while self.sleep(TICK) {
             let layers = self.store.layers();
             let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
@@ -72,12 +68,6 @@ impl Worker {
                         .map_or(RETRY, |(_, took)| (*took * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX));
                 surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
                 self.report(result.map(drop), &self.store.compaction_error);
-            }
-            scrub_debt = scrub_debt.saturating_sub(SCRUB_BYTES_PER_TICK);
-            while scrub_debt < SCRUB_BYTES_PER_TICK
-                && let Some(bytes) = self.scrub()
-            {
-                scrub_debt += bytes.max(SCRUB_BYTES_PER_TICK / 64);
             }
         }
     }
@@ -220,29 +210,5 @@ impl Worker {
             }
         }
         Ok(usage)
-    }
-
-    /// Verifies the layer that is due next, and returns its size. A corrupt one is checked again sooner, because the
-    /// error may have been transient, or an operator may have restored the file.
-    fn scrub(&self) -> Option<u64> {
-        let is_due = |layer: &&Arc<Layer>| {
-            let interval = if layer.is_corrupt() { RETRY } else { SCRUB_INTERVAL };
-            !layer.is_offloaded() && layer.verified.lock().is_none_or(|at| at.elapsed() > interval)
-        };
-        let layers = self.store.layers();
-        // A restart forgets which layers were verified. The salt varies the order as layers are added, so that a node
-        // that restarts often does not always verify the same ones.
-        let salt = layers.last()?.name.checksum;
-        let layer = layers
-            .iter()
-            .filter(is_due)
-            .min_by_key(|layer| (*layer.verified.lock(), layer.name.checksum ^ salt))?;
-        let progress = |_: &[u8]| self.check_stop().map_err(|error| error.source);
-        match File::open(&layer.path).and_then(|file| headwater_layer::verify(&file, &layer.name, progress)) {
-            Ok(()) => layer.set_valid(),
-            Err(error) => drop(self.store.failed(layer, error)),
-        }
-        *layer.verified.lock() = Some(Instant::now());
-        (!self.is_stopped()).then_some(layer.bytes)
     }
 }

@@ -26,6 +26,16 @@ impl Text {
             let help = "The budget for memory that is charged to clients.";
             self.gauge("headwater_memory_client_budget_bytes", help, memory.client_budget_bytes as f64);
         }
+        if let Some(ms) = health.and_then(|health| health.scrubbed_ms_ago) {
+            self.gauge(
+                "headwater_scrub_age_seconds",
+                "Time since the last complete scrub pass.",
+                ms as f64 / 1e3,
+            );
+        }
+        if let Some(count) = health.and_then(|health| health.scrub_corruptions) {
+            self.counter("headwater_scrub_corruptions_total", "Corruptions that scrubbing has found.", count);
+        }
         if let Some(ms) = health.and_then(|health| health.staleness_ms) {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
             self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);

@@ -50,7 +50,11 @@ fn report(role: Role) -> NodeReport {
         Role::Ro => json!({
             "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
             "timings": { "read": timing, "fetch": timing },
-            "keeps_log": true, "health": { "memory_bytes": 4096, "staleness_ms": 30, "has_archive": true },
+            "keeps_log": true,
+            "health": {
+                "memory_bytes": 4096, "staleness_ms": 30, "has_archive": true, "scrubbed_ms_ago": 500,
+                "scrub_corruptions": 2,
+            },
             "read_lease": { "state": "held", "remaining_ms": 80 },
             "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
             "upstream": {

@@ -25,6 +25,10 @@ pub struct HealthStatus {
     pub has_archive: Option<bool>,
     /// Why the node cannot write a checkpoint or delete old files.
     pub checkpoint_error: Option<String>,
+    /// Time since the last complete scrub pass; `None` before this process's first.
+    pub scrubbed_ms_ago: Option<u64>,
+    /// How often this process's scrub has found a corrupt or missing file; `None` without a data directory.
+    pub scrub_corruptions: Option<u64>,
     /// Why requests to etcd fail.
     pub etcd_error: Option<String>,
     /// Why a changed users file, cluster secret or certificate cannot be loaded.

@@ -351,6 +351,7 @@ impl Cluster {
         set("segment-bytes", "64KiB".into());
         set("checkpoint-bytes", "128KiB".into());
         set("log-keep-bytes", "256KiB".into());
+        set("scrub-every", "2s".into());
         set("lease", format!("{}ms", LEASE.as_millis()));
         set("commit", self.commit.to_string());
         if self.etcd.is_some() {

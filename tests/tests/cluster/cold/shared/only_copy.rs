@@ -192,3 +192,22 @@ async fn a2_a_file_of_a_discarded_epoch_is_uploaded_again() {
     assert!(!discarded.exists());
     assert_serves(&cluster.rw, 0..200).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f19_files_that_no_client_reads_are_repaired_on_the_disk_and_in_the_archive() {
+    let backup = Backup::new();
+    let cluster = start(&backup, |rw| rw.set("scrub-every", "20ms")).await;
+    let full = join(&cluster, &backup, |ro| ro.unset("offload-above").set("scrub-every", "20ms")).await;
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+    until(&full, "it has several files", |status| status.files > 1).await;
+    let assert_repairs = async |node: &Node| {
+        node.logged("history file repaired").await;
+        assert_eq!(node.report().await.health.unwrap().scrub_corruptions, Some(1));
+        assert_serves(node, 0..200).await;
+    };
+    corrupt_first_file(&full);
+    assert_repairs(&full).await;
+    flip_bit(&backup.files()[0]);
+    assert_repairs(&cluster.rw).await;
+}
