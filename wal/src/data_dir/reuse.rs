@@ -95,8 +95,6 @@ struct QuarantinedLog {
     lineage: Lineage,
     /// `lineage` has every epoch that starts before this LSN. The files of later ones may be lost.
     known_end: Lsn,
-    /// False if only corruption caused the quarantine.
-    has_diverged: bool,
 }
 
 impl QuarantinedLog {
@@ -112,22 +110,21 @@ impl QuarantinedLog {
                 (origin.segment_bytes, Lineage::new(origin.cluster_id, origin.history), origin.from.lsn)
             })?,
         };
-        let has_diverged = !dir.file_name()?.to_str()?.starts_with("damaged-");
         let layout = Layout { dir: dir.to_owned(), segment_bytes };
-        Some(QuarantinedLog { layout, lineage, known_end, has_diverged })
+        Some(QuarantinedLog { layout, lineage, known_end })
     }
 
     /// The LSN up to which [`Lineage::shares`] may be trusted for this log and `other`.
     ///
-    /// Two copies of a data directory can start equal epochs, and fill them with different records. Only the last common
-    /// epoch can be such a twin, because each epoch names the checksum of the log before it. The first cannot, because it
-    /// generated the cluster id. So a log that has diverged must prove that it contains the other's part of that epoch.
+    /// Without ids (E6), two copies of a data directory can start equal epochs, and fill them with different records. Only
+    /// the last common epoch can be such a twin, because each epoch names the checksum of the log before it. The first
+    /// cannot, because it generated the cluster id. So this log must prove that it contains the other's part of that epoch.
     fn shared_end(&self, other: &Lineage) -> Lsn {
         let (ours, theirs) = (&self.lineage.history.0, &other.history.0);
         let common = ours.iter().zip(theirs).take_while(|(ours, theirs)| ours == theirs).count();
         let Some(last) = ours[..common].last() else { return Lsn::ZERO };
         let is_proven = || theirs.get(common).is_some_and(|next| self.leads_to(last, ours.get(common), next));
-        if !self.has_diverged || last.start == Lsn::ZERO || is_proven() {
+        if last.id().is_some() || last.start == Lsn::ZERO || is_proven() {
             self.known_end
         } else {
             self.known_end.min(last.start)

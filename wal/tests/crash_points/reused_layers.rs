@@ -62,14 +62,17 @@ fn h3_a_damaged_log_vouches_only_for_the_epochs_that_it_still_names() {
     let quarantine = dir.join("damaged-1");
     let until =
         |last: usize| Lineage::new(log.identity.cluster_id, log.identity_at(log.records[last]).history);
-    assert_eq!(reuse_afresh(dir, &until(HORIZON)), 2);
+    // Without an id, the other log's second epoch may be a twin.
+    assert_eq!([until(HORIZON), fork(&log, HORIZON)].map(|other| reuse_afresh(dir, &other)), [0, 2]);
     for record in &log.records[FIRST_EPOCHS_END + 1..] {
         let _ = fs::remove_file(segment(&quarantine, record.lsn));
     }
     // Both logs now seem to have only the first epoch, but the layers are from the second.
     assert_eq!(reuse_afresh(dir, &until(MIDDLE)), 0);
-    write_checkpoint(&quarantine, &log.identity.clone().metadata(log.records[HORIZON]));
-    assert_eq!(reuse_afresh(dir, &until(HORIZON)), 2);
+    let mut about = log.identity.clone().metadata(log.records[HORIZON]);
+    about.history.0[1] = about.history.0[1].with_id(Some(std::num::NonZeroU32::MIN));
+    write_checkpoint(&quarantine, &about);
+    assert_eq!(reuse_afresh(dir, &Lineage::new(about.cluster_id, about.history)), 2);
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl Passes {
         } else if let Some(copy) = self.corrupt.keys().find_map(|name| catalog.find(name)) {
             format!("{} is corrupt in the archive", self.client.archive.layer_name(copy))
         } else if self.store.offload_above().is_some() && catalog.has_diverged(&log.lineage.history) {
-            "the archive has diverged: it also has another branch of the log, which the RW's status names"
+            "the archive has diverged, or its latest epoch is another cluster's; the RW's status has the details"
                 .into()
         } else if self.store.offload_above().is_some() && !catalog.is_current(&log.lineage.history) {
             format!(

@@ -269,7 +269,7 @@ async fn an_embedded_replica_of_release_be823bd_copies_the_state_instead_of_a_re
     };
     let attach = |rw: &Node, applied: &Value| {
         let (mut peer, mut attach) = (welcomed(rw, &old), message("to-rw/attach"));
-        attach["stand"] = json!({ "applied": applied, "received": applied });
+        (attach["applied"], attach["received"]) = (applied.clone(), applied.clone());
         peer.send(&attach);
         peer.receive_any()
     };

@@ -84,7 +84,8 @@ async fn a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_b
     }
     cluster.rw.resume();
     for node in [&cluster.rw, &ro] {
-        offloaded(node).await;
+        until(node, "it offloads", |status| status.offloaded_files > 0 && status.offload_error.is_none())
+            .await;
         assert_serves(node, 0..200).await;
     }
     let is_resolved = async || cluster.rw.report().await.archive?.error.is_none().then_some(());
@@ -110,7 +111,7 @@ async fn a7_verify_finds_a_history_file_of_another_branch() {
     let backup = Backup::new();
     let (mut cluster, abandoned) = rolled_back(&backup, "3").await;
     let other = backup.files().pop().unwrap();
-    let (contents, other) = (fs::read(&other).unwrap(), other);
+    let contents = fs::read(&other).unwrap();
     fs::remove_dir_all(abandoned).unwrap();
     cluster.rw.start().await;
     fill(&cluster, 20..270).await;
