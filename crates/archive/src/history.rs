@@ -130,11 +130,11 @@ impl Archive {
         if !has_checkpoint && !skipped.is_empty() {
             return Err(skipped.remove(0));
         }
-        if let Some(log) = &log {
-            match self.check_unmixed(contents, log).await {
-                Err(mixed @ ArchiveError::Place { .. }) => skipped.push(mixed),
-                checked => drop(checked?),
-            }
+        // An unreadable object outside the log must not prevent a restore.
+        if let Some(log) = &log
+            && let Err(mixed @ ArchiveError::Place { .. }) = self.check_unmixed(contents, log).await
+        {
+            skipped.push(mixed);
         }
         skipped.into_iter().for_each(report);
         Ok(log)

@@ -122,6 +122,9 @@ impl Worker {
     /// rewritten or postponed ones.
     pub(super) fn rewrite_corrupt(&self) -> Result<usize, FileError> {
         let (corrupt, loads) = (self.store.corrupt_layers(), self.log.loads());
+        if corrupt.is_empty() {
+            return Ok(0);
+        }
         let Some(progress) = (self.progress)() else { return Ok(0) };
         let (Census { evicted, resident }, mut count) = (self.store.census(&self.log, &corrupt), 0);
         for layer in &corrupt {

@@ -88,7 +88,9 @@ impl Archiver {
     /// so it only creates a rival directory, which makes every node and command distrust the shared one.
     async fn check_repetition(&self, contents: &Contents, claim: Option<&Claim>) -> Result<(), ArchiveError> {
         let (mut dirs, chain) = (contents.all_dirs(), self.wal.first_record().chain);
-        if self.dir().id.is_none() && claim.is_some_and(|claim| claim.first_chain != Some(chain)) {
+        // The first epoch generates the cluster id, so it runs only once.
+        let can_repeat = self.dir().id.is_none() && self.wal.history().0.len() > 1;
+        if can_repeat && claim.is_some_and(|claim| claim.first_chain != Some(chain)) {
             let (mut history, id) = (self.wal.history().clone(), NonZeroU32::new(chain as u32 | 1));
             history.0.pop();
             history.0.push(self.epoch().with_id(id));
