@@ -96,6 +96,12 @@ fn a_cluster_that_was_rolled_back_never_reads_the_abandoned_branch() {
     }
 }
 
+#[test]
+fn a_damaged_file_costs_no_write() {
+    let (is_right, said) = simulate(&["--seed", "5002", "--turns", "2", "--accidents", "0"]);
+    assert!(is_right && said.contains(r#""damaged-file":2"#), "{said}");
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {

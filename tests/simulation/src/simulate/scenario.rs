@@ -3,6 +3,7 @@
 mod accidents;
 mod application;
 mod cluster_rollback;
+mod damage;
 mod eviction;
 mod faults;
 mod format_upgrade;
@@ -140,6 +141,7 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     let load = Load::new(history.clone(), SHARDS);
     let lived = cluster.live(load, plan).await;
     let (counts, violations) = history.check();
+    let quarantined = Vec::from_iter((0..NODES_MAX).flat_map(|node| cluster.wrongly_quarantined(node)));
     let wrong = &mut cluster.outcome.wrong;
     wrong.extend(violations.first().map(|first| history.case(first).to_string()));
     let (atomic, violations) = history.check_atomic();
@@ -148,7 +150,7 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
         wrong.push(format!("the outcome of a write stayed unknown: {atomic:?}"));
     }
     wrong.extend(lived.err());
-    wrong.extend((0..NODES_MAX).flat_map(damaged));
+    wrong.extend(quarantined);
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
     let atomic = serde_json::to_value(atomic).and_then(serde_json::from_value);
     cluster.outcome.faults.insert("killed-between-file-operations".into(), kernel::file_operation_kills());
@@ -300,6 +302,11 @@ impl Cluster {
             }
             if turn < plan.turns {
                 self.disturb(load).await?;
+                load.writes(10).await;
+                self.recover_application(load).await?;
+            }
+            if self.damages_files() {
+                self.damage_file(load).await?;
                 load.writes(10).await;
                 self.recover_application(load).await?;
             }
@@ -507,14 +514,6 @@ impl Cluster {
             .extend(history.lost_writes(&all[0]).into_iter().take(5).map(|lost| format!("lost: {lost}")));
         retained.verify(&all[0])
     }
-}
-
-/// What a node has set aside as damaged. Nobody damages files here: what a loss of power leaves must not be taken for that.
-fn damaged(node: usize) -> Vec<String> {
-    let entries = std::fs::read_dir(kernel::disk(host(node)).join("data"));
-    let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let damaged = names.filter(|name| name.to_string_lossy().contains("damaged"));
-    damaged.map(|name| format!("node {node} quarantined its files as corrupt: {}", name.display())).collect()
 }
 
 fn uses_etcd(seed: u64) -> bool {

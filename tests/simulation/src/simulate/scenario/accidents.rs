@@ -13,7 +13,7 @@ use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use tracing::info;
 
-use super::{Cluster, NODES, address, damaged, host};
+use super::{Cluster, NODES, address, host};
 use crate::kernel;
 
 /// Holds a snapshot until it becomes a host's disk.
@@ -87,7 +87,7 @@ impl Testbed for Cluster {
     }
 
     fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()> {
-        self.outcome.wrong.extend(damaged(node));
+        self.outcome.wrong.extend(self.wrongly_quarantined(node));
         kernel::replace_disk(host(node), (disk == Disk::Snapshot).then_some(Path::new(SNAPSHOT)))
     }
 
