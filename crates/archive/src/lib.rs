@@ -32,12 +32,12 @@ mod provenance;
 mod prune;
 mod read;
 mod restore;
+#[cfg(feature = "s3")]
+mod s3;
 mod samples;
 mod shared;
 mod time_search;
-mod timeouts;
 mod verify;
-mod write;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ pub use crate::verify::{RestorableRange, Verification};
 #[derive(Clone, Debug)]
 pub struct Archive {
     store: Arc<dyn ObjectStore>,
-    checksummed: Option<Arc<write::Checksummed>>,
+    #[cfg(feature = "s3")]
+    checksummed: Option<Arc<s3::Checksummed>>,
     root: Path,
     /// The root, if it is in the file system.
     directory: Option<PathBuf>,

@@ -8,7 +8,6 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headwater_coordination::{DEFAULT_TTL, Security};
 use headwater_http::ApiOptions;
 use headwater_node::Host;
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
@@ -21,6 +20,9 @@ use crate::Program;
 
 const SCRUB_EVERY: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The default of `etcd_ttl`.
+pub(crate) const ETCD_TTL: Duration = Duration::from_secs(5);
 
 /// A node's settings for every role. Not `Debug`: `etcd` may contain a password.
 #[derive(Clone, Serialize, Deserialize)]
@@ -52,15 +54,15 @@ pub(crate) struct Config {
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
     pub(crate) etcd_ttl: Duration,
     #[serde(deserialize_with = "de::optional_text")]
-    etcd_user: Option<String>,
+    pub(crate) etcd_user: Option<String>,
     #[serde(deserialize_with = "etcd_file")]
-    etcd_password_file: Option<PathBuf>,
+    pub(crate) etcd_password_file: Option<PathBuf>,
     #[serde(deserialize_with = "etcd_file")]
-    etcd_tls_ca: Option<PathBuf>,
+    pub(crate) etcd_tls_ca: Option<PathBuf>,
     #[serde(deserialize_with = "etcd_file")]
-    etcd_tls_cert: Option<PathBuf>,
+    pub(crate) etcd_tls_cert: Option<PathBuf>,
     #[serde(deserialize_with = "etcd_file")]
-    etcd_tls_key: Option<PathBuf>,
+    pub(crate) etcd_tls_key: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -294,7 +296,7 @@ impl Config {
             http_api: Switch::Off,
             http_hosts: String::new(),
             etcd: String::new(),
-            etcd_ttl: DEFAULT_TTL,
+            etcd_ttl: ETCD_TTL,
             etcd_user: None,
             etcd_password_file: None,
             etcd_tls_ca: None,
@@ -317,16 +319,6 @@ impl Config {
             .then(|| ApiOptions::new(self.rw.entry_bytes_max(), list(&self.http_hosts)))
     }
 
-    pub(crate) fn etcd_security(&self) -> Security {
-        let mut security = Security::default();
-        security.user = self.etcd_user.clone();
-        security.password_file = self.etcd_password_file.clone();
-        security.ca = self.etcd_tls_ca.clone();
-        security.cert = self.etcd_tls_cert.clone();
-        security.key = self.etcd_tls_key.clone();
-        security
-    }
-
     fn validate(&self, given: &Given) -> Result<(), ConfigError> {
         self.common.validate()?;
         // `anonymous = off` is parsed as `local`. Without a secret, that would accept unauthenticated clients.
@@ -334,7 +326,15 @@ impl Config {
         if matches!(anonymous, Ok(Some(false))) && self.common.secret_file.is_none() {
             return Err(ConfigError("anonymous: off needs secret_file, to authenticate clients".into()));
         }
-        if self.etcd_endpoints().next().is_none() && self.etcd_security() != Security::default() {
+        let has_etcd = self.etcd_endpoints().next().is_some();
+        if has_etcd && !cfg!(feature = "etcd") {
+            return Err(ConfigError(
+                "etcd: this program was built without the feature `etcd`; install it with the default features"
+                    .into(),
+            ));
+        }
+        let files = [&self.etcd_password_file, &self.etcd_tls_ca, &self.etcd_tls_cert, &self.etcd_tls_key];
+        if !has_etcd && (self.etcd_user.is_some() || files.into_iter().any(Option::is_some)) {
             return Err(ConfigError(
                 "etcd_user, etcd_password_file, etcd_tls_ca, etcd_tls_cert and etcd_tls_key need `etcd`"
                     .into(),

@@ -6,12 +6,12 @@ mod leader_key;
 mod membership;
 mod standby;
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use headwater_coordination::{Affiliation, Coordinator, Error, Leadership, Member, NotAcquired};
+pub(crate) use headwater_coordination::Affiliation;
+use headwater_coordination::{Coordinator, DEFAULT_TTL, Error, Leadership, Member, NotAcquired, Security};
 use headwater_failover::NodeRole;
 use headwater_failover::election::{self, Position};
 use headwater_node::{Current, Host, Stop};
@@ -24,8 +24,11 @@ use uuid::Uuid;
 use self::leader_key::{Claim, LeaderKey};
 use self::membership::KnownMembers;
 use self::standby::Standby;
-use crate::config::Config;
+use crate::config::{Config, ETCD_TTL};
+use crate::last_reason::LastReason;
 use crate::peers::Peers;
+
+const _: () = assert!(ETCD_TTL.as_nanos() == DEFAULT_TTL.as_nanos());
 
 /// The poll interval while this node waits for the leader key, or the key is vacant.
 const RETRY: Duration = Duration::from_millis(250);
@@ -51,12 +54,8 @@ impl Coordination {
         if endpoints.is_empty() {
             return Ok(None);
         }
-        let connect = Coordinator::connect_with(
-            &endpoints,
-            &config.common.cluster,
-            config.etcd_ttl,
-            config.etcd_security(),
-        );
+        let connect =
+            Coordinator::connect_with(&endpoints, &config.common.cluster, config.etcd_ttl, security(config));
         let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
         let coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
         coordinator.set_affiliation(Affiliation::Joining);
@@ -167,6 +166,16 @@ impl headwater_rw_node::LeaderKey for Coordination {
     }
 }
 
+fn security(config: &Config) -> Security {
+    let mut security = Security::default();
+    security.user = config.etcd_user.clone();
+    security.password_file = config.etcd_password_file.clone();
+    security.ca = config.etcd_tls_ca.clone();
+    security.cert = config.etcd_tls_cert.clone();
+    security.key = config.etcd_tls_key.clone();
+    security
+}
+
 /// The replication positions that `members` have published.
 fn positions(members: &[Member]) -> Vec<Position> {
     members.iter().map(|member| Position::new(member.node, member.epoch, member.received)).collect()
@@ -175,14 +184,4 @@ fn positions(members: &[Member]) -> Vec<Position> {
 fn held_lease(lease: Arc<Leadership>) -> HeldLease {
     let checked = lease.clone();
     HeldLease { holds: Arc::new(move || checked.holds()), lost: Box::pin(async move { lease.lost().await }) }
-}
-
-/// Lets a retry loop log each reason once.
-#[derive(Default)]
-pub(crate) struct LastReason(String);
-
-impl LastReason {
-    pub(crate) fn changes_to(&mut self, reason: &impl Display) -> bool {
-        std::mem::replace(&mut self.0, reason.to_string()) != self.0
-    }
 }

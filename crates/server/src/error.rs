@@ -22,6 +22,7 @@ pub(crate) enum RunError {
     File(#[from] FileError),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    #[cfg(feature = "etcd")]
     #[error("etcd: {0}")]
     Etcd(#[from] headwater_coordination::Error),
     #[error(
@@ -49,7 +50,9 @@ impl RunError {
             | RunError::Ro(RoError::Open(OpenError::OtherCluster { .. })) => format!("cluster: {self}"),
             RunError::Server(ServerError::ReadyFile { .. }) => format!("ready_file: {self}"),
             RunError::Archive(_) => format!("archive: {self}"),
+            #[cfg(feature = "etcd")]
             RunError::Etcd(headwater_coordination::Error::Invalid(why)) if why.starts_with("etcd_") => why,
+            #[cfg(feature = "etcd")]
             RunError::Etcd(headwater_coordination::Error::Invalid(_)) => self.to_string(),
             _ => return self.to_string(),
         };

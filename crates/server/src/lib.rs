@@ -7,10 +7,12 @@
 //! keeps its state in memory. An RW that steps down recovers as after a crash.
 
 mod config;
+#[cfg_attr(not(feature = "etcd"), path = "without_etcd.rs")]
 mod coordinate;
 mod data_dir_watch;
 mod endpoints;
 mod error;
+mod last_reason;
 mod memory;
 mod peers;
 mod resume;
@@ -23,7 +25,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_archive::Archive;
-use headwater_coordination::Affiliation;
 use headwater_failover::leader_lease::lease_wait_start;
 use headwater_node::config::{ConfigError, Fsync};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
@@ -41,7 +42,7 @@ use nix::sys::signal::{SigSet, Signal};
 use tracing::{error, info, warn};
 
 use crate::config::Config;
-use crate::coordinate::Coordination;
+use crate::coordinate::{Affiliation, Coordination};
 use crate::endpoints::Listeners;
 use crate::error::RunError;
 use crate::peers::Peers;
@@ -128,8 +129,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
     host.set_scrub_every(config.scrub_every);
-    let etcd = config.etcd_security();
-    host.watch_certificates(etcd.cert.as_deref(), etcd.ca.as_deref());
+    host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {
         Some(path) => {

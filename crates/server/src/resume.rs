@@ -14,7 +14,7 @@ use headwater_protocol::Epoch;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::coordinate::LastReason;
+use crate::last_reason::LastReason;
 use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,7 +9,8 @@ use headwater_protocol::Epoch;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Coordination, LastReason, RETRY, positions};
+use super::{Coordination, RETRY, positions};
+use crate::last_reason::LastReason;
 
 /// How long this node may take to step down. It is shorter than the time for which a switchover retries.
 const STEP_DOWN_MAX: Duration = Duration::from_secs(10);

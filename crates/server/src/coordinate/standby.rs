@@ -14,7 +14,8 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::holder::{Monitor, log_eviction};
-use super::{Coordination, LastReason, RETRY, positions};
+use super::{Coordination, RETRY, positions};
+use crate::last_reason::LastReason;
 use crate::peers::{SLOW_STATUS_TIMEOUT, STATUS_TIMEOUT};
 
 /// The timeout of requests to this node itself.

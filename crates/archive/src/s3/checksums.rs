@@ -34,23 +34,21 @@ impl fmt::Debug for Checksummed {
     }
 }
 
-impl Archive {
+impl Checksummed {
     /// Runs `upload`, and again with checksums if the store rejects it.
     pub(crate) async fn write<F: Future<Output = Result<(), ArchiveError>>>(
         &self,
+        archive: &Archive,
         upload: impl Fn(Arc<dyn ObjectStore>) -> F,
     ) -> Result<(), ArchiveError> {
-        self.check_directory().await?;
-        let Some(Checksummed { builder, required }) = self.checksummed.as_deref() else {
-            return upload(self.store.clone()).await;
-        };
+        let Checksummed { builder, required } = self;
         if let Some(store) = required.get() {
             return upload(store.clone()).await;
         }
-        match upload(self.store.clone()).await {
+        match upload(archive.store.clone()).await {
             Err(rejected) if rejected.http_status() == Some(BAD_REQUEST) => {
                 let store: Arc<dyn ObjectStore> =
-                    Arc::new(builder.clone().build().map_err(ArchiveError::store("open", &self.root))?);
+                    Arc::new(builder.clone().build().map_err(ArchiveError::store("open", &archive.root))?);
                 upload(store.clone()).await.map_err(|error| match error.http_status() {
                     Some(BAD_REQUEST | NOT_IMPLEMENTED) => rejected,
                     _ => error,
