@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
@@ -78,26 +79,30 @@ impl Connection {
     }
 
     /// Like [`Connection::open_as`], but reports its progress, and also returns an estimate of the round trip.
-    pub(crate) async fn establish(
-        identity: &Identity,
-        address: &str,
+    ///
+    /// Boxed, so that the handshake is compiled here, and not again in each crate that awaits it.
+    pub(crate) fn establish<'a>(
+        identity: &'a Identity,
+        address: &'a str,
         timeout: Duration,
         progress: Progress,
-    ) -> Result<(Connection, Duration), ClientError> {
-        let Opened { reader, writer, version, round_trip } =
-            socket::open(address, identity, timeout, progress).await?;
-        let shared = Arc::new(Shared {
-            address: address.into(),
-            identity: identity.clone(),
-            version,
-            socket: writer,
-            calls: Mutex::default(),
-            outbox: Mutex::default(),
-            queued: Notify::new(),
-            in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX / PERMIT_BYTES),
-        });
-        let task = tokio::spawn(drive(LostOnDrop(shared.clone()), Frames::new(reader)));
-        Ok((Connection(Arc::new(Owner { shared, task })), round_trip))
+    ) -> BoxFuture<'a, Result<(Connection, Duration), ClientError>> {
+        Box::pin(async move {
+            let Opened { reader, writer, version, round_trip } =
+                socket::open(address, identity, timeout, progress).await?;
+            let shared = Arc::new(Shared {
+                address: address.into(),
+                identity: identity.clone(),
+                version,
+                socket: writer,
+                calls: Mutex::default(),
+                outbox: Mutex::default(),
+                queued: Notify::new(),
+                in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX / PERMIT_BYTES),
+            });
+            let task = tokio::spawn(drive(LostOnDrop(shared.clone()), Frames::new(reader)));
+            Ok((Connection(Arc::new(Owner { shared, task })), round_trip))
+        })
     }
 
     /// The address it was opened with.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeReport, Role};
 use headwater_security::Identity;
@@ -165,11 +165,15 @@ impl Nodes {
     }
 
     /// Surveys the known nodes, and those that they mention, until `expires`.
-    pub(crate) async fn survey(&self, expires: Instant) -> Reports {
-        // A background survey can hold the lock past `expires`, so wait only briefly, then continue without the lock.
-        let lock_timeout = STATUS_TIMEOUT.min(expires.saturating_duration_since(Instant::now()) / 2);
-        let _guard = timeout(lock_timeout, self.survey_lock.lock()).await;
-        self.run_survey(expires).await
+    ///
+    /// Boxed, so that it is compiled here, and not again in each crate that awaits it.
+    pub(crate) fn survey(&self, expires: Instant) -> BoxFuture<'_, Reports> {
+        Box::pin(async move {
+            // A background survey can hold the lock past `expires`, so wait only briefly, then continue without the lock.
+            let lock_timeout = STATUS_TIMEOUT.min(expires.saturating_duration_since(Instant::now()) / 2);
+            let _guard = timeout(lock_timeout, self.survey_lock.lock()).await;
+            self.run_survey(expires).await
+        })
     }
 
     async fn run_survey(&self, expires: Instant) -> Reports {

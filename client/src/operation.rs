@@ -172,7 +172,7 @@ pub(crate) fn status() -> Operation<NodeReport> {
     Operation {
         request: Request::Status,
         parse: |response| match response {
-            Response::Status(json) => serde_json::from_slice(&json).ok(),
+            Response::Status(json) => NodeReport::from_json(&json).ok(),
             _ => None,
         },
     }

@@ -338,7 +338,7 @@ impl Ro {
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
         let failover = report.failover.insert(state.failover_status());
         failover.recovered_ms_ago = Some(self.recovered.elapsed().as_millis() as u64);
-        match serde_json::to_vec(&report) {
+        match report.to_json() {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
         }

@@ -256,7 +256,7 @@ impl Rw {
         health.quorum_lease_expired = self.committer.quorum_lease.is_expired();
         health.clock_jump = self.wal.clock_jump();
         self.wal.dir().health().report(health);
-        match serde_json::to_vec(&report) {
+        match report.to_json() {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
         }

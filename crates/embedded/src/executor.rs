@@ -1,7 +1,10 @@
 //! Where a replica's tasks run.
 
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
@@ -15,6 +18,17 @@ impl OwnedRuntime {
     pub(crate) fn build(builder: &mut Builder) -> Result<Arc<OwnedRuntime>, OpenError> {
         let runtime = builder.enable_all().build().map_err(OpenError::unavailable)?;
         Ok(Arc::new(OwnedRuntime(Some(runtime))))
+    }
+
+    /// Like [`Runtime::block_on`], which would be compiled again for each type of future.
+    pub(crate) fn block_on<F: Future>(&self, future: F) -> F::Output {
+        let (mut future, mut output) = (pin!(future), None);
+        self.poll_until_ready(&mut |cx| future.as_mut().poll(cx).map(|ready| output = Some(ready)));
+        output.expect("the future has completed")
+    }
+
+    fn poll_until_ready(&self, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+        Runtime::block_on(self, poll_fn(poll));
     }
 }
 

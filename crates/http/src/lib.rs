@@ -36,6 +36,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::FutureExt;
 use headwater_node::{Current, Host, Stop, accept};
 use headwater_protocol::status::NodeReport;
 use headwater_security::Identity;
@@ -96,12 +97,14 @@ pub fn listen(
     let (certificate, sessions) = (host.guard.certificate.as_ref(), host.runtime.handle().clone());
     let connections = Connections::new(routes, api, certificate, sessions, node.stop.clone());
     let places = host.places.clone();
+    // Boxed, so that the endpoint is compiled in this crate, with its optimization level, and not in the caller's.
     async move {
         let serve = |stream, peer, place| connections.clone().serve(stream, peer, place);
         let accepting = accept(listener, &places, Some(most), PLACES_KEPT, &node.stop, |_| {}, serve);
         tokio::join!(accepting, lookout.run(&node));
         connections.sessions_ended().await;
     }
+    .boxed()
 }
 
 fn routes(node: Node, lookout: Arc<Lookout>, authenticator: Option<Arc<Authenticator>>) -> Router {

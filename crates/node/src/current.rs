@@ -163,7 +163,7 @@ impl Current {
     /// The node's complete status, including read leases; none while it has no role.
     pub async fn report(&self, timeout: Duration) -> Option<NodeReport> {
         match self.call_now(Operation::Status, timeout).await {
-            Reply::Status(json) => serde_json::from_slice(&json).ok(),
+            Reply::Status(json) => NodeReport::from_json(&json).ok(),
             _ => None,
         }
     }

@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use headwater_node::{Admission, Host, accept_or_refuse};
 use headwater_security::is_of_this_host;
 use parking_lot::Mutex;
@@ -71,7 +72,8 @@ pub fn serve(
             }
         }
     };
-    async move { accept_or_refuse(listener, &places, &memory, &stop, session).await }
+    // Boxed, so that the endpoint is compiled in this crate, with its optimization level, and not in the caller's.
+    async move { accept_or_refuse(listener, &places, &memory, &stop, session).await }.boxed()
 }
 
 async fn converse(

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use headwater_client::Connection;
 use headwater_node::memory::Account;
 use headwater_node::{Current, Operation, Origin, Reply, Stop};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::text::Name;
 use headwater_protocol::{Error, Lsn};
 use headwater_security::{Identity, Principal, Role};
@@ -175,9 +175,11 @@ impl Node {
 
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
         match self.ask(Operation::Status).await? {
-            Reply::Status(json) => serde_json::from_slice(&json).map_err(|error| {
-                SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
-            }),
+            Reply::Status(json) => {
+                NodeReport::from_json(&json).map(|report| report.status).map_err(|error| {
+                    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
+                })
+            }
             other => unreachable!("unexpected response to a status request: {other:?}"),
         }
     }

@@ -10,7 +10,7 @@ use headwater_protocol::{CommitMode, Error};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
-use crate::write::writer::{Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Writer};
+use crate::write::writer::{Decide, Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Writer};
 
 /// A write with more data, or with more conditions and operations, is offloaded.
 const INLINE_BYTES_MAX: usize = 512 << 10;
@@ -110,7 +110,9 @@ impl Rw {
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
         if is_large || self.committer.writer.is_busy() {
-            return Handled::Preparing(self.clone().decide_later(is_large, mode, deadline, decide).boxed());
+            return Handled::Preparing(
+                self.clone().decide_later(is_large, mode, deadline, Box::new(decide)).boxed(),
+            );
         }
         self.attempt(is_large, mode, deadline, decide)
     }
@@ -121,7 +123,7 @@ impl Rw {
         is_large: bool,
         mode: Option<CommitMode>,
         deadline: Instant,
-        decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send,
+        decide: Box<Decide>,
     ) -> Handled {
         let decide = || {
             if Instant::now() >= deadline {

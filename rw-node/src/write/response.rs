@@ -30,6 +30,19 @@ impl Committer {
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
     ) -> Handled {
+        let mut decide = Some(decide);
+        self.submit_dyn(requested, deadline, &mut |writer, condition| {
+            decide.take().expect("a write is decided once")(writer, condition)
+        })
+    }
+
+    /// Not generic, so that it is compiled once for all kinds of write.
+    fn submit_dyn(
+        self: &Arc<Self>,
+        requested: Option<CommitMode>,
+        deadline: Instant,
+        decide: &mut dyn FnMut(&Writer, CommitCondition) -> Decided,
+    ) -> Handled {
         let condition = match self.condition(requested, deadline) {
             Ok(condition) => condition,
             Err(refused) => return Handled::Now(Reply::Error(refused)),

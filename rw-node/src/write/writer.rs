@@ -25,7 +25,7 @@ use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use self::quota::{Deferred, EVICTION_BEHIND};
+pub(crate) use self::quota::{Decide, Deferred, EVICTION_BEHIND};
 use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
 pub(crate) use prefixes::PrefixChecks;

@@ -51,6 +51,21 @@ pub struct NodeReport {
     pub log_format: Option<u32>,
 }
 
+// These are not generic, so the large derived code is compiled once, and not again in each crate that calls them.
+impl NodeReport {
+    /// Decodes a status response.
+    #[inline(never)]
+    pub fn from_json(json: &[u8]) -> serde_json::Result<NodeReport> {
+        serde_json::from_slice(json)
+    }
+
+    /// Encodes a status response.
+    #[inline(never)]
+    pub fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(self)
+    }
+}
+
 impl From<NodeStatus> for NodeReport {
     fn from(status: NodeStatus) -> NodeReport {
         NodeReport {

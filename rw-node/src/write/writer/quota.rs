@@ -18,7 +18,7 @@ use crate::write::condition::CommitCondition;
 pub(crate) const EVICTION_BEHIND: &str =
     "writes arrive faster than older entries move to disk; nothing was written";
 
-type Decide = dyn FnOnce(&Writer, CommitCondition) -> Decided + Send;
+pub(crate) type Decide = dyn FnOnce(&Writer, CommitCondition) -> Decided + Send;
 
 /// A write that waits for an eviction (H6).
 pub(crate) struct Deferred {
