@@ -43,6 +43,7 @@ impl Peers {
         Peers { current, identity, address, seeds, silent: None, status_timeout: STATUS_TIMEOUT }
     }
 
+    #[cfg(feature = "etcd")]
     pub(crate) fn with_seeds(self, seeds: Vec<String>) -> Peers {
         Peers { seeds, ..self }
     }
@@ -51,6 +52,7 @@ impl Peers {
         Peers { status_timeout, ..self }
     }
 
+    #[cfg(feature = "etcd")]
     pub(crate) fn with_silent(self, silent: Option<String>) -> Peers {
         Peers { silent, ..self }
     }
