@@ -83,17 +83,20 @@ async fn a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_b
         }
     }
     cluster.rw.resume();
+    // The RO applied the log at once, so its first file may end after the RW's last. The RW now evicts past that.
+    fill(&cluster, 200..300).await;
     for node in [&cluster.rw, &ro] {
         until(node, "it offloads", |status| status.offloaded_files > 0 && status.offload_error.is_none())
             .await;
-        assert_serves(node, 0..200).await;
+        assert_serves(node, 0..300).await;
     }
     let is_resolved = async || cluster.rw.report().await.archive?.error.is_none().then_some(());
     eventually("the divergence ends", is_resolved).await;
     backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
     backup.verify(0).await;
     backup.prune(0).await;
-    backup.assert_restores(&[], 0..200).await;
+    archived(&cluster.rw).await;
+    backup.assert_restores(&[], 0..300).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
