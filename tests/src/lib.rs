@@ -3,6 +3,7 @@
 //! - [`etcd`], [`postgresql`] and [`s3`] start private servers.
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
+//! - [`nodejs`] skips a test that needs Node.js.
 //! - [`batch`] sends encoded requests to either endpoint, at any pace.
 //! - [`application`] serves reads from an embedded replica.
 //! - [`reordering`] places a link's writes out of order.
@@ -12,6 +13,7 @@ pub mod postgresql;
 pub mod s3;
 pub mod faulty_host;
 pub mod browser;
+pub mod nodejs;
 pub mod batch;
 pub mod application;
 pub mod reordering;

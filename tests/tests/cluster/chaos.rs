@@ -1,14 +1,19 @@
 //! `headwater chaos`: the clients' history stays linearizable under faults, and writes resume.
 
+use std::fs::File;
 use std::process::Command;
-use std::sync::Mutex;
 
 use headwater_harness::accidents::Accident;
 use headwater_tests::cluster::{program, report_skipped};
 use serde_json::Value;
 
-/// Each run keeps a core busy, and its leases last 200 ms. Concurrent runs would make each other's expire.
-static CPU: Mutex<()> = Mutex::new(());
+/// Waits until no other test process runs chaos. Each run keeps a core busy, and its leases last 200 ms, so concurrent
+/// runs would make each other's expire.
+fn exclusive() -> File {
+    let lock = File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/chaos.lock")).unwrap();
+    lock.lock().unwrap();
+    lock
+}
 
 /// Like [`run_briefly`], for a run that is long enough for every kind of atomic operation.
 fn run_chaos(args: &[&str]) -> Value {
@@ -30,7 +35,7 @@ fn run_chaos(args: &[&str]) -> Value {
 
 /// Runs it, asserts that it did some work and found no violation, and returns its report.
 fn run_briefly(args: &[&str]) -> Value {
-    let _exclusive = CPU.lock();
+    let _exclusive = exclusive();
     let mut chaos = Command::new(program("headwater"));
     let output = chaos.args(["chaos", "--seed", "8", "--json"]).args(args).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();

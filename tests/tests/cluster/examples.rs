@@ -5,6 +5,7 @@ use std::process::{Child, Command};
 
 use headwater_client::{Client, Consistency, Promotion, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::nodejs;
 use headwater_tests::promotion::{hand_over, promote};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
@@ -63,6 +64,9 @@ fn config_store(nodes: &[&str], command: &str) -> Example {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_config_store_continues_through_a_switchover_and_a_crash() {
+    if nodejs::is_missing() {
+        return;
+    }
     let mut cluster =
         Cluster::start_of_equals(&[API[0], API[1], ("commit", "flushed 1")], &["tcp", "tcp"]).await;
     let client = cluster.client().await;
@@ -117,6 +121,9 @@ async fn relay_until(mut client: TcpStream, node: String, text: &str) -> Option<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_config_store_settles_unknown_outcomes() {
+    if nodejs::is_missing() {
+        return;
+    }
     let cluster = Cluster::start(&API, &[]).await;
     let node = http_address(&cluster.rw).await;
     let (request, response) = ("\"operations\"", "\"effects\"");

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Node, free_port};
+use headwater_tests::nodejs;
 
 use crate::script::unrecorded;
 use crate::{cluster, pg_address};
@@ -139,6 +140,9 @@ async fn psycopg_works_as_with_postgresql() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_postgres_works_as_with_postgresql() {
+    if nodejs::is_missing() {
+        return;
+    }
     let cluster = cluster(0).await;
     cluster.history().waive("the entries are written by an unrecorded client");
     let mut node = Command::new("node");
@@ -148,6 +152,9 @@ async fn node_postgres_works_as_with_postgresql() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_js_works_with_its_defaults() {
+    if nodejs::is_missing() {
+        return;
+    }
     let cluster = unrecorded(0).await;
     let mut node = Command::new("node");
     node.env("NODE_PATH", drivers().join("node_modules")).arg(script("postgres_js.cjs"));

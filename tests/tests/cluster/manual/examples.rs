@@ -1,6 +1,7 @@
 //! Every command in a shell block runs, or is exempt for a stated reason. A scenario supplies the steps that its page gives in prose.
 
 use headwater_tests::cluster::{eventually, program};
+use headwater_tests::nodejs;
 use serde_json::Value;
 
 use super::deploy::deploy;
@@ -55,9 +56,12 @@ fn every_page_with_commands_has_a_scenario() {
 async fn readme(_: &mut Page) {}
 
 async fn quickstart(page: &mut Page) {
+    if nodejs::is_missing() {
+        return page.skip_rest();
+    }
     page.terminal.succeed(&format!("ln -s '{}' client", root().join("client").display())).await;
     let worker = format!("'{}'", program("examples/leader_election").display());
-    page.replace("cargo run --release -p headwater-client --example leader_election --", &worker);
+    page.replace("target/demo/examples/leader_election", &worker);
     page.replace("worker-1", "worker-1 &>>~/.log &");
 
     page.run_until("--name ro0").await;

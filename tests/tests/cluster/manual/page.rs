@@ -14,7 +14,7 @@ const NOT_RUN: &[(&[&str], &str)] = &[
         &["cargo build", "cargo install", "export PATH=", "scripts/demo", "scripts/package"],
         "needs an optimized build",
     ),
-    (&["cargo test", "cargo run -p headwater-model", "scripts/test"], "runs tests itself"),
+    (&["cargo test", "cargo run -p headwater-model", "scripts/test", "scripts/check"], "runs tests itself"),
     (&["scripts/install-deps", "apt install", "systemctl"], "changes the host"),
     (&["python3 -m venv", "pip install"], "builds the Python package, as scripts/test-python does"),
     (&["python client/"], "runs in client/python/tests/test_manual.py"),
@@ -87,6 +87,11 @@ impl Page {
         while !self.remaining.front().expect(text).command.contains(text) {
             self.run_next().await;
         }
+    }
+
+    /// Leaves out the remaining commands of a test that is skipped.
+    pub(super) fn skip_rest(&mut self) {
+        self.remaining.clear();
     }
 
     /// Substitutes text in the remaining commands.

@@ -1,0 +1,53 @@
+# shellcheck shell=bash
+# What scripts/test and scripts/check share. They run in the root of the checkout.
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+mkdir -p "$target"
+# Where scripts/install-deps unpacks programs for a user without root.
+PATH=$PATH:$target/tools/bin
+features=(--features verbs)
+# Test this tree, whatever the caller selected.
+unset TEST_PROGRAMS
+
+# The tests that scripts/test leaves to scripts/check: models, the simulation, browsers and Schemathesis.
+# shellcheck disable=SC2034
+analysis_tests='^tests/(model|simulation)/|^tests/cluster (page|openapi)::'
+
+step() { printf '\n== %s (%d s)\n' "$*" "$SECONDS"; }
+
+# A build that nobody repeats takes the least CPU time with one codegen unit per crate.
+build_without_increments() { export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1; }
+
+# Every run selects the same packages and features, so all share one build.
+cargo_test() { cargo test --workspace "${features[@]}" --locked "$@"; }
+
+# The jobs that `start` has started, by name.
+declare -A background=()
+logs=$(mktemp -d)
+trap 'kill -- "${background[@]/#/-}" 2>/dev/null || true; rm -r "$logs"' EXIT
+
+# Starts a function whose result does not depend on timing. It uses the CPU time that the other steps leave idle.
+start() {
+    : >"$logs/$1"
+    set -m # Gives the job a process group, so that the trap stops all of it.
+    (renice -n 19 -p "$BASHPID" >/dev/null && "$1") </dev/null >"$logs/$1" 2>&1 &
+    set +m
+    background[$1]=$!
+}
+
+# Prints the output of a started function, and fails if it does.
+finish() {
+    local job=${background[$1]}
+    tail -n +1 -f --pid="$job" "$logs/$1"
+    unset "background[$1]"
+    wait "$job"
+}
+
+# run_tests LOG OPTION...: runs tests of that build.
+run_tests() { TEST_PROGRAMS=$target/debug scripts/run-tests "$@" <"$target/test-binaries.json"; }
+
+# Builds the tests and the programs that they start, and lists the test binaries for scripts/run-tests.
+build() {
+    cargo_test --no-run --message-format=json-render-diagnostics >"$target/test-binaries.json"
+    cargo_test --quiet --test cluster programs::
+}
