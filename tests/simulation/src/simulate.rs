@@ -15,7 +15,7 @@ use headwater_node::terminated;
 
 use crate::kernel;
 
-/// The real seconds after which a seed counts as hung. One takes a few, but `scripts/test` gives it only idle CPU time.
+/// The real seconds after which a seed counts as hung. One takes a few, but `scripts/check` gives it only idle CPU time.
 const SEED_MAX: u32 = 1200;
 
 /// Runs Headwater clusters on a simulated kernel, and checks their clients' histories for linearizability

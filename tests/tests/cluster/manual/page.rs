@@ -16,8 +16,7 @@ const NOT_RUN: &[(&[&str], &str)] = &[
     ),
     (&["cargo test", "cargo run -p headwater-model", "scripts/test", "scripts/check"], "runs tests itself"),
     (&["scripts/install-deps", "apt install", "systemctl"], "changes the host"),
-    (&["python3 -m venv", "pip install"], "builds the Python package, as scripts/test-python does"),
-    (&["python client/"], "runs in client/python/tests/test_manual.py"),
+    (&["python3 client/"], "runs in client/python/tests/test_manual.py"),
     (&["docker", "scripts/soft-roce"], "needs a container runtime or a virtual machine"),
     (&["scripts/measure", "scripts/peers", "scripts/ablations", "scripts/growth"], "is a benchmark"),
 ];
