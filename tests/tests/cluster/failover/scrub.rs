@@ -109,6 +109,9 @@ async fn f19_only_files_that_the_node_has_not_deleted_itself_are_missing() {
     for node in cluster.nodes() {
         assert_eq!(scrubbed(node).await, 0, "{}", node.log());
     }
+    // Only the scrubber may cause the next checkpoint. One that is due anyway would leave it nothing to find.
+    cluster.ros[0].kill();
+    cluster.ros[0].set(CHECKPOINTS.0, "1GiB").start().await;
     let remove = |rw: &Node| files(rw, "checkpoint").iter().for_each(|file| fs::remove_file(file).unwrap());
     heal(&mut cluster.ros[0], remove).await;
     assert_recovers(&cluster, Epoch::NONE, end + ENTRIES, BYTES).await;
