@@ -9,9 +9,10 @@ features=(--features verbs)
 # Test this tree, whatever the caller selected.
 unset TEST_PROGRAMS
 
-# The tests that scripts/test leaves to scripts/check: models, the simulation, browsers and Schemathesis.
+# The tests that scripts/test leaves to scripts/check: models, the simulation, the long randomized runs, browsers and
+# Schemathesis.
 # shellcheck disable=SC2034
-analysis_tests='^tests/(model|simulation)/|^tests/cluster (page|openapi)::'
+analysis_tests='^tests/(model|simulation)/|^tests/cluster (chaos|mixed_load|page|openapi)::'
 
 step() { printf '\n== %s (%d s)\n' "$*" "$SECONDS"; }
 
