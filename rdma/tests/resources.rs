@@ -47,15 +47,21 @@ fn cpu_time_us() -> i64 {
     used.tv_sec * 1_000_000 + used.tv_nsec / 1_000
 }
 
-/// Sleeps on a doorbell for `idle`, and fails if the process uses 30 ms of CPU time meanwhile.
+/// Sleeps on a doorbell for five periods of `idle`, and fails if the process uses 30 ms of CPU time in the median one.
+///
+/// A spinning thread shows in every period. A single one can also include a stall of a virtual machine's host, which
+/// the guest charges to the running thread.
 fn assert_idle(idle: Duration) {
     let region = Region::create("idle", 64).unwrap();
-    let (start, before) = (Instant::now(), cpu_time_us());
-    while start.elapsed() < idle {
-        region.sleep(region.rings(), idle.saturating_sub(start.elapsed()));
-    }
-    let used = cpu_time_us() - before;
-    assert!(used < 30_000, "idle links used {used} µs of CPU time in {idle:?}");
+    let mut used = [(); 5].map(|()| {
+        let (start, before) = (Instant::now(), cpu_time_us());
+        while start.elapsed() < idle {
+            region.sleep(region.rings(), idle.saturating_sub(start.elapsed()));
+        }
+        cpu_time_us() - before
+    });
+    used.sort_unstable();
+    assert!(used[2] < 30_000, "idle links used {used:?} µs of CPU time in periods of {idle:?}");
 }
 
 fn connect_and_drop(connect: Connect) {
