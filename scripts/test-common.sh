@@ -14,6 +14,10 @@ unset TEST_PROGRAMS
 # shellcheck disable=SC2034
 analysis_tests='^tests/(model|simulation)/|^tests/cluster (chaos|mixed_load|page|openapi)::'
 
+# The options of scripts/install-deps for the servers and tools that the cluster tests start.
+# shellcheck disable=SC2034
+cluster_tools=(--btrfs --etcd --postgres --prometheus --s3 --strace)
+
 step() { printf '\n== %s (%d s)\n' "$*" "$SECONDS"; }
 
 # A build that nobody repeats takes the least CPU time with one codegen unit per crate.
