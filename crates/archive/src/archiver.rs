@@ -221,7 +221,7 @@ impl Archiver {
             }
             (Task::Verification, Some(error)) => warn!(%error, "not archiving a corrupt checkpoint"),
             (Task::Layers, Some(error)) => {
-                warn!(%error, "cannot archive a history file; checkpoints wait for its repair")
+                warn!(%error, "cannot archive a history file until it is repaired")
             }
             (Task::Audit, Some(error)) => warn!(%error, "cannot read an object that a restore needs"),
         }

@@ -131,10 +131,14 @@ impl Archive {
             return Err(skipped.remove(0));
         }
         // An unreadable object outside the log must not prevent a restore.
-        if let Some(log) = &log
-            && let Err(mixed @ ArchiveError::Place { .. }) = self.check_unmixed(contents, log).await
-        {
-            skipped.push(mixed);
+        if let Some(log) = &log {
+            match self.check_unmixed(contents, log).await {
+                Err(mixed @ ArchiveError::Place { .. }) => skipped.push(mixed),
+                Err(error) => {
+                    warn!(%error, "cannot check whether another cluster or branch shares the archive")
+                }
+                Ok(_) => {}
+            }
         }
         skipped.into_iter().for_each(report);
         Ok(log)

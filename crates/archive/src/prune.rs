@@ -24,6 +24,8 @@ pub struct PrunePlan {
     pub base: Option<Checkpoint>,
     /// The total size of the objects.
     pub bytes: u64,
+    /// The directories that are kept, because nothing in them shows which cluster wrote them (A7).
+    pub unknown_directories: Vec<String>,
     /// The checkpoints, then the log from its start, then the layers.
     paths: Vec<Path>,
     checkpoints: usize,
@@ -142,6 +144,7 @@ impl Archive {
         // A7: these may be another cluster's only copies.
         contents.dirs.retain(|dir, _| !unknown.contains(dir));
         contents.layers.retain(|layer| !unknown.contains(&layer.dir));
+        let unknown_directories = Vec::from_iter(unknown.iter().map(ToString::to_string));
         let (layers, mut missing) = (contents.layers_of(&log.history), None);
         // No point before `expired_to` has to stay restorable, and every point from `retained` on has to.
         let (mut expired_to, mut retained) = (Lsn::ZERO, Lsn::new(u64::MAX));
@@ -172,8 +175,11 @@ impl Archive {
             let _ = self
                 .read_log(&log.history, &extents, &mut last, drop, |_, _| Ok(ControlFlow::Continue(())))
                 .await?;
-            let mut plan =
-                PrunePlan { base: Some(checkpoint.clone()), ..PrunePlan::before(&contents, &base) };
+            let mut plan = PrunePlan {
+                base: Some(checkpoint.clone()),
+                unknown_directories,
+                ..PrunePlan::before(&contents, &base)
+            };
             let superseded = self.superseded_layers(&contents, &log.history, checkpoint, earliest).await?;
             let abandoned = contents
                 .layers
@@ -192,7 +198,7 @@ impl Archive {
             Some(gap) => {
                 Err(self.missing_layers(&gap, "nothing can be pruned until the RW has replaced them"))
             }
-            None => Ok(PrunePlan::default()),
+            None => Ok(PrunePlan { unknown_directories, ..PrunePlan::default() }),
         }
     }
 

@@ -76,10 +76,17 @@ async fn prune(out: Output, archive: &Archive, keep: Duration, dry_run: bool) ->
     if !dry_run {
         archive.prune(&plan).await?;
     }
+    if !plan.unknown_directories.is_empty() {
+        out.note(format_args!(
+            "warning: these directories are kept, because their cluster is unknown: {}",
+            plan.unknown_directories.join(", ")
+        ));
+    }
     let oldest_time_ms = plan.base.as_ref().map(|base| base.time_ms);
     let json = json!({
         "keep_from_ms": keep_from_ms, "oldest_time_ms": oldest_time_ms,
         "objects": plan.objects(), "bytes": plan.bytes, "dry_run": dry_run,
+        "unknown_directories": plan.unknown_directories,
     });
     Ok(out.outcome(Exit::Done, &json, || match oldest_time_ms {
         None => format!("nothing to delete: no checkpoint is older than {}", time::format(keep_from_ms)),

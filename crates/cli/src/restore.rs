@@ -76,12 +76,16 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         "shards": shards, "entries": entries, "data_bytes": data_bytes,
         "requested_time_ms": args.time.map(|time| time.unix_ms), "ambiguities": doubts,
     });
-    if let Some(Salvaged { lost_ranges, lost_entries, damage, .. }) = &salvaged {
+    if let Some(Salvaged { lost_ranges, lost_entries, endangered_heads, damage, .. }) = &salvaged {
         json["lost_ranges"] =
             lost_ranges.iter().map(|lsns| json!({ "from": lsns.start, "to": lsns.end })).collect();
         json["lost_entries"] = lost_entries
             .iter()
             .map(|(shard, seqnos)| json!({ "shard": shard.as_str(), "first": seqnos.start, "last": seqnos.end - 1 }))
+            .collect();
+        json["endangered_heads"] = endangered_heads
+            .iter()
+            .map(|(shard, seqno)| json!({ "shard": shard.as_str(), "seqno": seqno }))
             .collect();
         json["damage"] = json!(damage);
         damage.iter().for_each(|error| out.note(format_args!("warning: {error}")));
@@ -135,7 +139,7 @@ fn suggest_salvage(error: ArchiveError) -> Failure {
 }
 
 /// Complete lines, or nothing if no history is lost.
-fn describe_losses(Salvaged { lost_ranges, lost_entries, .. }: &Salvaged) -> String {
+fn describe_losses(Salvaged { lost_ranges, lost_entries, endangered_heads, .. }: &Salvaged) -> String {
     let mut text = String::new();
     for lsns in lost_ranges {
         text += &format!("lost: the history from LSN {} to {}\n", lsns.start, lsns.end);
@@ -148,6 +152,12 @@ fn describe_losses(Salvaged { lost_ranges, lost_entries, .. }: &Salvaged) -> Str
     }
     if !lost_ranges.is_empty() {
         text += "Reads of these entries fail, and nodes report history-corrupt, until you truncate them.\n";
+    }
+    if !endangered_heads.is_empty() {
+        let shards = units::of(endangered_heads.len() as u64, "shard", "shards");
+        text += &format!(
+            "Truncate them first: an append would lose the heads of {shards} too; --json lists them.\n"
+        );
     }
     text
 }

@@ -203,7 +203,9 @@ impl<'a> Fetcher<'a> {
                 }
             }
         }
-        lost_to.map(Offer::Lost).ok_or(FetchError::Unavailable(message))
+        let Some(to) = lost_to else { return Err(FetchError::Unavailable(message)) };
+        warn!(%to, why = message, "continuing without history that the RW has lost");
+        Ok(Offer::Lost(to))
     }
 }
 

@@ -203,7 +203,7 @@ impl Driver {
             &self.shared.stop,
         );
         Ok(match rebuilt {
-            Ok(()) => Event::Rebuilt { rw: peer.rw },
+            Ok(()) | Err(RebuildError::Advanced) => Event::Rebuilt { rw: peer.rw },
             Err(RebuildError::State(error)) => return Err(FollowError::Rebuild(error)),
             Err(RebuildError::Reload) => return Err(FollowError::Reload),
             Err(RebuildError::Diverged(error)) => {

@@ -59,6 +59,9 @@ pub(crate) enum RebuildError {
     /// The data directory, if there is one, has adopted the checkpoint. The role must end and recover from it.
     #[error("the checkpoint does not fit beside the state")]
     Reload,
+    /// The node has applied pending records whose entries the RW has lost, and must repeat the handshake.
+    #[error("this node has applied more of its own log")]
+    Advanced,
     /// The fetched file is invalid, and must be fetched again.
     #[error(transparent)]
     Checkpoint(OpenError),
@@ -193,7 +196,7 @@ impl Rebuilder<'_> {
                             return self.install(dir, &file, plan, &rw, held);
                         }
                     }
-                    self.catch_up(&mut fetcher, dir, &peer.rw)?;
+                    self.catch_up(&mut fetcher, dir, peer, &rw, held)?;
                     fetch_checkpoint(peer, dir, &is_obsolete)?
                 }
             };
@@ -286,7 +289,7 @@ impl Rebuilder<'_> {
     ) -> Result<(), RebuildError> {
         let plan = self.plan(dir, file, rw, held)?;
         if plan.layers_end > Lsn::ZERO {
-            self.stage(fetcher, dir, plan.layers_end)?;
+            self.stage(fetcher, dir, plan.layers_end, rw, held)?;
         }
         self.install(dir, file, plan, rw, held)
     }

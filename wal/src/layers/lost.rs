@@ -58,9 +58,7 @@ fn span(layers: &[Arc<Layer>]) -> Option<Range<Lsn>> {
 impl LayerStore {
     /// Whether neither the disk nor the archive can provide `layer`. A wrong archive is no evidence of that (A2).
     pub fn is_lost(&self, layer: &Layer) -> bool {
-        layer.is_corrupt()
-            && layer.bytes == 0
-            && (!layer.is_offloaded() || self.offloading.is_confirmed.load(Relaxed))
+        layer.is_corrupt() && (!layer.is_offloaded() || self.offloading.is_confirmed.load(Relaxed))
     }
 
     /// The evicted entries of `log` that only corrupt or missing layers have, in order.
@@ -73,6 +71,20 @@ impl LayerStore {
             lost.extend(tally.gaps_in(span.clone()).map(|gap| (name.clone(), gap.clone())));
         }
         lost
+    }
+
+    /// The first entry of each shard whose only valid copy is in memory, because its layer is corrupt or missing. It is
+    /// lost if it is evicted before that layer is repaired or rewritten.
+    pub fn endangered_entries(&self, log: &ShardLog) -> Vec<(ShardName, Seqno)> {
+        let (corrupt, mut endangered) = (self.corrupt_layers(), Vec::new());
+        log.for_each_shard(|name, shard| {
+            let mut resident = corrupt.iter().map(|layer| shard.resident_in(&layer.name.range()));
+            let first =
+                resident.find(|seqnos| !seqnos.is_empty()).and_then(|seqnos| Seqno::new(seqnos.start).ok());
+            endangered.extend(first.map(|seqno| (name.clone(), seqno)));
+        });
+        endangered.sort();
+        endangered
     }
 
     fn corrupt_layers(&self) -> Vec<Arc<Layer>> {

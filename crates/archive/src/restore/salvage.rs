@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::path::Path;
 
-use headwater_protocol::{Lsn, ShardName};
+use headwater_protocol::{Lsn, Seqno, ShardName};
 use tracing::warn;
 
 use super::staging::Staging;
@@ -24,6 +24,8 @@ pub struct Salvaged {
     pub lost_ranges: Vec<Range<Lsn>>,
     /// The seqnos in those ranges that cannot be read, by shard.
     pub lost_entries: Vec<(ShardName, Range<u64>)>,
+    /// The heads in those ranges. One is lost if it gets a successor and is evicted before the lost entries are truncated.
+    pub endangered_heads: Vec<(ShardName, Seqno)>,
     /// The errors of the corrupt objects that were skipped.
     pub damage: Vec<String>,
 }
@@ -117,12 +119,13 @@ impl Archive {
             restored.is_last &= !is_damaged;
             let mut damage = Vec::from_iter(layers.corruption.iter().chain(&damage).map(ToString::to_string));
             damage.dedup();
-            let (lost_ranges, lost_entries) = staging.losses(&job.dir)?;
+            let (lost_ranges, lost_entries, endangered_heads) = staging.losses(&job.dir)?;
             return Ok(Salvaged {
                 restored,
                 ambiguities: job.doubts.clone(),
                 lost_ranges,
                 lost_entries,
+                endangered_heads,
                 damage,
             });
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use headwater_protocol::{Lsn, ShardName};
+use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{self, Info, Metadata};
 use headwater_wal::layers::{self, LayerStore, Limits, Progress, Worker};
@@ -17,8 +17,8 @@ const DIRECTORY: &str = "restore.tmp";
 /// The memory for entries below the heads.
 const EVICT_ABOVE: u64 = 32 << 20;
 
-/// The LSN ranges without a layer, and the seqnos that they lack.
-type Losses = (Vec<Range<Lsn>>, Vec<(ShardName, Range<u64>)>);
+/// The LSN ranges without a layer, the seqnos that they lack, and their entries that only the checkpoint has.
+type Losses = (Vec<Range<Lsn>>, Vec<(ShardName, Range<u64>)>, Vec<(ShardName, Seqno)>);
 
 /// Dropping it deletes whatever was not installed.
 pub(super) struct Staging {
@@ -75,7 +75,7 @@ impl Staging {
         store.require(self.store.end());
         let layers = store.layers();
         let missing = layers.iter().filter(|layer| layer.is_corrupt()).map(|layer| layer.name.range());
-        Ok((missing.collect(), store.lost_entries(&self.state)))
+        Ok((missing.collect(), store.lost_entries(&self.state), store.endangered_entries(&self.state)))
     }
 
     /// Moves the layers and a checkpoint of the state into `dir`. The returned counts include evicted entries.

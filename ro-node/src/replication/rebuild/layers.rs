@@ -8,10 +8,11 @@ use headwater_layer_copy::{Access, FetchError, Fetcher, Source};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::replication::layers::Lineage;
+use headwater_replica::Held;
 use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging, Worker};
 use tracing::info;
 
-use super::{LOG_TARGET, Rebuilder};
+use super::{LOG_TARGET, RebuildError, Rebuilder};
 
 impl Rebuilder<'_> {
     /// Fetches layers from the archive if possible, then from the RW, and from other members if the RW's copy is corrupt.
@@ -38,14 +39,21 @@ impl Rebuilder<'_> {
     }
 
     /// Fetches the layers from the end of the node's own up to `end`.
-    pub(super) fn stage(&self, fetcher: &mut Fetcher<'_>, dir: &Path, end: Lsn) -> Result<(), FetchError> {
+    pub(super) fn stage(
+        &self,
+        fetcher: &mut Fetcher<'_>,
+        dir: &Path,
+        end: Lsn,
+        rw: &Welcome,
+        held: &mut Held,
+    ) -> Result<(), RebuildError> {
         let mut at = self.store(dir)?.end();
         if at < end {
             info!(target: LOG_TARGET, from = %at, to = %end, "fetching history files");
             self.state.link_info.lock().why = "fetching history files".into();
         }
         let Some(durable) = self.durable else {
-            return fetcher.fetch(&Staging::at(dir.join(DIRECTORY)), at..end);
+            return Ok(fetcher.fetch(&Staging::at(dir.join(DIRECTORY)), at..end)?);
         };
         // Create the directory now, because installing the checkpoint must be able to complete on a full disk.
         self.store(dir)?.create_dir()?;
@@ -54,7 +62,14 @@ impl Rebuilder<'_> {
             Some(_) => fetcher.link(&staging, at..end)?,
             None => fetcher.fetch(&staging, at..end)?,
         }
-        if staging.gaps(at..end)?.first().is_some_and(|gap| gap.start < self.state.positions.applied.get()) {
+        // The RW evicts only committed entries, so the records up to `end` that it shares with this node are committed.
+        let shared = self.shared_end(held, rw, end);
+        if staging.gaps(at..end)?.first().is_some_and(|gap| gap.start < shared) {
+            if shared > held.applied.lsn {
+                // The checkpoint may now start before the applied LSN, so a new handshake decides whether one is needed.
+                self.apply_pending(held, shared)?;
+                return Err(RebuildError::Advanced);
+            }
             at = self.save_resident_entries()?.max(at);
         }
         // Installing rewrites each layer that overlaps the previous one. Check for space now, because waiting for it
@@ -65,6 +80,18 @@ impl Rebuilder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The end of the applied records, or of the pending ones up to `limit` that are in the RW's log.
+    fn shared_end(&self, held: &Held, rw: &Welcome, limit: Lsn) -> Lsn {
+        let identity = self.state.identity.lock();
+        let own = identity.iter().flat_map(|identity| &identity.history.0);
+        let shared = own.zip(&rw.history.0).take_while(|(own, theirs)| own == theirs).count();
+        let epoch = rw.history.0[..shared].last().map(|start| start.epoch);
+        let limit = rw.history.0.get(shared).map_or(limit, |next| next.previous_end.min(limit));
+        let pending =
+            held.pending.iter().take_while(|record| Some(record.epoch) <= epoch && record.end <= limit);
+        pending.last().map_or(held.applied.lsn, |record| record.end)
     }
 
     /// Writes the applied entries to a layer, and returns its end. The RW has lost some of them, so this node may have
@@ -82,14 +109,21 @@ impl Rebuilder<'_> {
     /// Fetches the RW's layers, and then those that it has written meanwhile, for as long as that backlog shrinks.
     ///
     /// This needs none of the RW's log, so it may take any time. It ends by checking that the RW's epoch is the same.
-    pub(super) fn catch_up(&self, fetcher: &mut Fetcher<'_>, dir: &Path, rw: &str) -> Result<(), FetchError> {
+    pub(super) fn catch_up(
+        &self,
+        fetcher: &mut Fetcher<'_>,
+        dir: &Path,
+        peer: &Peer,
+        rw: &Welcome,
+        held: &mut Held,
+    ) -> Result<(), RebuildError> {
         let (mut staged, mut backlog) = (Lsn::ZERO, u64::MAX);
         loop {
-            let end = fetcher.end_at(rw)?;
+            let end = fetcher.end_at(&peer.rw)?;
             if !(1..backlog).contains(&end.since(staged)) {
                 return Ok(());
             }
-            self.stage(fetcher, dir, end)?;
+            self.stage(fetcher, dir, end, rw, held)?;
             (staged, backlog) = (end, end.since(staged));
         }
     }

@@ -302,7 +302,9 @@ async fn a_corrupt_local_file_is_found_offline_and_never_uploaded() {
         |status: &ArchiveStatus| status.error.as_ref().is_some_and(|why| why.contains("no valid copy"));
     until_archive(&cluster.rw, "it reports the range", has_no_copy).await;
     archived(&cluster.rw).await;
-    assert_eq!(backup.verify(0).await["checkpoints"], 0);
+    // The checkpoint is archived for a salvage.
+    eventually("it has the checkpoint", async || objects(backup.place.as_ref(), ".checkpoint").pop()).await;
+    assert_eq!(backup.verify(6).await["history_files"], 0);
     cluster.rw.kill();
     // The second flip repairs the file.
     corrupt_first_file(&cluster.rw);

@@ -155,19 +155,19 @@ async fn h8_a_copy_resumes_after_both_nodes_are_killed() {
         [_, .., last] => last.path.clone(),
         _ => panic!("the RW has fewer than two history files"),
     };
-    // The copy stops at this file.
+    // The copy stops at this file, whose error is no sign of corruption.
     let valid = fs::read(&last).unwrap();
-    fs::write(&last, &valid[1..]).unwrap();
+    fs::remove_file(&last).and_then(|()| fs::create_dir(&last)).unwrap();
     cluster.rw.start().await;
     let mut ro = new_ro(&cluster, "new");
     ro.start().await;
-    ro.logged("the history file is corrupt or missing").await;
+    ro.logged("no node or archive has provided the history").await;
     assert_eq!((ro.status().await.entries, files(&ro).len()), (0, 0));
     ro.kill();
     cluster.rw.kill();
 
     // Now only the RO has the first file.
-    fs::write(&last, valid).unwrap();
+    fs::remove_dir(&last).and_then(|()| fs::write(&last, valid)).unwrap();
     corrupt_first_file(&cluster.rw);
     fs::write(staging(&ro).join(last.file_name().unwrap()).with_extension("creating"), "torn").unwrap();
     cluster.rw.start().await;

@@ -85,13 +85,39 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
         assert_lacks(node, "a", &[22], 80..end).await;
         assert!(history(node).await.corrupt_files > 0);
     }
-    // It had the only copy of these entries, and only in memory.
+    // It had the only copy of these entries, and only in memory. It had not applied the last one.
     assert_entries(
         "a",
-        &direct(&lagging).await.scan(&name("a"), seqno(0), 20, Strong, PATIENCE).await.unwrap().entries,
-        0..20,
+        &direct(&lagging).await.scan(&name("a"), seqno(0), 22, Strong, PATIENCE).await.unwrap().entries,
+        0..22,
     );
+    let last = SHARDS[SHARDS.len() - 1];
+    let scan = direct(&lagging).await.scan(&name(last), seqno(21), 1, Strong, PATIENCE).await.unwrap();
+    assert_entries(last, &scan.entries, 21..22);
+    lagging.logged("continuing without history that the RW has lost").await;
     assert!(cluster.rw.report().await.archive.unwrap().error.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_a_corrupt_file_without_a_copy_stops_no_join() {
+    let mut cluster = Cluster::start(&crate::cold::replicas::SHORT_LOG, &[]).await;
+    fill(&cluster, 0..200).await;
+    let end = outrun_log(&cluster, &cluster.rw, 200).await;
+    cluster.rw.kill();
+    corrupt_first_file(&cluster.rw);
+    cluster.rw.start().await;
+    let mut ro = cluster.ro("new", cluster.rw.address(), "tcp");
+    ro.start().await;
+    ro.attached().await;
+    assert_lacks(&ro, "a", &[0], end - 1..end).await;
+    assert_eq!(history(&ro).await.corrupt_files, 1);
+
+    // The second flip repairs the RW's file, and the RO then fetches it.
+    cluster.rw.kill();
+    corrupt_first_file(&cluster.rw);
+    cluster.rw.start().await;
+    until(&ro, "it has the file", |status| status.corrupt_files == 0).await;
+    assert_serves(&ro, 0..end).await;
 }
 
 /// Salvages a pruned archive without its first history file, and uses the new cluster.
@@ -115,6 +141,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     let report = salvage(&original, &cluster.rw, flags).await;
     assert_eq!(report["lost_ranges"], json!([{ "from": 0, "to": name_of(&first).to }]));
     assert_eq!(report["lost_entries"].as_array().unwrap().len(), SHARDS.len());
+    assert_eq!(report["endangered_heads"], json!([{ "shard": "idle", "seqno": 0 }]));
     drop(original);
 
     let configure = |node: &mut Node| {
