@@ -26,6 +26,7 @@ static struct {
     _Atomic int64_t flushes_to_fail;
     _Atomic int64_t history_hangs;
     _Atomic int64_t tick_ns;        // of the monotonic clock; 0: unchanged
+    _Atomic int64_t state_hangs;
 } *faults;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
@@ -53,12 +54,24 @@ int rename(const char *from, const char *to) {
 #define RESULT(context) (context)->uc_mcontext.regs[0]
 #endif
 
-// In place of each write at some offset and each flush of data: how a node treats its log.
+// Whether this is a copy of the node's state.
+static int is_state(int fd) {
+    char link[32] = "/proc/self/fd/", path[4096];
+    // snprintf is not safe in a signal handler.
+    char *digit = link + strlen(link);
+    for (int unit = 1000000; unit > 0; unit /= 10)
+        if (fd >= unit || unit == 1) *digit++ = '0' + fd / unit % 10;
+    ssize_t length = readlink(link, path, sizeof path);
+    return length >= 8 && !memcmp(path + length - 8, "/state-", 7);
+}
+
+// In place of each write at some offset and each flush of data: how a node treats its log and its state.
 static void on_disk(int signal, siginfo_t *info, void *interrupted) {
     ucontext_t *context = interrupted;
     int before = errno;
-    while (faults->disk_hangs) nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
-    if (info->si_syscall == SYS_fdatasync && faults->flushes_to_fail > 0) {
+    int is_log = !is_state(ARGUMENT(context, 0));
+    while (is_log ? faults->disk_hangs : faults->state_hangs) nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
+    if (is_log && info->si_syscall == SYS_fdatasync && faults->flushes_to_fail > 0) {
         faults->flushes_to_fail--;
         RESULT(context) = -EIO;
     } else {

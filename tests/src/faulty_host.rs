@@ -24,7 +24,7 @@ impl FaultyHost {
         let mut compiler = Command::new("cc");
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
-        fs::write(&words, [0; 40]).expect("a file can be written");
+        fs::write(&words, [0; 48]).expect("a file can be written");
         let variables =
             [("LD_PRELOAD", library.display().to_string()), ("FAULTS", words.display().to_string())];
         for (name, value) in &variables {
@@ -53,9 +53,14 @@ impl FaultyHost {
         self.set(4, ms * 1_000_000);
     }
 
-    /// Makes the disk hang, or lets the blocked calls proceed.
+    /// Makes the log's writes hang, or lets the blocked calls proceed.
     pub fn set_disk_hangs(&self, hangs: bool) {
         self.set(1, hangs.into());
+    }
+
+    /// Makes the writes of the node's state hang, such as its promises, or lets them proceed.
+    pub fn set_state_hangs(&self, hangs: bool) {
+        self.set(5, hangs.into());
     }
 
     /// Makes the writing of history files hang, or lets it proceed. The WAL is unaffected.

@@ -21,6 +21,7 @@ use headwater_sync::{Condvar, Mutex};
 
 use crate::data_dir::DataDir;
 use crate::error::{FileError, FlushError};
+use crate::flush_mark::FlushMarker;
 use crate::health::DiskHealth;
 use crate::marker::Marker;
 use crate::receive::Received;
@@ -127,9 +128,11 @@ impl LogCopy {
             dir,
         };
         let (thread_shared, mut on_persisted) = (shared.clone(), on_persisted);
+        let mut flush_marker = FlushMarker::new(&path);
         let run = move || {
             while let Some(chunks) = thread_shared.take(BATCH_WINDOW) {
-                writer.dir.health().begin_write(Instant::now());
+                let began = Instant::now();
+                writer.dir.health().begin_write(began);
                 if let Some(marker) = &marker {
                     marker.set(writer.end);
                 }
@@ -137,7 +140,7 @@ impl LogCopy {
                 let flushed = written.and_then(|()| writer.files.sync());
                 writer.dir.health().end_write();
                 match flushed {
-                    Ok(()) => {}
+                    Ok(()) => flush_marker.advance(writer.end, began),
                     Err(error) if error.is_out_of_resources() && (writer.should_abort)() => {
                         return tracing::warn!(%error, end = %writer.end, "stopped with a full disk; the WAL lacks received records");
                     }

@@ -5,7 +5,8 @@
 //! | `<first LSN>.wal` | a log segment (`segment.rs`) |
 //! | `lock` | locked by the process that has the directory open |
 //! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
-//! | `pledge` | the node's promise, JSON |
+//! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode and the doubt (`data_dir/small_files.rs`) |
+//! | `pledge`, `members`, `commit`, `doubt`, `state.creating` | the same, up to log format 3 |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
@@ -15,12 +16,9 @@
 //! | `history.repair/` | fetched layers that replace corrupt ones |
 //! | `log.origin` | where the log starts after such a checkpoint |
 //! | `log.copied` | how much of an RO's log is durable (`marker.rs`) |
+//! | `log.flushed` | a recent flushed LSN, and whether the directory is a copy (`flush_mark.rs`) |
 //! | `reserve.*` | disk space for a failover (`reserve.rs`) |
-//! | `members` | the member list and the members' log formats, JSON |
-//! | `commit` | the cluster's default commit mode, JSON |
-//! | `doubt` | the latest epoch whose records the log may have lost, JSON (`data_dir/doubt.rs`) |
 //! | `clock` | the time that retention trusts (`data_dir/clock_file.rs`) |
-//! | `state.creating` | a checksummed copy of `node`, `pledge`, `members`, `commit` and `doubt` (`data_dir/small_files.rs`) |
 //! | `<why>-<n>/` | quarantined files, whose layers may be reused (`data_dir/reuse.rs`) |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
@@ -29,7 +27,9 @@ mod clock_file;
 mod doubt;
 mod node_file;
 mod reuse;
+mod separate;
 mod small_files;
+mod state;
 
 use std::fs::{self, File};
 use std::io;
@@ -40,7 +40,7 @@ use std::time::Instant;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Members;
-use headwater_protocol::{CommitMode, Lsn};
+use headwater_protocol::{CommitMode, Epoch, Lsn};
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
@@ -50,14 +50,14 @@ use uuid::Uuid;
 
 use self::adopt::{ADOPTING, STAGED};
 use self::node_file::NodeFile;
-use self::small_files::{COMMIT, MEMBERS, NODE, PLEDGE, SmallFiles, write_durably};
+use self::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, SmallFiles};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
-use crate::layers;
 use crate::reserve::{self, Reserve};
 use crate::segment::{
     BLOCK_BYTES, SEGMENT_EXTENSION, STATE_COPY, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
 };
+use crate::{dir_watch, layers};
 
 const LOCK_FILE: &str = "lock";
 const ORIGIN_FILE: &str = "log.origin";
@@ -104,6 +104,7 @@ impl DataDir {
             Err(error) => return Err(unwritable(error.into())),
         }
         let locked = Instant::now();
+        dir_watch::forget(path);
         remove_temp_files(path)?;
         let files = SmallFiles::open(path)?;
         for target in files_with(path, &[MOVING])? {
@@ -230,11 +231,13 @@ impl DataDir {
     }
 
     fn read_json<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, OpenError> {
-        self.files.read(name).map_or_else(|| Ok(T::default()), |json| parse(self.path.join(name), &json))
+        self.files
+            .read(name)
+            .map_or_else(|| Ok(T::default()), |json| parse(self.path.join(name), json.as_bytes()))
     }
 
-    fn write_json(&self, name: &'static str, value: &impl Serialize) -> Result<(), FileError> {
-        let json = serde_json::to_vec(value).map_err(FileError::of("write", &self.path.join(name)))?;
+    fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), FileError> {
+        let json = serde_json::to_string(value).map_err(FileError::of("write", &self.path.join(name)))?;
         self.files.write(name, json)
     }
 
@@ -267,6 +270,14 @@ impl DataDir {
         }
     }
 
+    /// Verifies the node's state on the disk, and repairs it from memory (F19).
+    pub(crate) fn scrub_state(&self) -> Result<(), FileError> {
+        if self.is_in_place() {
+            (0..self.files.scrub()?).for_each(|_| self.health.count_corruption());
+        }
+        Ok(())
+    }
+
     /// A directory without its lock file was deleted or replaced, and is no longer this node's.
     fn is_in_place(&self) -> bool {
         self.path.join(LOCK_FILE).exists()
@@ -286,7 +297,8 @@ impl DataDir {
     /// resynchronize and an operator can inspect the files (E1). Returns the subdirectory, or `None` if there
     /// was nothing to move.
     ///
-    /// The node gets a new id, because it lacks the records that others expect under the old one (E4).
+    /// The node gets a new id, because it lacks the records that others expect under the old one (E4). From log format 4
+    /// on, a node with other members keeps its id if `why` is `damaged`, and [doubts](DataDir::doubt) its log instead.
     ///
     /// An interrupted move is completed when the directory is next opened, because the remainder would be a
     /// corrupt log.
@@ -297,6 +309,9 @@ impl DataDir {
         let free = |n: &u32| !self.path.join(format!("{why}-{n}")).exists();
         let number = (1..u32::MAX).find(free).unwrap_or(u32::MAX);
         let target = self.path.join(format!("{why}-{number}.{MOVING}"));
+        if why == DAMAGED && self.files.has_state() {
+            self.raise_doubt(Epoch::NONE, "it is corrupt")?;
+        }
         fs::create_dir(&target).map_err(FileError::of("create", &target))?;
         sync_dir(&self.path)?;
         let (_changing, mut node) = (self.changing_node.lock(), self.node.lock());
@@ -314,14 +329,13 @@ fn parse<T: DeserializeOwned>(file: PathBuf, json: &[u8]) -> Result<T, OpenError
 
 /// Moves the log from `dir` into `target`, and then removes [`MOVING`] from that name. Can be repeated after a crash.
 fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, OpenError> {
-    if NodeFile::read(target)?.is_none()
-        && let Some(node) = NodeFile::read(dir)?
-    {
-        write_durably(&target.join(NODE), &node.encode())?;
+    if NodeFile::read(target)?.is_none() {
+        files.copy_node_to(target)?;
     }
     // This resets the log format while the log is still here. That is safe after a crash, because every release
     // completes an interrupted move before it reads the log.
-    files.write(NODE, NodeFile::new(Uuid::new_v4()).encode())?;
+    let id = files.node()?.filter(|_| keeps_id(files, target)).map_or_else(Uuid::new_v4, |node| node.id);
+    files.write(NODE, NodeFile::new(id).encode())?;
     for file in files_of_log(dir)? {
         let name = file.file_name().unwrap_or_default();
         fs::rename(&file, target.join(name)).map_err(FileError::of("quarantine", &file))?;
@@ -333,13 +347,20 @@ fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, Op
     Ok(completed)
 }
 
+/// F3. Whether the node keeps its id when its log moves to `target`. Its promise then still counts, and no member list has
+/// to change. That needs log format 4, because the nodes of earlier releases would ignore its doubt.
+fn keeps_id(files: &SmallFiles, target: &Path) -> bool {
+    let why = target.file_name().and_then(|name| Some(name.to_str()?.rsplit_once('-')?.0));
+    why == Some(DAMAGED) && files.has_state() && files.read(DOUBT).is_some_and(|doubt| doubt != "null")
+}
+
 /// Extension of a quarantine directory that is not complete yet.
 const MOVING: &str = "moving";
 
 /// Extension of a checkpoint that could not be read.
 pub(crate) const DAMAGED: &str = "damaged";
 
-const LOG_EXTENSIONS: [&str; 9] = [
+const LOG_EXTENSIONS: [&str; 10] = [
     SEGMENT_EXTENSION,
     TEMP_EXTENSION,
     "checkpoint",
@@ -349,6 +370,7 @@ const LOG_EXTENSIONS: [&str; 9] = [
     STAGED,
     "origin",
     "copied",
+    "flushed",
 ];
 
 fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
@@ -368,8 +390,6 @@ pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
 
 #[cfg(test)]
 mod tests {
-    use headwater_protocol::Epoch;
-
     use super::*;
 
     #[test]

@@ -99,6 +99,11 @@ pub(crate) fn remove(file: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Detaches any watch from a directory that has just been locked. In a simulation, it belongs to a killed process.
+pub(crate) fn forget(dir: &Path) {
+    WATCHES.lock().remove(dir);
+}
+
 fn watch_of(file: &Path) -> Option<Arc<Expected>> {
     WATCHES.lock().get(file.parent()?)?.upgrade()
 }

@@ -15,6 +15,7 @@ use headwater_sync::atomic::Ordering;
 use headwater_sync::thread::{self, JoinHandle};
 
 use crate::error::FlushError;
+use crate::flush_mark::FlushMarker;
 use crate::segment::SegmentWriter;
 use crate::wal::{FlusherState, Wal};
 
@@ -79,6 +80,7 @@ pub fn spawn_flusher(
         .ok_or_else(|| io::Error::new(io::ErrorKind::AlreadyExists, "the WAL flusher was already started"))?;
     *wal.flusher.batch_writer.lock() = Some(BatchWriter {
         writer: SegmentWriter::after(wal.layout.clone(), wal.flushed()),
+        marker: FlushMarker::new(&wal.layout.dir),
         on_batch: Box::new(on_batch),
         on_flushed: Box::new(on_flushed),
         on_failed: Box::new(on_failed),
@@ -114,6 +116,7 @@ impl Drop for Running {
 /// The state behind the flush lock. The flusher thread and [`InlineFlush::flush`] use it, one at a time.
 pub(crate) struct BatchWriter {
     writer: SegmentWriter,
+    marker: FlushMarker,
     on_batch: Box<dyn FnMut() + Send>,
     on_flushed: Box<dyn FnMut(Lsn) + Send>,
     on_failed: Box<dyn FnOnce(FlushError) + Send>,
@@ -132,6 +135,7 @@ impl BatchWriter {
         let end = wal.ring.record_end_within(start, BATCH_BYTES_MAX);
         self.write(wal, start, end)?;
         self.writer.sync()?;
+        self.marker.advance(end, began);
         wal.dir().health().end_write();
         // A loom model must not depend on real time.
         let took_ns = if cfg!(headwater_loom) { 0 } else { began.elapsed().as_nanos() as u64 };

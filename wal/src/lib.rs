@@ -21,6 +21,7 @@ mod segment;
 mod truncate;
 mod reserve;
 mod marker;
+mod flush_mark;
 mod data_dir;
 mod dir_watch;
 mod durable;

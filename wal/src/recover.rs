@@ -11,7 +11,7 @@
 //!   [`LogFiles::may_end_short`] is the one exception.
 //!
 //! Corruption in the last batch before a crash has no such proof. It is truncated like a torn tail, so both leave the
-//! log [in doubt](LogFiles::doubt). A graceful shutdown covers that batch with a close record, unless writes were still
+//! log in doubt (`data_dir/doubt.rs`). A graceful shutdown covers that batch with a close record, unless writes were still
 //! waiting for ROs.
 
 mod verified;
@@ -324,7 +324,7 @@ impl LogFiles {
         self.history.end_of_epoch_at(start).unwrap_or(self.files_end())
     }
 
-    fn corrupt(&self, lsn: Lsn, what: Flaw) -> OpenError {
+    pub(crate) fn corrupt(&self, lsn: Lsn, what: Flaw) -> OpenError {
         let (file, offset) = (self.layout.path(lsn), self.layout.offset(lsn));
         OpenError::Damaged(Box::new(Corruption { file, offset, lsn, what }))
     }
@@ -448,7 +448,9 @@ impl LogFiles {
 
     /// Whether this node was an RO in the newest epoch. The records' commit LSNs then say nothing about this disk.
     fn is_copy(&self) -> bool {
-        self.history.current().is_some_and(|epoch| Some(epoch.node) != self.node)
+        // After a quarantine, a node can receive an epoch of its own again.
+        let is_received = |epoch: &EpochStart| self.copied > Some(epoch.start);
+        self.history.current().is_some_and(|epoch| Some(epoch.node) != self.node || is_received(epoch))
     }
 
     /// F17. Why flushed records may have followed the log's end, if there is any sign of that. `adopted` is the start of
@@ -472,7 +474,7 @@ impl LogFiles {
     /// Bytes that are not known to be flushed are rewritten first. After a failed flush, the kernel may mark
     /// pages clean that never reached the disk, and flushing again would skip them.
     pub(crate) fn make_durable(&self, report: &Report) -> Result<(), FileError> {
-        let flushed = if self.is_copy() { self.copied.unwrap_or_default() } else { report.flushed };
+        let flushed = self.copied.unwrap_or(if self.is_copy() { Lsn::ZERO } else { report.flushed });
         self.layout.rewrite(flushed.max(self.newest_start()).max(self.origin.lsn), report.end)?;
         self.layout.sync_dir()
     }

@@ -211,6 +211,7 @@ impl DataDir {
         // Replay the last batch before checking the walk's result, so that the earliest error in the log is reported.
         replay(&mut batch)?;
         let report = report?;
+        self.check_end(&found, &report)?;
         match &report.torn {
             Some(torn) => tracing::warn!(
                 file = %torn.file.display(), offset = torn.offset, lsn = %torn.lsn, bytes = torn.bytes, what = %torn.what,
@@ -219,9 +220,6 @@ impl DataDir {
             None => tracing::info!(
                 end = %report.end, closed = report.closed, records = report.records, from = %found.origin.lsn, "log recovered"
             ),
-        }
-        if let Some(why) = found.doubt(&report, self.origin()?) {
-            self.raise_doubt(found.history.epoch(), why)?;
         }
         found.make_durable(&report)?;
         found.truncate_finished_epochs()?;

@@ -1,6 +1,6 @@
 //! Verifies a running node's files in the background, and starts the repair of corrupt ones (F19).
 //!
-//! A *pass* reads the local layers, the checkpoints, the log that recovery can need, and a share of the offloaded layers.
+//! A *pass* reads the local layers, the node's state, the checkpoints, the log that recovery can need, and a share of the offloaded layers.
 //! It keeps no state on disk. Instead, each role starts with a pass, and the wall clock chooses where that begins.
 
 mod log;
@@ -66,6 +66,10 @@ impl<'a> Scrubber<'a> {
             let began = Instant::now();
             let mut is_complete = self.scrub_layers(every, |layer| !layer.is_offloaded());
             self.wait_until(started + START_DELAY.min(every));
+            if let Err(error) = self.dir.scrub_state() {
+                warn!(%error, "cannot repair the node's state; retrying in the next pass");
+                is_complete = false;
+            }
             is_complete &= self.scrub_log(&mut log_scrub, began + every.max(START_DELAY));
             if reads_archive {
                 let is_due = |layer: &Layer| layer.name.checksum % ARCHIVE_PASSES == share % ARCHIVE_PASSES;

@@ -18,7 +18,7 @@ use headwater_protocol::Lsn;
 use crate::durable::flush_all;
 use crate::error::FileError;
 use crate::segment::{self, Layout, SegmentHeader, remove_if_exists};
-use crate::{marker, reserve};
+use crate::{flush_mark, marker, reserve};
 
 impl Layout {
     /// Durably erases the log from `end` on: deletes the later files, and zeroes the rest of the one that holds `end`.
@@ -78,6 +78,9 @@ impl Layout {
     /// Deletes the segments that begin at or after `end` (steps 1 to 3). The caller flushes the directory.
     fn remove_from(&self, end: Lsn) -> Result<(), FileError> {
         marker::lower(&self.dir, end)?;
+        if end > Lsn::ZERO {
+            flush_mark::reset(&self.dir, end);
+        }
         let mut firsts = self.firsts()?;
         firsts.retain(|first| *first >= self.first(end));
         firsts.sort();

@@ -260,6 +260,9 @@ impl Wal {
         };
         layout.start_epoch(end.lsn, &segment, &[&head.encode(), record.body()].concat())?;
         marker::remove(dir.path())?;
+        if dir.doubt()? >= Some(start.epoch) {
+            dir.clear_doubt()?;
+        }
         dir.size_reserve(segment_bytes);
         ring.append(&head.encode(), record.body());
         tracing::info!(dir = %layout.dir.display(), epoch = %start.epoch, start = %start.start, "log opened");

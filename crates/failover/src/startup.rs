@@ -77,7 +77,11 @@ pub fn objection<'a>(own: &NodeView, responses: &'a [NodeView]) -> Option<(Objec
             (serves_this_epoch || peer.epoch.max(peer.promised) > own.epoch).then_some(Objection::Superseded)
         }
     };
-    // A member's address may belong to another cluster by now.
-    let peers = responses.iter().filter(|peer| peer.cluster_id == own.cluster_id);
+    // A member's address may belong to another cluster by now. A member that has lost its log still has its promise.
+    let is_member = |peer: &NodeView| own.members.nodes.iter().any(|member| peer.is_member(member));
+    let belongs = |peer: &&NodeView| {
+        peer.cluster_id == own.cluster_id || (peer.cluster_id.is_none() && is_member(peer))
+    };
+    let peers = responses.iter().filter(belongs);
     peers.filter_map(|peer| Some((of(peer)?, peer))).min_by_key(|(objection, _)| *objection as u8)
 }

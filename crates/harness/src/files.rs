@@ -18,3 +18,10 @@ pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Copies a data directory as a file system snapshot would, so that its node cannot tell that it is a copy.
+pub fn snapshot_all(from: &Path, to: &Path) -> io::Result<()> {
+    copy_all(from, to)?;
+    let mut marks = [to.join("log.flushed"), to.join("data/log.flushed")].into_iter();
+    marks.find(|mark| mark.exists()).map_or(Ok(()), fs::remove_file)
+}

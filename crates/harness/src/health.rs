@@ -30,7 +30,8 @@ pub async fn status(node: &Node) -> Result<NodeStatus, ClientError> {
     Ok(report(node).await?.status)
 }
 
-pub(crate) async fn report(node: &Node) -> Result<NodeReport, ClientError> {
+/// The full status of a node. It does not retry.
+pub async fn report(node: &Node) -> Result<NodeReport, ClientError> {
     node.open(TIMEOUT).await?.report(TIMEOUT).await
 }
 

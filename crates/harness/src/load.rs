@@ -211,7 +211,7 @@ impl Load {
     }
 
     /// Waits for the writes in flight, and holds back new ones until the result is dropped.
-    pub(crate) async fn suspend_writes(&self) -> OwnedRwLockWriteGuard<()> {
+    pub async fn suspend_writes(&self) -> OwnedRwLockWriteGuard<()> {
         self.writing.clone().write_owned().await
     }
 

@@ -20,6 +20,9 @@ impl Epoch {
     /// No epoch: the value on a node that knows of none yet.
     pub const NONE: Epoch = Epoch(0);
 
+    /// Later than every epoch that a log can have.
+    pub const MAX: Epoch = Epoch(u64::MAX);
+
     /// The epoch with this number.
     pub const fn new(number: u64) -> Epoch {
         Epoch(number)

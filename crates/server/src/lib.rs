@@ -306,6 +306,7 @@ impl Node {
         let (members, _) = (dir.members()?, dir.doubt()?);
         let can_join =
             self.program == Program::Ro || members.others(dir.node(), &self.host.address).next().is_some();
+        let is_lone = matches!(&members.nodes[..], [only] if only.node == dir.node());
         let recovered = match self.recover(dir) {
             // The node can fetch the log from another again, and the quarantine keeps the corrupt files.
             Err(
@@ -314,7 +315,7 @@ impl Node {
                 | OpenError::Checkpoint { .. }
                 | OpenError::SmallFile { .. }
                 | OpenError::Replay { .. }),
-            ) if can_join => {
+            ) if can_join && !is_lone => {
                 self.quarantine("damaged", &error.to_string())?;
                 return Ok(Role::Ro(self.empty()));
             }

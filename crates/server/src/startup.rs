@@ -107,8 +107,16 @@ pub(crate) fn resumes(
             warn!(
                 "the log or the member list may be incomplete; starting as an RO to compare with the members"
             );
+            return Ok(false);
         }
-        return Ok(!needs_promotion(&own));
+        // With `local`, a doubt alone must not keep the RW from resuming after a power loss. A certain loss does.
+        if dir.has_lost_records_after(recovered.end.lsn) && own.members.nodes.len() > 1 {
+            error!(
+                "the log has lost its last records, which an RO may have; starting as an RO. Run `headwater promote`"
+            );
+            return Ok(false);
+        }
+        return Ok(true);
     };
     match objection {
         Objection::DuplicateId => {

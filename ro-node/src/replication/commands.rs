@@ -9,7 +9,7 @@ use headwater_protocol::replication::Members;
 use headwater_protocol::{EpochStart, Error, Lsn};
 use headwater_wal::FileError;
 use tokio::time::{sleep, timeout};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::state::State;
 
@@ -67,7 +67,15 @@ impl State {
         }
         let run = move || {
             let _changing = changing;
-            change(&state)
+            let result = change(&state);
+            // A release that timed out while it waited for the lock has changed only the promise in memory.
+            let holds = state.control.promise();
+            if state.dir.as_ref().is_some_and(|dir| dir.pledge().is_ok_and(|stored| stored != holds))
+                && let Err(error) = state.persist_promise(holds)
+            {
+                warn!(target: LOG_TARGET, %error, "cannot persist the release of a promise; a restart restores the promise");
+            }
+            result
         };
         tokio::task::spawn_blocking(run).await.map_err(|_| Error::Stopping)?
     }

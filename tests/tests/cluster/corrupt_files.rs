@@ -11,7 +11,7 @@ use headwater_tests::promotion::{self, promote};
 use headwater_wal::DataDir;
 
 /// The files beside the log.
-const SMALL_FILES: [&str; 5] = ["node", "pledge", "members", "commit", "lock"];
+const SMALL_FILES: [&str; 4] = ["node", "state-a", "state-b", "lock"];
 
 fn shard() -> ShardName {
     ShardName::new("s").unwrap()

@@ -379,7 +379,8 @@ async fn ros_follow_the_rw_again_after_an_aborted_promotion() {
     let client = cluster.client().await;
     client.append(&shard(), "zero".into()).await.unwrap();
     // Where the file is to be written.
-    std::fs::create_dir(cluster.ros[2].data_dir().join("pledge.creating")).unwrap();
+    let obstacle = cluster.ros[2].data_dir().join("state-a");
+    std::fs::remove_file(&obstacle).and_then(|()| std::fs::create_dir(&obstacle)).unwrap();
     cluster.rw.pause();
     let refuser = format!("ro2 at {} (", cluster.ros[2].address());
     let gives_the_reason = |refused: &PromotionError| {

@@ -59,6 +59,8 @@ async fn a_bootstrap_that_lost_its_format_record_is_completed() {
     cluster.rw.kill();
     let segment = fs::File::options().write(true).open(cluster.rw.data_dir().join(FIRST_SEGMENT)).unwrap();
     segment.write_all_at(&[0; 64], 4096 + end - 64).unwrap();
+    // The record's flush would have created this file.
+    fs::remove_file(cluster.rw.data_dir().join("log.flushed")).unwrap();
     cluster.rw.start().await;
     let lsn = write(&cluster.rw).await.unwrap();
     assert_eq!(metas(&cluster.rw).await[0].map(|meta| meta.lsn), Some(lsn));

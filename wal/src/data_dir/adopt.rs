@@ -62,7 +62,7 @@ impl DataDir {
             let Some(from) = from.map(Lsn::new) else { continue };
             tracing::info!(%from, "replacing the log with a fetched checkpoint");
             sync_dir(&self.path)?;
-            for file in files_with(&self.path, &[SEGMENT_EXTENSION, "checkpoint"])? {
+            for file in files_with(&self.path, &[SEGMENT_EXTENSION, "checkpoint", "flushed"])? {
                 remove_if_exists(&file)?;
             }
             marker::remove(&self.path)?;

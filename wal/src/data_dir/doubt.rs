@@ -3,38 +3,76 @@
 //! A node cannot tell a torn write from damage to its last flushed records. Continuing the log erases the evidence, so
 //! recovery persists the doubt first.
 
-use headwater_protocol::Epoch;
+use headwater_protocol::{Epoch, Lsn};
 
 use super::DataDir;
 use super::small_files::DOUBT;
-use crate::error::{FileError, OpenError};
+use crate::durable::flushing_is_off;
+use crate::error::{FileError, Flaw, OpenError};
+use crate::flush_mark::FlushMark;
+use crate::recover::{LogFiles, Report};
 
 impl DataDir {
     /// The latest epoch in which this node may have acknowledged records that its log has since lost.
     ///
-    /// A log that reaches a later epoch has every committed one of them, so the doubt no longer applies to it.
+    /// A log that reaches a later epoch has every committed one of them, so the doubt no longer applies to it. In a copy
+    /// of a directory, it is [`Epoch::MAX`].
     pub fn doubt(&self) -> Result<Option<Epoch>, OpenError> {
         self.read_json(DOUBT)
     }
 
-    /// Ends the doubt. The log on this disk must have caught up with an RW.
+    /// Ends the doubt. The log on this disk must have caught up with an RW, or be the RW's.
     pub fn clear_doubt(&self) -> Result<(), FileError> {
         self.write_json(DOUBT, &None::<Epoch>)
     }
 
+    /// Whether the log once reached beyond `end` on this disk. Valid from recovery until the log is continued.
+    pub fn has_lost_records_after(&self, end: Lsn) -> bool {
+        !flushing_is_off() && end < FlushMark::read(&self.path).lsn
+    }
+
+    /// Doubts the recovered `log` if there is any sign that flushed records followed its end. If that is certain and
+    /// no other member can have them, the log is corrupt.
+    pub(crate) fn check_end(&self, log: &LogFiles, report: &Report) -> Result<(), OpenError> {
+        if self.has_lost_records_after(report.end) {
+            if matches!(&self.members()?.nodes[..], [only] if only.node == self.node()) {
+                tracing::error!(
+                    end = %report.end,
+                    "the log ends before the LSN in log.flushed; to start without the missing writes, delete that file"
+                );
+                return Err(
+                    log.corrupt(report.end, report.torn.as_ref().map_or(Flaw::Missing, |torn| torn.what))
+                );
+            }
+            self.raise_doubt(log.history.epoch(), "it ends before its flushed LSN")?;
+        } else if let Some(why) = log.doubt(report, self.origin()?) {
+            self.raise_doubt(log.history.epoch(), why)?;
+        }
+        if self.is_copy() {
+            self.raise_doubt(Epoch::MAX, "the data directory is a copy")?;
+        }
+        Ok(())
+    }
+
+    /// Before log format 4, an RW resumes from a copy without its members, as in the earlier releases.
+    fn is_copy(&self) -> bool {
+        self.files.has_state() && FlushMark::read(&self.path).is_copy
+    }
+
     /// Starts to doubt a log whose last known epoch is `epoch`. A node without other members has none to ask.
     pub(crate) fn raise_doubt(&self, epoch: Epoch, why: &str) -> Result<(), OpenError> {
-        let members = self.members()?;
-        // A node persists an epoch's member list before it acknowledges anything in that epoch.
-        let epoch = epoch.max(members.epoch);
+        let (members, is_copy) = (self.members()?, self.is_copy());
+        // A node persists an epoch's member list before it acknowledges anything in that epoch. A copy's list is as old as
+        // its log, so any epoch and any member can have followed.
+        let epoch = if is_copy { Epoch::MAX } else { epoch.max(members.epoch) };
         let is_member = members.nodes.iter().any(|member| member.node == self.node());
-        if !is_member || members.nodes.len() == 1 || self.doubt()? >= Some(epoch) {
+        if !is_member || (members.nodes.len() == 1 && !is_copy) || self.doubt()? >= Some(epoch) {
             return Ok(());
         }
-        tracing::warn!(%epoch, why, "the log may have lost acknowledged records");
+        tracing::warn!(why, "the log may have lost acknowledged records");
         match self.write_json(DOUBT, &epoch) {
             // Without a reserve the node cannot promise either, but it can serve reads.
-            Err(error) if error.is_disk_full() => self.files.remember(DOUBT, epoch.to_string().into()),
+            Err(error) if error.is_disk_full() => self.files.remember(DOUBT, epoch.to_string()),
             written => written?,
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! Version 0.1.0 would cut a record of an unknown kind as a torn tail. It reads this file before any other, and
 //! exits if it holds more than an id.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use headwater_protocol::formats::{FIRST, NEWEST};
@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::files_of_log;
 use super::small_files::{NODE, SmallFiles};
+use super::state::Texts;
 use crate::error::{FileError, OpenError};
 
 const FORMAT_PREFIX: &str = "\nlog format ";
@@ -29,7 +30,7 @@ impl NodeFile {
 
     /// Creates the file only in a directory without a log: under a new id, a node would not know that it was the RW.
     pub(super) fn read_or_create(dir: &Path, files: &SmallFiles) -> Result<NodeFile, OpenError> {
-        if let Some(node) = NodeFile::read(dir)? {
+        if let Some(node) = files.node()? {
             return Ok(node);
         }
         let file = dir.join(NODE);
@@ -43,27 +44,38 @@ impl NodeFile {
 
     pub(super) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
         let file = dir.join(NODE);
-        match fs::read(&file).map(|text| NodeFile::parse(&text)) {
-            Ok(Some(node)) if node.format <= NEWEST => Ok(Some(node)),
-            Ok(Some(node)) => Err(OpenError::Version { file, found: node.format, known: NEWEST }),
-            Ok(None) => Err(OpenError::SmallFile { file, what: "it does not contain a node id" }),
+        match fs::read(&file) {
+            Ok(bytes) => NodeFile::check(file, &String::from_utf8_lossy(&bytes)).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(FileError::of("read", &file)(error).into()),
         }
     }
 
-    pub(super) fn parse(text: &[u8]) -> Option<NodeFile> {
-        let text = std::str::from_utf8(text.trim_ascii()).ok()?;
+    /// Like [`NodeFile::read`], for the small files that were read from `dir`.
+    pub(super) fn of(dir: &Path, texts: &Texts) -> Result<Option<NodeFile>, OpenError> {
+        texts.get(NODE).map(|text| NodeFile::check(dir.join(NODE), text)).transpose()
+    }
+
+    fn check(file: PathBuf, text: &str) -> Result<NodeFile, OpenError> {
+        match NodeFile::parse(text) {
+            Some(node) if node.format <= NEWEST => Ok(node),
+            Some(node) => Err(OpenError::Version { file, found: node.format, known: NEWEST }),
+            None => Err(OpenError::SmallFile { file, what: "it does not contain a node id" }),
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<NodeFile> {
+        let text = text.trim_ascii();
         match text.split_once(FORMAT_PREFIX) {
             Some((id, format)) => Some(NodeFile { id: id.parse().ok()?, format: format.parse().ok()? }),
             None => text.parse().ok().map(NodeFile::new),
         }
     }
 
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> String {
         match self {
-            NodeFile { id, format: FIRST } => format!("{id}\n").into(),
-            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n").into(),
+            NodeFile { id, format: FIRST } => format!("{id}\n"),
+            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n"),
         }
     }
 }

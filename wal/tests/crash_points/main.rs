@@ -215,6 +215,31 @@ fn promises_the_format_and_the_id_are_replaced_atomically_on_a_full_disk() {
 }
 
 #[test]
+fn the_migration_to_one_state_keeps_the_promise_and_bars_earlier_releases_first() {
+    let pledge = |number| Pledge { epoch: Epoch::new(number), by: Uuid::nil() };
+    let prepare = |path: &Path| {
+        let dir = DataDir::open(path).unwrap();
+        dir.set_pledge(pledge(1)).unwrap();
+        dir.node()
+    };
+    let change = |path: &Path| {
+        let dir = DataDir::open(path).unwrap();
+        dir.raise_format(NEWEST).unwrap();
+        dir.set_pledge(pledge(2)).unwrap();
+    };
+    check_every_crash(Disk::Roomy, prepare, change, |path, node, has_returned| {
+        let is_barred = || fs::read_to_string(path.join("node")).unwrap().contains("log format");
+        let (was_barred, dir) = (is_barred(), DataDir::open(path).unwrap());
+        let is_barred = is_barred();
+        assert!(was_barred || !is_barred);
+        let promised = dir.pledge().unwrap();
+        assert_eq!((dir.node(), dir.format() == NEWEST), (*node, is_barred));
+        assert!(if promised == pledge(2) { is_barred } else { promised == pledge(1) && !has_returned });
+        assert_eq!(path.join("pledge").exists(), !is_barred);
+    });
+}
+
+#[test]
 fn a_fetched_checkpoint_replaces_the_whole_log_or_nothing() {
     // The checkpoint lies in an epoch whose LSNs the directory has used for an abandoned one.
     let prepare = |dir: &Path| {

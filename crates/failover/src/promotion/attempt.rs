@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use headwater_protocol::LastRecord;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Member;
+use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
 
 use super::{
@@ -272,7 +272,11 @@ impl Attempt {
     fn misses_epoch(&self, quorum: &Quorum) -> bool {
         let epoch = self.survey.epoch();
         let has_forgotten = |ro: &NodeView| quorum.may_have_lost_records(ro) && ro.members.epoch > epoch;
-        self.voters().any(|ro| has_forgotten(ro) || ro.is_in_doubt(epoch.next()))
+        let has_lost = |ro: &NodeView| ro.is_in_doubt(epoch.next()) && !ro.is_in_doubt(Epoch::MAX);
+        // A copy of a directory may have followed any epoch, unless the RW still served or a quorum of others knows of none.
+        let hides_epoch = self.cooperating_rw().is_none()
+            && doubt::check(&self.survey, quorum, self.voters(), Epoch::MAX).is_err();
+        hides_epoch || self.voters().any(|ro| has_forgotten(ro) || has_lost(ro))
     }
 
     fn needs_whole_log(&self) -> bool {

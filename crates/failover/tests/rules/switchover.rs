@@ -2,6 +2,7 @@
 
 use headwater_failover::promotion::{Mode, Refusal, awaits_successor};
 use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::Epoch;
 
 use crate::fixtures::*;
 
@@ -26,6 +27,21 @@ fn f7_a_switchover_to_a_lagging_target_rolls_back() {
         let choice = attempt.choose(&promises(&nodes)).unwrap();
         assert_eq!((choice.candidate.node.id, choice.lossless), (id(0), true));
     }
+}
+
+#[test]
+fn f17_a_copied_ro_stops_no_switchover_and_cannot_show_that_the_rw_had_no_successor() {
+    for k in 0..=2 {
+        let mut nodes = cluster(3, k);
+        log(&mut nodes[2]).doubt = Some(Epoch::MAX);
+        let mut attempt = plan(Mode::Switchover, Some("n1"), &nodes).unwrap();
+        attempt.stepped_down(last(&nodes[0]));
+        assert!(attempt.choose(&promises(&nodes[1..])).unwrap().lossless, "{k}");
+    }
+    let mut nodes = abandoned(3, 1);
+    log(&mut nodes[1]).doubt = Some(Epoch::MAX);
+    assert!(promote(Mode::Recovery, Some("n0"), &nodes).unwrap().lossless);
+    assert!(matches!(promote(Mode::Recovery, Some("n0"), &nodes[..2]), Err(Refusal::InDoubt { .. })));
 }
 
 #[test]

@@ -106,8 +106,14 @@ impl Findings<'_> {
             self.quorum(report);
             self.members(report);
         }
-        if let Some(epoch) = report.failover.as_ref().and_then(|failover| failover.doubt) {
-            self.add(LogInDoubt, format!("its end in epoch {epoch} was torn, corrupt or missing"));
+        match report.failover.as_ref().and_then(|failover| failover.doubt) {
+            Some(crate::Epoch::MAX) => {
+                self.add(LogInDoubt, "the data directory is a copy, and may be outdated")
+            }
+            Some(epoch) => {
+                self.add(LogInDoubt, format!("its end in epoch {epoch} was torn, corrupt or missing"))
+            }
+            None => {}
         }
         if let Some(upstream) = &report.upstream {
             self.replication(report, upstream);

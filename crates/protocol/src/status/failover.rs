@@ -23,7 +23,7 @@ pub struct FailoverStatus {
     /// for disk space or memory.
     pub attach_failing: bool,
     /// This RO's log was torn, corrupt or missing at its end, so it may lack records that it acknowledged in this epoch or
-    /// an earlier one. `None` once it has caught up with an RW.
+    /// an earlier one. It is [`Epoch::MAX`] if the data directory is a copy, and `None` once it has caught up with an RW.
     pub doubt: Option<Epoch>,
     /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
     pub recovered_ms_ago: Option<u64>,

@@ -90,8 +90,8 @@ async fn f7_a_switchover_whose_target_fails_is_rolled_back() {
     for commit in ["local", "flushed 1", "flushed 2"] {
         let cluster = start(&[("commit", commit)]).await;
         // The target cannot persist its promise.
-        let obstacle = cluster.ros[0].data_dir().join("pledge.creating");
-        fs::create_dir(&obstacle).unwrap();
+        let obstacle = cluster.ros[0].data_dir().join("state-a");
+        fs::remove_file(&obstacle).and_then(|()| fs::create_dir(&obstacle)).unwrap();
         let is_rolled_back =
             |error: &PromotionError| error.to_string().contains("rolled back, and rw is the RW");
         assert_not_promoted(&cluster.client().await, &switchover("ro0"), is_rolled_back).await;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use headwater_client::{Promotion, PromotionError};
-use headwater_harness::files::copy_all;
+use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::promotion::{assert_not_promoted, promote};
@@ -24,7 +24,7 @@ async fn rolled_back(commit: &str, when: Snapshot) -> Cluster {
     let mut cluster = start(&[("commit", commit)]).await;
     let snapshot = cluster.dir.path().join("snapshot");
     cluster.rw.pause();
-    copy_all(&cluster.rw.data_dir(), &snapshot).unwrap();
+    snapshot_all(&cluster.rw.data_dir(), &snapshot).unwrap();
     match when {
         Snapshot::Live => cluster.rw.resume(),
         Snapshot::Stopped => cluster.crash_rw().await,

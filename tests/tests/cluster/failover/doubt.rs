@@ -1,50 +1,86 @@
 //! Nodes that restart with less than they had acknowledged or promised (F17).
 
 use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use headwater_client::Promotion;
+use headwater_harness::files::copy_all;
 use headwater_protocol::Epoch;
+use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{ProblemKind, Role};
-use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::promotion::{assert_not_promoted, promote};
+use tokio::time::sleep;
 
 use super::damage::{Damage, assert_recovers, crash, files, is_quarantined, three, write};
 
 const BYTES: usize = 200;
 const FIRST: Epoch = Epoch::new(1);
+/// After this pause, the next write updates `log.flushed`.
+const MARK_INTERVAL: Duration = Duration::from_millis(10);
 const WAITING: &str = "may have lost acknowledged writes that only";
 
 /// Three nodes with ten entries.
 async fn start(commit: &str, etcd: Option<&Etcd>) -> Cluster {
-    let mut flags = vec![("commit", commit)];
+    start_with(&[("commit", commit)], etcd).await
+}
+
+async fn start_with(flags: &[(&'static str, &str)], etcd: Option<&Etcd>) -> Cluster {
+    let mut flags = flags.to_vec();
     flags.extend(etcd.into_iter().flat_map(|etcd| [("etcd", etcd.endpoint()), ("etcd-ttl", "5s")]));
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
     write(&cluster.rw, 0..10, BYTES).await;
     cluster
 }
 
-/// Three stopped nodes. The last has 10 entries, and the others 60.
-async fn stopped_with_a_lagging_node(etcd: Option<&Etcd>) -> Cluster {
-    let mut cluster = start("flushed 1", etcd).await;
-    let [rw, ro, lagging] = three(&mut cluster);
+/// Stops the three nodes. The last has 10 entries, and the others 60.
+async fn stop_with_a_lagging_node(cluster: &mut Cluster) {
+    let [rw, ro, lagging] = three(cluster);
     lagging.kill();
     rw.until("the RO has left", |rw| rw.replicas.len() == 1).await;
+    sleep(MARK_INTERVAL).await;
     write(rw, 10..60, BYTES).await;
     crash([rw, ro]);
-    cluster
+}
+
+fn backup(node: &Node) -> PathBuf {
+    node.data_dir().with_extension("backup")
+}
+
+/// Copies the directories of the RW and the first RO.
+fn back_up(cluster: &Cluster) {
+    for node in cluster.nodes().take(2) {
+        node.pause();
+        copy_all(&node.data_dir(), &backup(node)).unwrap();
+        node.resume();
+    }
+}
+
+fn restore_directory(node: &Node) {
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    fs::rename(backup(node), node.data_dir()).unwrap();
+}
+
+/// The log then ends after a valid record, with no sign of the later ones.
+fn restore_segment(node: &Node) {
+    let segment = files(node, "wal").remove(0);
+    fs::copy(backup(node).join(segment.file_name().unwrap()), segment).unwrap();
 }
 
 async fn is_in_doubt(node: &Node) -> bool {
     node.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::LogInDoubt)
 }
 
-async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: Damage) {
+async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: impl FnOnce(&Node)) {
     let etcd = Etcd::start().await;
-    let mut cluster = stopped_with_a_lagging_node(Some(&etcd)).await;
+    let mut cluster = start("flushed 1", Some(&etcd)).await;
+    back_up(&cluster);
+    stop_with_a_lagging_node(&mut cluster).await;
     let [rw, ro, lagging] = three(&mut cluster);
     let (damaged, intact) = if is_rw_damaged { (rw, ro) } else { (ro, rw) };
-    damage.at_entry(damaged, 59);
+    damage(damaged);
     damaged.start().await;
     lagging.start().await;
     lagging.logged(&format!("{WAITING} {} at {}", intact.name(), intact.address())).await;
@@ -56,17 +92,135 @@ async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: Damage)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_an_election_does_not_rely_on_an_rw_with_a_zeroed_block() {
-    election_waits_for_the_intact_node(true, Damage::ZeroBlock).await;
+    election_waits_for_the_intact_node(true, |rw| Damage::ZeroBlock.at_entry(rw, 59)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_an_election_does_not_rely_on_an_ro_with_a_flipped_bit() {
-    election_waits_for_the_intact_node(false, Damage::FlipBit).await;
+    election_waits_for_the_intact_node(false, |ro| Damage::FlipBit.at_entry(ro, 59)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_an_election_does_not_rely_on_an_ro_without_its_log() {
-    election_waits_for_the_intact_node(false, Damage::RemoveSegment).await;
+    election_waits_for_the_intact_node(false, |ro| Damage::RemoveSegment.at_entry(ro, 59)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_an_election_does_not_rely_on_an_rw_with_an_older_segment() {
+    election_waits_for_the_intact_node(true, restore_segment).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_an_election_does_not_rely_on_an_older_copy_of_a_directory() {
+    tokio::join!(
+        election_waits_for_the_intact_node(true, restore_directory),
+        election_waits_for_the_intact_node(false, restore_directory),
+    );
+}
+
+/// The lagging node has reached that epoch, which would end any other doubt.
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_copy_may_lack_the_writes_of_a_later_epoch() {
+    tokio::join!(
+        promotion_waits_despite_a_later_epoch(|_| {}),
+        promotion_waits_despite_a_later_epoch(|ro| Damage::FlipBit.at_entry(ro, 3)),
+        promotion_waits_despite_a_later_epoch(|ro| Damage::RemoveSegment.at_entry(ro, 3)),
+    );
+}
+
+async fn promotion_waits_despite_a_later_epoch(damage_copy: fn(&Node)) {
+    let mut cluster = start("flushed 1", None).await;
+    back_up(&cluster);
+    cluster.crash_rw().await;
+    cluster.settled(FIRST.next()).await;
+    write(&cluster.rw, 0..0, BYTES).await;
+    stop_with_a_lagging_node(&mut cluster).await;
+    let [rw, ro, lagging] = three(&mut cluster);
+    restore_directory(ro);
+    damage_copy(ro);
+    ro.start().await;
+    lagging.start().await;
+    let client = lagging.client(PATIENCE).await;
+    assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains(WAITING)).await;
+    rw.start().await;
+    assert_recovers(&cluster, FIRST, 60, BYTES).await;
+}
+
+/// The RW then restarts without its ROs, which it could not do in doubt.
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_cluster_that_was_moved_by_copying_needs_no_operator() {
+    let mut cluster = start("flushed 1", None).await;
+    crash(three(&mut cluster));
+    for node in three(&mut cluster) {
+        copy_all(&node.data_dir(), &backup(node)).unwrap();
+        restore_directory(node);
+        node.start().await;
+    }
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
+    assert_eq!(cluster.rw.status().await.epoch, FIRST.next_term());
+    crash(three(&mut cluster));
+    cluster.rw.start().await;
+    assert_eq!(cluster.rw.status().await.role, Role::Rw);
+}
+
+/// Writes entry 10 late enough for `log.flushed` to cover it.
+async fn write_a_marked_entry(rw: &Node) {
+    sleep(MARK_INTERVAL).await;
+    write(rw, 10..11, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_with_local_an_rw_that_has_lost_a_flushed_record_leaves_it_to_the_ros() {
+    let mut cluster = start("local", None).await;
+    write_a_marked_entry(&cluster.rw).await;
+    let [rw, first, second] = three(&mut cluster);
+    crash([rw, first, second]);
+    Damage::FlipBit.at_entry(rw, 10);
+    for node in [first, second, rw] {
+        node.start().await;
+    }
+    cluster.rw.logged("the log has lost its last records").await;
+    promote(&cluster.client().await, &Promotion::default()).await;
+    assert_recovers(&cluster, FIRST, 11, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_rw_drops_a_flushed_record_only_if_the_operator_accepts_that() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    cluster.history().waive("the last write is lost");
+    write(&cluster.rw, 0..10, BYTES).await;
+    write_a_marked_entry(&cluster.rw).await;
+    cluster.rw.kill();
+    Damage::FlipBit.at_entry(&cluster.rw, 10);
+    let address = cluster.rw.address().to_owned();
+    cluster.rw.join(&address);
+    for program in ["ro-node", "rw-node"] {
+        cluster.rw.run(program).spawn();
+        assert!(cluster.rw.serves().await.is_err());
+        assert!(cluster.rw.log().contains("delete that file"), "{}", cluster.rw.log());
+        cluster.rw.kill();
+    }
+    fs::remove_file(cluster.rw.data_dir().join("log.flushed")).unwrap();
+    cluster.rw.start().await;
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
+}
+
+/// The promise keeps the RO from its RW, so only a promotion can bring it back.
+#[tokio::test(flavor = "multi_thread")]
+async fn f3_a_node_with_a_corrupt_log_keeps_its_id_and_its_promise() {
+    let mut cluster = Cluster::start_of_equals(&[("commit", "flushed 1")], &["tcp"]).await;
+    write(&cluster.rw, 0..10, BYTES).await;
+    let (ro, pledge) = (&mut cluster.ros[0], Pledge { epoch: FIRST.next_term(), by: Default::default() });
+    let id = ro.status().await.node;
+    ro.connect().await.order(&Order::Pledge(pledge), PATIENCE).await.unwrap();
+    crash([&mut cluster.rw, ro]);
+    Damage::FlipBit.at_entry(ro, 3);
+    ro.start().await;
+    assert!(is_quarantined(ro) && is_in_doubt(ro).await && ro.status().await.node == id);
+    cluster.rw.start().await;
+    assert_eq!(cluster.rw.status().await.role, Role::Ro);
+    promote(&cluster.client().await, &Promotion::default()).await;
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
 }
 
 /// The zeroed block leaves no torn record behind.
@@ -83,6 +237,8 @@ async fn f17_a_log_that_ends_at_a_block_boundary_is_in_doubt() {
     write(&cluster.rw, 12..13, BYTES).await;
     crash(three(&mut cluster));
     Damage::ZeroBlock.at_entry(&cluster.rw, 12);
+    // A power loss can take this evidence too.
+    fs::remove_file(cluster.rw.data_dir().join("log.flushed")).unwrap();
     cluster.rw.start().await;
     assert!(is_in_doubt(&cluster.rw).await);
 }
@@ -143,7 +299,8 @@ async fn f17_a_doubt_outlasts_its_evidence_and_ends_when_the_node_has_caught_up(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_a_node_without_its_member_list_is_no_quorum() {
-    let mut cluster = stopped_with_a_lagging_node(None).await;
+    let mut cluster = start_with(&[("commit", "flushed 1"), ("log-format-max", "3")], None).await;
+    stop_with_a_lagging_node(&mut cluster).await;
     let [rw, ro, lagging] = three(&mut cluster);
     for (lost, refusal) in
         [(&["members"][..], "no promotion quorum"), (&["members", "state.creating"], "member list")]
@@ -151,7 +308,7 @@ async fn f17_a_node_without_its_member_list_is_no_quorum() {
         lagging.kill();
         lost.iter().for_each(|name| fs::remove_file(lagging.data_dir().join(name)).unwrap());
         lagging.start().await;
-        let client = lagging.client(headwater_tests::cluster::PATIENCE).await;
+        let client = lagging.client(PATIENCE).await;
         assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains(refusal))
             .await;
     }

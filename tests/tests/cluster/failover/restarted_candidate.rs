@@ -7,7 +7,7 @@ use std::time::Duration;
 use headwater_client::{Client, ClientError, ControlPlane, Options, run_promotion};
 use headwater_failover::NodeView;
 use headwater_failover::promotion::{Mode, Request};
-use headwater_harness::files::copy_all;
+use headwater_harness::files::snapshot_all;
 use headwater_protocol::Epoch;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
@@ -42,7 +42,7 @@ impl ControlPlane for CrashBeforePromotion<'_> {
         {
             let ro = cluster.ros.iter_mut().find(|ro| ro.address() == address).unwrap();
             ro.kill();
-            for name in ["pledge", "state.creating"] {
+            for name in ["state-a", "state-b"] {
                 fs::copy(ro.data_dir().join(name), flushed_copy(ro).join(name)).unwrap();
             }
             fs::remove_dir_all(ro.data_dir()).unwrap();
@@ -58,7 +58,7 @@ async fn f5_an_ro_is_not_promoted_on_a_position_from_before_its_restart() {
     let mut cluster = start(&[("commit", "flushed 1")]).await;
     for ro in &cluster.ros {
         ro.pause();
-        copy_all(&ro.data_dir(), &flushed_copy(ro)).unwrap();
+        snapshot_all(&ro.data_dir(), &flushed_copy(ro)).unwrap();
         ro.resume();
     }
     append_everywhere(&cluster).await;

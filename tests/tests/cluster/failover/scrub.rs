@@ -75,6 +75,34 @@ async fn f19_a_corrupt_checkpoint_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn f19_a_running_node_restores_both_copies_of_its_state() {
+    heal_lone_rw(&[], |rw| {
+        ["state-a", "state-b"].into_iter().for_each(|name| Damage::FlipBit.at(rw.data_dir().join(name), 40));
+    })
+    .await;
+}
+
+/// With a valid header, the wiped segment would look like an unused one, and the log would end before it.
+#[tokio::test(flavor = "multi_thread")]
+async fn f19_a_wiped_segment_gets_no_header_before_a_checkpoint_replaces_it() {
+    // The first pass reads the log only after the damage.
+    let mut cluster = Cluster::start(&[(OFTEN.0, "3s"), SMALL_SEGMENTS], &[]).await;
+    write(&cluster.rw, 0..ENTRIES, BYTES).await;
+    let segment = files(&cluster.rw, "wal").remove(1);
+    let wiped = vec![0; segment.metadata().unwrap().len() as usize];
+    cluster.rw.pause();
+    fs::write(&segment, &wiped).unwrap();
+    cluster.rw.resume();
+    eventually("the corruption is found", async || (scrubbed(&cluster.rw).await > 0).then_some(())).await;
+    let log = cluster.rw.log();
+    let (written, rewritten) = (log.find("checkpoint written").unwrap(), log.find("header rewritten"));
+    assert!(rewritten.is_none_or(|rewritten| written < rewritten), "{log}");
+    cluster.rw.kill();
+    cluster.rw.start().await;
+    assert_recovers(&cluster, Epoch::NONE, ENTRIES, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn f19_an_ro_keeps_its_log_and_its_id() {
     let mut cluster = Cluster::start_of_equals(&[OFTEN, SMALL_SEGMENTS], &["tcp"]).await;
     write(&cluster.rw, 0..ENTRIES, BYTES).await;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use headwater_client::{Client, ClientError, ControlPlane, Options, PromotionError, run_promotion};
 use headwater_failover::NodeView;
 use headwater_failover::promotion::{Mode, Request};
-use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::{Epoch, Error};
-use headwater_tests::cluster::{Cluster, PATIENCE, connect};
+use headwater_tests::cluster::{Cluster, PATIENCE, connect, eventually};
+use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::proxy;
 use tokio::time::sleep;
 
@@ -69,6 +70,33 @@ async fn a_promotion_waits_for_a_slow_promise_and_reports_a_refused_one() {
     }
     promote(&cluster, "ro0", false).await.unwrap();
     append(&cluster.ros[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f5_a_release_that_times_out_on_a_hung_disk_outlasts_a_restart() {
+    let mut cluster = start(&[]).await;
+    let ro = &mut cluster.ros[0];
+    ro.kill();
+    let host = FaultyHost::of(ro, cluster.dir.path());
+    ro.start().await;
+    ro.attached().await;
+    let stored = |name| String::from_utf8(fs::read(ro.data_dir().join(name)).unwrap()).unwrap();
+    let (before, attempt) =
+        (stored("state-a"), Pledge { epoch: Epoch::new(777_000_000), by: Default::default() });
+    host.set_state_hangs(true);
+    for order in [Order::Pledge(attempt), Order::Release(attempt)] {
+        assert!(ro.connect().await.order(&order, Duration::from_secs(1)).await.is_err());
+    }
+    ro.logged("promise released").await;
+    // The node ends the request a little after its client.
+    sleep(Duration::from_secs(1)).await;
+    host.set_state_hangs(false);
+    let is_released = |text: String| text != before && !text.contains("777000000");
+    let both = async || ["state-a", "state-b"].map(stored).into_iter().all(is_released).then_some(());
+    eventually("the release is stored", both).await;
+    ro.kill();
+    ro.start().await;
+    ro.attached().await;
 }
 
 /// A FIFO in place of a file that each attach opens stands for the slow disk.
