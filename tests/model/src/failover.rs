@@ -24,12 +24,14 @@
 //! | A switchover with lost messages and rollback | 3, 0; 3, 1; 4, 2 |
 //! | The same with recovery by the previous RW | 3, 0; 3, 1 |
 //! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |
-//! | A log that loses any suffix, beside torn writes on the other nodes | 3, 1; 3, 2; 4, 2 |
+//! | A log that loses any suffix, or a restored copy, beside torn writes on the other nodes | 3, 1; 3, 2; 4, 2 |
+//! | The same on two nodes | 3, 2 |
 //!
 //! Not covered:
 //!
 //! - The code that executes the decisions, etcd, checkpoints, and changes of the commit mode.
-//! - Two disk accidents in one execution.
+//! - A snapshot, clone or wipe beside another disk accident.
+//! - Damage to one of the two copies of a node's state, which changes nothing that a decision sees.
 //! - Timestamps and reads that take time; see [`reads`](crate::reads).
 //! - Clocks. [`leases`](crate::leases) shows that earlier leases have expired when a new RW starts to serve.
 //! - ROs that lose received records in a crash, and the removal of members.
@@ -105,6 +107,8 @@ pub enum Action {
     Tear(usize),
     /// An RO stops doubting its log.
     ResolveDoubt(usize),
+    /// A node stops, and a copy of its directory with this number of records replaces it.
+    Restore(usize, usize),
 }
 
 impl Model for Failover {
@@ -166,7 +170,7 @@ impl Model for Failover {
             if state.crashes > 0 && node.role != Role::Down && (self.ro_crashes || node.is_rw()) {
                 actions.push(Action::Crash(host));
             }
-            match state.accident {
+            match state.accidents[0] {
                 Some(Accident::Rollback) => {
                     actions.extend((1..node.durable()).map(|records| Action::RollBack(host, records)));
                 }
@@ -175,9 +179,12 @@ impl Model for Failover {
                 Some(Accident::Corruption) => {
                     actions.extend((0..node.durable()).map(|records| Action::Corrupt(host, records)));
                 }
+                Some(Accident::Restore) => {
+                    actions.extend((1..node.durable()).map(|records| Action::Restore(host, records)));
+                }
                 None => {}
             }
-            if self.accident == Some(Accident::Corruption) {
+            if matches!(self.accident, Some(Accident::Corruption | Accident::Restore)) {
                 actions.extend(match node.doubt {
                     Some(_) => Some(Action::ResolveDoubt(host)),
                     None => (node.role == Role::Down).then_some(Action::Tear(host)),
@@ -209,6 +216,9 @@ impl Model for Failover {
             Action::Start(host, reached) => self.start(state, host, reached)?,
             Action::RollBack(host, records) => state.roll_back(host, records),
             Action::Corrupt(host, records) => state.corrupt(host, records),
+            Action::Restore(host, records) => {
+                state.restore(host, records, !self.is(Mutant::CopyDoubtsOwnEpoch))
+            }
             Action::Tear(host) => state.tear(host),
             Action::ResolveDoubt(ro) => state.resolve_doubt(ro)?,
             Action::Wipe(host) => state.wipe(host),

@@ -306,6 +306,29 @@ fn a_corrupt_log_loses_no_write() {
 }
 
 #[test]
+fn a_restored_copy_costs_no_write() {
+    for scenario in [
+        "--crashes 1 --promotions failover",
+        "--crashes 1 --ro-crashes --promotions resume",
+        "--nodes 4 --replicas 2 --promotions failover",
+        "--promotions switchover,failover",
+    ] {
+        holds_and_reaches(
+            &format!("--accident restore --batched {scenario}"),
+            "started-in-doubt,doubt-refused,successor-committed",
+        );
+    }
+}
+
+#[test]
+fn k_damaged_disks_cost_no_write() {
+    for second in ["corruption", "restore"] {
+        let accidents = format!("--accident corruption --second-accident {second} --replicas 2 --batched");
+        holds_and_reaches(&format!("{accidents} --promotions failover"), "doubt-refused,successor-committed");
+    }
+}
+
+#[test]
 fn every_broken_rule_of_failover_is_caught() {
     use failover::Mutant::*;
     are_caught::<Failover, failover::Mutant>(|mutant| match mutant {
@@ -328,6 +351,9 @@ fn every_broken_rule_of_failover_is_caught() {
         AlwaysDiscards => ("only a promotion makes an RO drop committed records", "--accident rollback"),
         JoinerCountsAtOnce => (NOTHING_LOST, "--joins --promotions failover"),
         HistoryAdoptedFirst => (OWN_HISTORY, FOUR_EPOCHS),
+        CopyDoubtsOwnEpoch => {
+            (NOTHING_LOST, "--batched --accident restore --crashes 1 --promotions failover")
+        }
         DoubtHidden => (NOTHING_LOST, "--batched --accident corruption --promotions failover"),
         _ => panic!("{mutant:?} has no scenario"),
     });

@@ -66,6 +66,14 @@ def choice : Gen Json := do
     [voters, promised].any (MayChoose c (term * TERM) promised · (ends.getD · (endOf [])) i)
   return json% [$(c.k), $term, $isSwitchover, $ends, $voters, $(c.quorum), $(decide c.CanSplit), $candidates]
 
+/-- A quorum of voters, the nodes in doubt, and whether the promotion may continue. -/
+def doubts : Gen Json := do
+  let n := 2 + (← below 5)
+  let c : Config := { n, k := 1 + (← below (n - 1)) }
+  let voters := List.range (c.quorum + (← below (c.k + 1)))
+  let inDoubt ← (List.range n).filterM fun _ => return (← below 2) = 0
+  return json% [$n, $(c.k), $voters, $inDoubt, $(decide (c.CoversDoubts voters inDoubt.contains))]
+
 /-- The files of node 0, and whether it may resume. -/
 def resume : Gen Json := do
   let log ← if (← below 10) = 0 then pure [] else extend [.start 1 0]
@@ -77,6 +85,7 @@ def writeAll (directory : System.FilePath) : IO Unit := do
   write directory "failover-promises" 70 promises
   write directory "failover-handshakes" 400 handshakes
   write directory "failover-choices" 500 choice
+  write directory "failover-doubts" 200 doubts
   write directory "failover-resumes" 100 resume
 
 end Cases.Failover

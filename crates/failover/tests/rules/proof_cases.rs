@@ -6,7 +6,7 @@ use std::mem::discriminant;
 use headwater_failover::NodeRole;
 use headwater_failover::follower::{Follower, LocalLog, Report, Verdict};
 use headwater_failover::promise::Promises;
-use headwater_failover::promotion::{Attempt, Mode, Request, Survey};
+use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::startup::may_resume;
 use headwater_protocol::order::Pledge;
@@ -149,6 +149,28 @@ fn choices_agree_with_the_proof() {
         assert!(choose(None).map_or(candidates.is_empty(), |best| candidates.contains(&best)), "{case}");
     }
     assert_eq!(outcomes.len(), 7, "both quorums, NoCandidate, NoSuchNode, Behind, NoQuorum and Contested");
+}
+
+#[test]
+fn doubts_agree_with_the_proof() {
+    let mut outcomes = HashSet::new();
+    for case in include_str!("../../../../tests/proof/generated/failover-doubts.jsonl").lines() {
+        let (n, k, voters, in_doubt, is_allowed): (usize, u8, Vec<usize>, Vec<usize>, bool) =
+            from_str(case).unwrap();
+        let mut nodes = cluster(n, k.into());
+        for (index, node) in nodes.iter_mut().enumerate() {
+            (node.role, node.commit) = (NodeRole::Ro, Some(CommitMode::Flushed(k)));
+            (log(node).committed, log(node).epochs) = (None, vec![LogPosition::new(FIRST, id(n), lsn(1))]);
+            log(node).doubt = in_doubt.contains(&index).then_some(FIRST);
+        }
+        let promised = promises(&Vec::from_iter(voters.iter().map(|voter| nodes[*voter].clone())));
+        let attempt =
+            Attempt::plan(&Request::new(Mode::Failover, None, Epoch::NONE), Survey::new(nodes), id(0));
+        let choice = attempt.unwrap().choose(&promised);
+        assert_eq!(!matches!(choice, Err(Refusal::InDoubt { .. })), is_allowed, "{case}: {choice:?}");
+        outcomes.insert((is_allowed, choice.is_ok()));
+    }
+    assert!(outcomes.contains(&(true, true)) && outcomes.contains(&(false, false)));
 }
 
 #[test]

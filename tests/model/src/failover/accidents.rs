@@ -4,25 +4,30 @@
 //! and is checked only for the properties that have no limits.
 
 use headwater_failover::promise::Promises;
+use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;
 
 use super::node::{Node, Role};
 use super::{Set, State};
 
 impl State {
+    fn spend_accident(&mut self) {
+        self.accidents = [self.accidents[1], None];
+    }
+
     pub(super) fn wipe(&mut self, host: usize) {
-        self.accident = None;
+        self.spend_accident();
         self.reopen(host, Role::Down);
         *self.node(host) = Node::empty(self.unused_id(), Role::Down);
     }
 
     pub(super) fn clone_disk(&mut self, host: usize) {
-        self.accident = None;
+        self.spend_accident();
         self.nodes.push(self.nodes[host].reopened(Role::Down).into());
     }
 
     pub(super) fn roll_back(&mut self, host: usize, records: usize) {
-        self.accident = None;
+        self.spend_accident();
         self.reopen(host, Role::Down);
         let before = self.nodes[host].clone();
         let epoch = before.log[records - 1].epoch;
@@ -34,9 +39,17 @@ impl State {
         self.note_rollback(host, &before);
     }
 
+    /// A rollback that the node notices, so that only the limit of a lost promise applies.
+    pub(super) fn restore(&mut self, host: usize, records: usize, doubts_all: bool) {
+        self.roll_back(host, records);
+        self.oracle.rolled_back = None;
+        let node = self.node(host);
+        node.doubt = Some(if doubts_all { Epoch::MAX } else { node.epoch });
+    }
+
     /// The log keeps `records` records. The promise and the member list survive, because they are stored twice.
     pub(super) fn corrupt(&mut self, host: usize, records: usize) {
-        self.accident = None;
+        self.spend_accident();
         self.reopen(host, Role::Down);
         self.tear(host);
         self.node(host).log.truncate(records);
@@ -46,7 +59,7 @@ impl State {
     /// The stopped node's recovery will find bytes after its last valid record.
     pub(super) fn tear(&mut self, host: usize) {
         let node = self.node(host);
-        node.doubt = Some(node.epoch.max(node.list.epoch));
+        node.doubt = node.doubt.max(Some(node.epoch.max(node.list.epoch)));
     }
 
     /// F17. The doubt ends once the RO has everything that its RW has committed, including that RW's first record.

@@ -39,6 +39,9 @@ pub struct Failover {
     /// An accident that happens once, to any node's disk.
     #[arg(long)]
     pub accident: Option<Accident>,
+    /// A second one, which is a corruption or a restore like the first.
+    #[arg(long, requires = "accident")]
+    pub second_accident: Option<Accident>,
     /// Commands that run once each, in any order: failover, forced, switchover, election, recovery or resume.
     #[arg(long, value_delimiter = ',', value_name = "MODE[:TARGET]")]
     pub promotions: Vec<Command>,
@@ -75,9 +78,11 @@ pub enum Accident {
     Clone,
     /// It is emptied, and the node starts as `rw-node` with all others as its peers.
     Wipe,
-    /// It loses the end of its log, and recovery cannot tell that from a torn write. Any other node that crashes
-    /// may find a torn write too.
+    /// It loses any suffix of its log, through a flipped, zeroed, truncated, missing or older file or a quarantine. Any
+    /// other node that crashes may find a torn write, which looks the same.
     Corruption,
+    /// An older copy of the data directory is put back. Unlike a snapshot, the node knows that it is a copy.
+    Restore,
 }
 
 /// A request for a promotion.
@@ -148,4 +153,6 @@ pub enum Mutant {
     HistoryAdoptedFirst,
     /// F17: a node does not report that its log may have lost records.
     DoubtHidden,
+    /// F17: a restored node doubts only the epochs that its copy knows.
+    CopyDoubtsOwnEpoch,
 }

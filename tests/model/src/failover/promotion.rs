@@ -44,7 +44,7 @@ impl State {
             let node = &self.nodes[host];
             // A restart forgets an epoch of which the node has no record, but not the promise.
             // Neither does corruption, which can still remove any record.
-            let is_safe = self.accident != Some(Accident::Corruption);
+            let is_safe = !self.accidents.contains(&Some(Accident::Corruption));
             let recorded = node.log.last().filter(|_| is_safe).map_or(Epoch::NONE, |last| last.epoch);
             let open = Some(node.promises.current().epoch).filter(|promised| *promised > recorded);
             let promises = Promises::new(fence(open.unwrap_or(Epoch::NONE)));

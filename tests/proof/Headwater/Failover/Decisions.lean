@@ -146,6 +146,10 @@ abbrev MayChoose (c : Config) (epoch : Nat) (promised voters : List Nat) (positi
   epoch % TERM = 0 ∧ c.IsQuorum epoch voters position ∧ c.HasOwner epoch promised ∧ i ∈ voters ∧
   ∀ j ∈ voters, (position j).AtMost (position i)
 
+/-- F17, `doubt::check`: the voters without doubt are a quorum, or all members vote. -/
+abbrev Config.CoversDoubts (c : Config) (voters : List Nat) (inDoubt : Nat → Bool) : Prop :=
+  c.quorum ≤ (voters.filter (!inDoubt ·)).length ∨ voters.length = c.n
+
 /-! ### The handshake -/
 
 /-- Where the first epoch starts that two histories do not share. -/
