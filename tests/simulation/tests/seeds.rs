@@ -97,9 +97,13 @@ fn a_cluster_that_was_rolled_back_never_reads_the_abandoned_branch() {
 }
 
 #[test]
-fn a_damaged_file_costs_no_write() {
-    let (is_right, said) = simulate(&["--seed", "5002", "--turns", "2", "--accidents", "0"]);
-    assert!(is_right && said.contains(r#""damaged-file":2"#), "{said}");
+fn damaged_nodes_and_archives_cost_no_write() {
+    let (is_right, said) = simulate(&["--first", "5000", "--seeds", "4", "--turns", "2", "--accidents", "0"]);
+    assert!(is_right, "{said}");
+    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    for fault in ["damaged-nodes-2", "damaged-archive", "rolled-back-file", "restored-directory"] {
+        assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+    }
 }
 
 /// A seed repeats every system call, also with `--log`.

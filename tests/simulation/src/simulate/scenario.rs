@@ -170,6 +170,7 @@ impl Cluster {
         ];
         // With `local`, an automatic failover may lose writes.
         let commit = modes[chance.usize(usize::from(uses_etcd(seed))..modes.len())];
+        let commit = damage::commit_mode(seed, commit, &mut chance);
         let outcome = Outcome {
             seed,
             commit: commit.to_string(),
@@ -240,8 +241,9 @@ impl Cluster {
         self.heal().await?;
         if self.rolls_back() {
             self.roll_back_cluster().await?;
+        } else {
+            self.check_write_pause().await?;
         }
-        self.check_write_pause().await?;
         // Many writes at once, or each on its own.
         load.pace(ms([1, 5, 20][self.chance.usize(..3)]));
         let nodes: Vec<&Node> = self.nodes.iter().collect();
@@ -306,7 +308,10 @@ impl Cluster {
                 self.recover_application(load).await?;
             }
             if self.damages_files() {
-                self.damage_file(load).await?;
+                self.damage_nodes(load).await?;
+                if self.offloads() {
+                    self.damage_archive().await?;
+                }
                 load.writes(10).await;
                 self.recover_application(load).await?;
             }

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use headwater_client::{Client, Options, Promoted, Promotion, PromotionError, ReadFrom};
 use headwater_harness::accidents::{Accident, Disk, Recovery, Testbed};
 use headwater_harness::cluster::Node;
-use headwater_harness::files::copy_all;
+use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use tracing::info;
@@ -83,7 +83,8 @@ impl Testbed for Cluster {
     }
 
     fn snapshot(&mut self, node: usize) -> io::Result<()> {
-        kernel::outside(|| copy_all(&kernel::disk(host(node)), Path::new(SNAPSHOT)))
+        let copy = if self.chance.u32(..4) == 0 { copy_all } else { snapshot_all };
+        kernel::outside(|| copy(&kernel::disk(host(node)), Path::new(SNAPSHOT)))
     }
 
     fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()> {

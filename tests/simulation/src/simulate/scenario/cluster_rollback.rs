@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
-use headwater_harness::files::copy_all;
+use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::{Epoch, ShardName};
 use tracing::info;
 
@@ -31,8 +31,9 @@ impl Cluster {
         let copy = |node: usize| PathBuf::from(format!("copy-{node}"));
         let epoch = self.nodes[0].report().await.epoch;
         (0..NODES).for_each(|node| self.kill(node));
+        let back_up = if self.chance.bool() { copy_all } else { snapshot_all };
         for node in 0..NODES {
-            kernel::outside(|| copy_all(&kernel::disk(host(node)), &copy(node))).map_err(failed)?;
+            kernel::outside(|| back_up(&kernel::disk(host(node)), &copy(node))).map_err(failed)?;
         }
         self.heal().await?;
         let (client, shard) = (self.client(), ShardName::new("abandoned").expect("the name is valid"));

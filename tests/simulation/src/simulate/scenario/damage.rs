@@ -1,4 +1,4 @@
-//! Seeds that damage one file of one node between turns (F17, F18, H7).
+//! Seeds that damage files of up to *k* nodes, and objects of the archive, between turns (F17, F18, H7).
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -6,14 +6,17 @@ use std::time::Duration;
 use std::{fs, io};
 
 use fastrand::Rng;
+use headwater_client::Connection;
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::copy_all;
 use headwater_harness::load::Load;
-use headwater_protocol::CommitMode;
+use headwater_harness::snapshot::snapshot;
+use headwater_protocol::{CommitMode, Consistency};
 use tracing::info;
 
-use super::{Cluster, NODES, host};
+use super::shared_storage::ARCHIVE;
+use super::{Cluster, NODES, PATIENCE, host};
 use crate::kernel;
 
 const FIRST_SEED: u64 = 5000;
@@ -22,18 +25,45 @@ const BLOCK_BYTES: usize = 4096;
 /// Long enough for a scrub to read every history file.
 const SCRUB: Duration = Duration::from_secs(4);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Damage {
     Flip,
     Zero,
     Truncate,
     Remove,
+    /// An older version of one file is put back, perhaps of a deleted one.
+    RollBackFile,
+    /// An older copy of the data directory is put back.
+    RestoreDirectory,
+}
+
+impl Damage {
+    /// Every kind, with its name in reports. The first four need no older copy.
+    const ALL: [(Damage, &str); 6] = [
+        (Damage::Flip, "flipped-bit"),
+        (Damage::Zero, "zeroed-block"),
+        (Damage::Truncate, "truncated-file"),
+        (Damage::Remove, "removed-file"),
+        (Damage::RollBackFile, "rolled-back-file"),
+        (Damage::RestoreDirectory, "restored-directory"),
+    ];
+}
+
+/// With `local`, a damaged file can be the only copy of a write. Only `flushed 1` allows both damage and a lagging node, so
+/// most seeds use it.
+pub(super) fn commit_mode(seed: u64, drawn: CommitMode, chance: &mut Rng) -> CommitMode {
+    match drawn {
+        _ if seed < FIRST_SEED => drawn,
+        CommitMode::Local => CommitMode::Flushed(1),
+        _ => {
+            [drawn, CommitMode::Flushed(1), CommitMode::Flushed(1), CommitMode::Flushed(2)][chance.usize(..4)]
+        }
+    }
 }
 
 impl Cluster {
-    /// With `local`, the damaged file can be the only copy of a write.
     pub(super) fn damages_files(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED && self.commit != CommitMode::Local
+        self.outcome.seed >= FIRST_SEED
     }
 
     /// The files that a node has quarantined although none was damaged. A power loss must not look like corruption.
@@ -47,75 +77,188 @@ impl Cluster {
             .collect()
     }
 
-    /// Stops a node and damages one of its files. If writes are on two disks, the others can stop too, one of them
-    /// early. They all start in any order.
-    pub(super) async fn damage_file(&mut self, load: &Load) -> Result<(), String> {
+    /// Stops as many nodes as there are other disks with each write, at least one, and damages them. With `flushed`, the
+    /// others can stop too, one of them early. They all start in any order.
+    pub(super) async fn damage_nodes(&mut self, load: &Load) -> Result<(), String> {
         self.end_promotions().await;
-        let rw = self.heal().await?;
-        let victim = self.chance.usize(..NODES);
+        let mut rw = self.heal().await?;
+        let mut victims = Vec::from_iter(0..NODES);
+        self.chance.shuffle(&mut victims);
+        victims.truncate(if self.commit == CommitMode::Flushed(2) { self.chance.usize(1..=2) } else { 1 });
+        for victim in &victims {
+            let copied = kernel::outside(|| copy_all(&kernel::disk(host(*victim)), &older(*victim)));
+            copied.map_err(|error| format!("cannot copy a disk: {error}"))?;
+        }
+        if self.chance.u32(..4) == 0 {
+            // The copies lack a whole epoch.
+            self.kill(rw);
+            rw = self.heal().await?;
+        }
+        self.rest(20..200).await;
+        load.writes(10).await;
+
         let stops_all = matches!(self.commit, CommitMode::Flushed(_)) && self.chance.u32(..4) > 0;
-        if stops_all && self.commit == CommitMode::Flushed(1) {
-            let lagging =
-                (0..NODES).find(|node| ![rw, victim].contains(node)).expect("there are three nodes");
+        let lagging = (0..NODES).find(|node| ![rw, victims[0]].contains(node));
+        let lagging = lagging.filter(|_| stops_all && self.commit == CommitMode::Flushed(1));
+        if let Some(lagging) = lagging {
             self.kill(lagging);
             load.writes(10).await;
         }
-        let mut stopped = if stops_all { Vec::from_iter(0..NODES) } else { vec![victim] };
+        let mut stopped = if stops_all { Vec::from_iter(0..NODES) } else { victims.clone() };
         stopped.iter().for_each(|node| self.kill(*node));
-        let damaged = kernel::outside(|| {
-            copy_all(&kernel::disk(host(victim)), Path::new(COPY))?;
-            damage_any(&Path::new(COPY).join("data"), &mut self.chance)
-        });
-        let (damage, file) = damaged.map_err(|error| format!("cannot damage a file: {error}"))?;
-        kernel::replace_disk(host(victim), Some(Path::new(COPY))).map_err(|error| error.to_string())?;
-        info!(victim, rw, ?damage, file = %file.display(), stops_all, "damaged a file");
-        *self.outcome.faults.entry("damaged-file".into()).or_default() += 1;
+        let mut damaged = Vec::new();
+        for victim in victims.iter().copied() {
+            let done = kernel::outside(|| damage_copy_of(victim, &mut self.chance));
+            let (name, file) = done.map_err(|error| format!("cannot damage a file: {error}"))?;
+            kernel::replace_disk(host(victim), Some(Path::new(COPY))).map_err(|error| error.to_string())?;
+            info!(victim, rw, name, file = %file.display(), stops_all, "damaged a node");
+            *self.outcome.faults.entry(name.into()).or_default() += 1;
+            damaged.push(format!("{name} {} on node {victim}", file.display()));
+        }
+        *self.outcome.faults.entry(format!("damaged-nodes-{}", victims.len())).or_default() += 1;
 
         self.chance.shuffle(&mut stopped);
-        for node in stopped {
-            self.spawn(node);
-            self.rest(0..3000).await;
+        if self.chance.bool() {
+            // The worst order: the nodes that can lack writes come first.
+            stopped.sort_by_key(|node| !victims.contains(node) && Some(*node) != lagging);
         }
-        self.heal()
-            .await
-            .map_err(|why| format!("{damage:?} of {} on node {victim}: {why}", file.display()))?;
+        for (index, node) in stopped.into_iter().enumerate() {
+            self.rest(0..if index > 0 { 3000 } else { 1 }).await;
+            if index == NODES - 1 && self.etcd.is_none() && self.chance.bool() {
+                // An impatient operator.
+                self.promote(false);
+                self.end_promotions().await;
+            }
+            self.spawn(node);
+        }
+        self.heal().await.map_err(|why| format!("{}: {why}", damaged.join(", ")))?;
+        if !self.evicts() {
+            return Ok(());
+        }
         // The next damage must not hit the only valid copy.
+        let _suspended = load.suspend_writes().await;
         tokio::time::sleep(SCRUB).await;
-        let is_repaired =
-            async || (self.nodes[victim].report().await.history?.corrupt_files == 0).then_some(());
-        eventually("the history files are repaired", is_repaired).await;
+        for victim in victims {
+            let is_repaired =
+                async || (self.nodes[victim].report().await.history?.corrupt_files == 0).then_some(());
+            eventually("the history files are repaired", is_repaired).await;
+        }
+        Ok(())
+    }
+
+    /// Damages one object. It can be a history file if a node keeps a full copy, from which all must read again.
+    pub(super) async fn damage_archive(&mut self) -> Result<(), String> {
+        let has_copy = (0..NODES).any(|node| self.offload_above(node) == "off");
+        let (damage, _) = Damage::ALL[self.chance.usize(..4)];
+        let damaged = kernel::outside(|| {
+            let mut files = files_in(Path::new(ARCHIVE));
+            files.retain(|file| has_copy || file.extension().is_none_or(|extension| extension != "parquet"));
+            files.retain(|file| !self.abandoned.iter().any(|dir| file.starts_with(dir)));
+            let file = choose(files, &["log", "checkpoint", "json", "parquet", "parquet"], &mut self.chance);
+            file.map(|file| damage_bytes(&file, damage, &mut self.chance).map(|()| file)).transpose()
+        });
+        let Some(file) = damaged.map_err(|error| format!("cannot damage the archive: {error}"))? else {
+            return Ok(());
+        };
+        info!(?damage, file = %file.display(), "damaged the archive");
+        *self.outcome.faults.entry("damaged-archive".into()).or_default() += 1;
+        for node in &self.nodes {
+            let reads_all = async || {
+                let connection = Connection::open(node.address(), PATIENCE).await.ok()?;
+                let connection = node.history().connection(connection, node.address());
+                snapshot(&connection, Consistency::Strong, PATIENCE).await.ok()
+            };
+            eventually("every entry can be read", reads_all).await;
+        }
         Ok(())
     }
 }
 
-/// Chooses a kind of file first, so that numerous segments do not crowd out the others.
-fn damage_any(dir: &Path, chance: &mut Rng) -> io::Result<(Damage, PathBuf)> {
-    let entries = [dir.to_owned(), dir.join("history")].into_iter().flat_map(fs::read_dir).flatten();
-    let mut files = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    files.retain(|file| file.metadata().is_ok_and(|about| about.is_file() && about.len() > 0));
+fn older(node: usize) -> PathBuf {
+    PathBuf::from(format!("older-{node}"))
+}
+
+/// Writes a damaged version of the node's disk to [`COPY`], and uses its older copy up. Returns the damage and its file.
+fn damage_copy_of(node: usize, chance: &mut Rng) -> io::Result<(&'static str, PathBuf)> {
+    let (dir, older_dir) = (Path::new(COPY).join("data"), older(node).join("data"));
+    // Before log format 4, a node notices an older version only of its log.
+    let has_state = older_dir.join("state-a").exists();
+    let (damage, name) = Damage::ALL[chance.usize(..if has_state { 6 } else { 5 })];
+    if damage == Damage::RestoreDirectory {
+        return fs::rename(older(node), COPY).map(|()| (name, dir));
+    }
+    copy_all(&kernel::disk(host(node)), Path::new(COPY))?;
+    // With the same file, the node does not take the directory for a copy.
+    if fs::remove_file(dir.join("log.flushed")).is_ok() {
+        fs::hard_link(kernel::disk(host(node)).join("data/log.flushed"), dir.join("log.flushed"))?;
+    }
+    let source = if damage == Damage::RollBackFile { &older_dir } else { &dir };
+    let target = |file: &Path| dir.join(file.strip_prefix(source).expect("it was listed there"));
+    let mut files = files_in(source);
+    files
+        .retain(|file| [source.clone(), source.join("history")].iter().any(|dir| file.parent() == Some(dir)));
+    if damage == Damage::RollBackFile {
+        files.retain(|file| fs::read(file).ok() != fs::read(target(file)).ok());
+        files.retain(|file| has_state || !file.ends_with("state.creating"));
+    }
+    // Before that format, the small files have no copy while one of them changes.
+    if !["state-a", "state.creating"].iter().any(|name| dir.join(name).exists()) {
+        files.retain(|file| file.extension().is_some());
+    }
+    let kinds = ["wal", "wal", "checkpoint", "parquet", "offloaded", "", "any"];
+    let file = choose(files, &kinds, chance).ok_or_else(|| io::Error::other("no file has changed"))?;
+    match damage {
+        Damage::RollBackFile => {
+            fs::create_dir_all(target(&file).parent().unwrap_or(&dir))?;
+            fs::copy(&file, target(&file))?;
+        }
+        _ => damage_bytes(&file, damage, chance)?,
+    }
+    fs::remove_dir_all(older(node))?;
+    Ok((name, target(&file)))
+}
+
+/// The files below `dir` that are not empty, sorted.
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        match path.metadata() {
+            Ok(about) if about.is_dir() => files.extend(files_in(&path)),
+            Ok(about) if about.is_file() && about.len() > 0 => files.push(path),
+            _ => {}
+        }
+    }
     files.sort();
-    let extension = ["wal", "wal", "checkpoint", "parquet", "offloaded", ""][chance.usize(..6)];
+    files
+}
+
+/// Chooses an extension first, so that numerous segments do not crowd out the other files.
+fn choose(mut files: Vec<PathBuf>, extensions: &[&str], chance: &mut Rng) -> Option<PathBuf> {
+    let extension = extensions[chance.usize(..extensions.len())];
     let is_of_kind = |file: &PathBuf| file.extension().unwrap_or_default() == extension;
     if files.iter().any(is_of_kind) {
         files.retain(is_of_kind);
     }
+    let last = files.len().checked_sub(1)?;
     // Mostly the newest, whose damage a crash can also explain.
-    let from_end = chance.usize(..files.len()).min(chance.usize(..files.len()));
-    let file = files.swap_remove(files.len() - 1 - from_end);
-    let bytes = fs::read(&file)?;
+    Some(files.swap_remove(last - chance.usize(..=last).min(chance.usize(..=last))))
+}
+
+fn damage_bytes(file: &Path, damage: Damage, chance: &mut Rng) -> io::Result<()> {
+    let bytes = fs::read(file)?;
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
+    // Its checksum differs between runs, so it must not decide how much of this file is used.
+    let used = if file.ends_with("log.flushed") { bytes.len() } else { used };
     let at =
         if chance.bool() { chance.usize(..used) } else { used - 1 - chance.usize(..used.min(BLOCK_BYTES)) };
-    let damage = [Damage::Flip, Damage::Zero, Damage::Truncate, Damage::Remove][chance.usize(..4)];
-    let opened = fs::File::options().write(true).open(&file)?;
+    let opened = fs::File::options().write(true).open(file)?;
     match damage {
-        Damage::Flip => opened.write_all_at(&[bytes[at] ^ 1 << chance.u8(..8)], at as u64)?,
+        Damage::Flip => opened.write_all_at(&[bytes[at] ^ 1 << chance.u8(..8)], at as u64),
         Damage::Zero => {
             let start = at - at % BLOCK_BYTES;
-            opened.write_all_at(&vec![0; BLOCK_BYTES.min(bytes.len() - start)], start as u64)?;
+            opened.write_all_at(&vec![0; BLOCK_BYTES.min(bytes.len() - start)], start as u64)
         }
-        Damage::Truncate => opened.set_len(at as u64)?,
-        Damage::Remove => fs::remove_file(&file)?,
+        Damage::Truncate => opened.set_len(at as u64),
+        _ => fs::remove_file(file),
     }
-    Ok((damage, file))
 }

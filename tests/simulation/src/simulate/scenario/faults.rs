@@ -78,7 +78,7 @@ impl Fault {
         matches!(self, Fault::CutFromEtcd | Fault::EtcdFrozen | Fault::EtcdWiped)
     }
 
-    fn cuts_power(self) -> bool {
+    pub(super) fn cuts_power(self) -> bool {
         matches!(self, Fault::PowerLoss | Fault::PowerLossAfterCrash | Fault::Blackout)
     }
 

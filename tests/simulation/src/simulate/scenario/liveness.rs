@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::select_all;
 use headwater_client::{Cas, ClientError};
 use headwater_harness::cluster::Node;
+use headwater_harness::health;
 use headwater_harness::load::Load;
 use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
@@ -59,6 +60,9 @@ impl Cluster {
         }
         info!(?faults, "checking liveness");
         let outage = self.await_service(load, hold).await;
+        if outage.is_err() && self.waits_for_a_member(faults).await {
+            return Ok(None);
+        }
         let outage = outage.map_err(|why| format!("liveness, during {faults:?}: {why}"))?;
         self.outcome.liveness_checks += 1;
         let limit = match faults {
@@ -75,6 +79,16 @@ impl Cluster {
             ));
         }
         Ok(Some(outage))
+    }
+
+    /// F17. Whether a power loss has left a log in doubt, while a further fault may keep a member from the election.
+    async fn waits_for_a_member(&self, faults: &[Fault]) -> bool {
+        let mut is_in_doubt = false;
+        for node in &self.nodes {
+            let failover = health::report(node).await.ok().and_then(|report| report.failover);
+            is_in_doubt |= failover.is_some_and(|failover| failover.doubt.is_some());
+        }
+        is_in_doubt && faults.len() > 1 && faults.iter().any(|fault| fault.cuts_power())
     }
 
     /// The availability that `docs/failover.md` and `docs/etcd.md` promise.

@@ -1,17 +1,23 @@
 //! Seeds whose nodes offload their history files to an archive.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
 use headwater_archive::{Archive, ArchiveError, PrunePlan};
 use headwater_harness::cluster::eventually;
 use headwater_harness::offload::archive_read_bytes;
 use tracing::info;
 
 use super::{Cluster, NODES, PATIENCE};
+use crate::kernel;
 
 /// Lower seeds have no archive.
 const FIRST_SEED: u64 = 3000;
 /// It is on no host's disk, so it survives a power loss. The path is absolute, but the same in every run.
 pub(super) const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub(super) const ARCHIVE_EVERY: &str = "200ms";
+/// Long enough for an RW to replace an object that it has offloaded.
+const OPERATOR_DELAY: Duration = Duration::from_secs(10);
 
 impl Cluster {
     pub(super) fn offloads(&self) -> bool {
@@ -29,12 +35,21 @@ impl Cluster {
         self.remove_abandoned_branch().await?;
         let failed = |error| format!("cannot prune the archive: {error}");
         let archive = Archive::open(ARCHIVE).map_err(failed)?;
+        // A checkpoint from a clock that is ahead never expires, and `prune` stops at a damaged object.
+        let has_fault = |name: &str| self.outcome.faults.contains_key(name);
+        let (may_be_empty, may_fail) = (has_fault("clock"), has_fault("damaged-archive"));
         let plan =
             eventually("a checkpoint is archived", async || match archive.plan_prune(u64::MAX).await {
-                Err(ArchiveError::Nothing) | Ok(PrunePlan { base: None, .. }) => None,
-                plan => Some(plan),
+                Err(ArchiveError::Nothing) | Ok(PrunePlan { base: None, .. }) => {
+                    (may_be_empty || may_fail).then_some(Ok(None))
+                }
+                Err(error) if may_fail => {
+                    info!(%error, "the damaged archive is not pruned");
+                    Some(Ok(None))
+                }
+                plan => Some(plan.map(Some)),
             });
-        let plan = plan.await.map_err(failed)?;
+        let Some(plan) = plan.await.map_err(failed)? else { return Ok(()) };
         info!(objects = plan.objects(), "pruning the archive");
         *self.outcome.faults.entry("prune".into()).or_default() += u32::from(plan.objects() > 0);
         archive.prune(&plan).await.map_err(failed)
@@ -42,9 +57,34 @@ impl Cluster {
 
     pub(super) async fn check_shared_storage(&mut self) -> Result<(), String> {
         self.remove_abandoned_branch().await?;
-        for node in &self.nodes {
-            self.outcome.archive_read_bytes += archive_read_bytes(node, PATIENCE).await?;
-        }
+        let read_all = async {
+            let mut bytes = 0;
+            for node in &self.nodes {
+                bytes += archive_read_bytes(node, PATIENCE).await?;
+            }
+            Ok::<_, String>(bytes)
+        };
+        self.outcome.archive_read_bytes += tokio::select! {
+            biased;
+            bytes = read_all => bytes?,
+            never = self.delete_corrupt_objects() => match never {},
+        };
         Ok(())
+    }
+
+    /// Does what the manual tells an operator to do with a corrupt object that the RW has not offloaded itself.
+    async fn delete_corrupt_objects(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(OPERATOR_DELAY).await;
+            for node in self.nodes.iter().filter(|_| self.outcome.faults.contains_key("damaged-archive")) {
+                let error = node.report().await.history.and_then(|history| history.offload_error);
+                if let Some(object) =
+                    error.as_ref().and_then(|error| error.strip_suffix(" is corrupt in the archive"))
+                {
+                    let deleted = kernel::outside(|| std::fs::remove_file(object));
+                    info!(object, ?deleted, "the operator deletes a corrupt object");
+                }
+            }
+        }
     }
 }
