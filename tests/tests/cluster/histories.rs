@@ -33,6 +33,8 @@ fn forget_from(node: &Node, lsn: Lsn) {
     let bytes = fs::metadata(&segment).unwrap().len() - at;
     let file = File::options().write(true).open(&segment).unwrap();
     file.write_all_at(&vec![0; bytes as usize], at).unwrap();
+    // This file would show that the records had been flushed.
+    fs::remove_file(node.data_dir().join("log.flushed")).unwrap();
 }
 
 fn quarantine(node: &Node, what: &str) -> bool {
