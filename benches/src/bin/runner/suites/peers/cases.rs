@@ -17,6 +17,9 @@ pub(super) const FLUSHED: System =
     ("Headwater, flushed 1 on tcp", Setup { flags: &[("commit", "flushed 1")], ..TCP.1 });
 pub(super) const BASELINE_SHM: System = ("baseline", Setup { is_baseline: true, ..SHM.1 });
 pub(super) const BASELINE_TCP: System = ("baseline, ROs by tcp", Setup { is_baseline: true, ..TCP.1 });
+pub(super) const BASELINE_LONE: System = ("baseline, lone RW", Setup { is_baseline: true, ..LONE.1 });
+pub(super) const BASELINE_FLUSHED: System =
+    ("baseline, flushed 1 on tcp", Setup { is_baseline: true, ..FLUSHED.1 });
 pub(super) const PG: System = ("PostgreSQL", postgresql(Standby::None));
 pub(super) const PG_QUORUM: System = ("PostgreSQL, flushed on 1 of 2", peer(Product::PostgresqlQuorum));
 pub(super) const ETCD: System = ("etcd", peer(Product::Etcd));
@@ -39,6 +42,7 @@ pub(super) const HEADS: &str = "heads, 64 clients, 20 % writes";
 pub(super) const OTHERS: &str = "fresh, others written";
 pub(super) const SAME: &str = "fresh, the same written";
 pub(super) const MIX: &str = "mix";
+pub(super) const BUILDS: [&str; 2] = ["builds, 1 stream", "builds, 64 streams"];
 
 pub(super) const LARGE_LOAD: Load = writers(16, 64 << 10);
 const MIX_LOAD: Load =
@@ -74,6 +78,7 @@ const fn fresh(shards: usize, access: Access) -> Job {
 
 const WRITERS: &[System] =
     &[PG, LONE, ETCD, PG_QUORUM, FLUSHED, ETCD_3, SHM, SQL, TCP, PG_SERIALIZABLE, PG_STANDBY, REDIS];
+const BOTH_BUILDS: &[System] = &[LONE, BASELINE_LONE, FLUSHED, BASELINE_FLUSHED];
 const READERS: &[System] = &[SHM, PG, ETCD, TCP, ETCD_3];
 
 /// The scenario, its job, its systems, and how many of them `--quick` runs. With a name, it is a single case of that
@@ -104,6 +109,8 @@ const ENTRIES: &[Entry] = &[
     (SAME, fresh(0, Access::Eventual), &[SHM], 1, Some("eventual")),
     (SAME, fresh(0, Access::Strong), &[SHM], 1, Some("strong")),
     (MIX, Job::Clients(MIX_LOAD, &IDLE), &[SHM, BASELINE_SHM], 2, None),
+    (BUILDS[0], cas(1, 1), BOTH_BUILDS, 4, None),
+    (BUILDS[1], cas(64, 64), BOTH_BUILDS, 4, None),
 ];
 
 /// The scenario, its servers and its job.
@@ -114,6 +121,7 @@ pub(super) fn selected(args: &Args, rounds: usize) -> Result<Vec<Case<Task>>> {
     let wants = |scenario| match scenario {
         SINGLE | VISIBLE => selects(&args.only, SINGLE) || selects(&args.only, VISIBLE),
         ONE_READER if args.quick && args.baseline.is_none() => false,
+        _ if BUILDS.contains(&scenario) && args.baseline.is_none() => false,
         _ => selects(&args.only, scenario),
     };
     let (mut cases, mut unused) = (Vec::new(), args.systems.clone());

@@ -39,6 +39,14 @@ pub(crate) const TARGETS: &[Target] = &[
         .on(ONE_READER, SHM.0, Ratio(READ_P50, BASELINE_SHM.0)),
     at_most(NO_REGRESSION, "one client's strong head p50, RO on tcp / baseline")
         .on(ONE_READER, TCP.0, Ratio(READ_P50, BASELINE_TCP.0)),
+    at_least(0.95, "CaS/s, one stream: lone RW / baseline")
+        .on(BUILDS[0], LONE.0, Ratio(WRITE_RATE, BASELINE_LONE.0)),
+    at_least(0.95, "CaS/s, one stream: flushed 1 on tcp / baseline")
+        .on(BUILDS[0], FLUSHED.0, Ratio(WRITE_RATE, BASELINE_FLUSHED.0)),
+    at_least(0.95, "CaS/s, 64 streams: lone RW / baseline")
+        .on(BUILDS[1], LONE.0, Ratio(WRITE_RATE, BASELINE_LONE.0)),
+    at_least(0.95, "CaS/s, 64 streams: flushed 1 on tcp / baseline")
+        .on(BUILDS[1], FLUSHED.0, Ratio(WRITE_RATE, BASELINE_FLUSHED.0)),
     at_least(0.95, "strong / eventual heads/s of an RO, other shards written")
         .on(OTHERS, "strong", Ratio(READ_RATE, "eventual")),
     at_least(0.8, "strong / eventual heads/s of an RO, the same shards written")
