@@ -29,8 +29,8 @@ use follow::Batch;
 ///
 /// It resumes on another node as a [`Watch`](crate::Watch) does. It first checks that the node has reached every
 /// position of the cursor. It also compares the last entries that it delivered (up to 1,000 or 1 MiB), and the last
-/// one of each shard that has changed since. A difference that a strong read confirms ends the watch with an error
-/// for which [`ClientError::is_history_changed`] holds.
+/// one of each shard, unless that is large and the shard's LSN is the same. A difference that a strong read confirms
+/// ends the watch with an error for which [`ClientError::is_history_changed`] holds.
 ///
 /// Dropping it ends the watch.
 ///

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::event::{Gap, PrefixEvent};
-use super::states::States;
+use super::states::{Checksums, States};
 use crate::watch::cursor::{RECENT_BYTES_MAX, RECENT_ENTRIES_MAX};
 
 /// The version of the serialized form.
@@ -198,6 +198,18 @@ impl PrefixCursor {
         self.shards
             .iter()
             .find(|(name, position)| is_ahead(position, states.get(*name)))
+            .map(|(name, _)| name)
+    }
+
+    /// A shard whose head the cursor has passed with other data. After a rollback, the shard's LSN can be the same (E6).
+    pub(super) fn first_other_head(&self, states: &States, heads: &Checksums) -> Option<&ShardName> {
+        let differs = |name: &ShardName, position: &Position| {
+            let is_at_head = states.get(name)?.head.get() + 1 == position.next;
+            Some(is_at_head && position.checksum? != (*heads.get(name)?)?)
+        };
+        self.shards
+            .iter()
+            .find(|(name, position)| differs(name, position) == Some(true))
             .map(|(name, _)| name)
     }
 

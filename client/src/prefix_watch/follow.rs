@@ -91,7 +91,8 @@ impl Follower {
         stream: &mut StateStream,
         snapshot: &Snapshot,
     ) -> Result<Option<ShardName>, ClientError> {
-        if let Some(shard) = self.cursor.first_ahead(&snapshot.states) {
+        let other_head = || self.cursor.first_other_head(&snapshot.states, &snapshot.head_checksums);
+        if let Some(shard) = self.cursor.first_ahead(&snapshot.states).or_else(other_head) {
             return Ok(Some(shard.clone()));
         }
         for (shard, mut ours) in self.cursor.checksums(&snapshot.states) {
@@ -111,7 +112,7 @@ impl Follower {
     }
 
     async fn deliver(&mut self, stream: &mut StateStream, snapshot: Snapshot) -> Result<(), ClientError> {
-        let Snapshot { states, head_metas, lsn } = snapshot;
+        let Snapshot { states, head_metas, lsn, .. } = snapshot;
         self.batch.lsn = lsn;
         if let Some(start) = self.cursor.start(&states) {
             self.push(start).await;

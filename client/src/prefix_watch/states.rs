@@ -8,6 +8,7 @@ use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName, v2};
 
+use super::cursor::checksum;
 use crate::ClientError;
 use crate::operation;
 use crate::watch::failover::Failover;
@@ -23,11 +24,14 @@ const HEAD_BYTES_MAX: usize = 4 << 20;
 pub(super) type States = BTreeMap<ShardName, ShardInfo>;
 /// The metadata of each head. It has the same keys as its [`States`].
 type HeadMetas = BTreeMap<ShardName, Option<EntryMeta>>;
+pub(super) type Checksums = BTreeMap<ShardName, Option<u64>>;
 
 /// The shards that changed since the previous snapshot, as they are at `lsn`. The first snapshot has all shards.
 pub(super) struct Snapshot {
     pub(super) states: States,
     pub(super) head_metas: HeadMetas,
+    /// In the first snapshot, the checksums of the heads that came with their states.
+    pub(super) head_checksums: Checksums,
     pub(super) lsn: Lsn,
 }
 
@@ -36,6 +40,8 @@ pub(super) struct StateStream {
     subscription: Subscription,
     buffered: States,
     head_metas: HeadMetas,
+    /// `None` after the first snapshot.
+    head_checksums: Option<Checksums>,
     /// At least the size of the head data in `buffered`.
     head_bytes: usize,
     /// The snapshot's LSN, if `buffered` is a complete snapshot.
@@ -50,6 +56,7 @@ impl StateStream {
             subscription,
             buffered: States::new(),
             head_metas: HeadMetas::new(),
+            head_checksums: Some(Checksums::new()),
             head_bytes: 0,
             complete_at: None,
             report: None,
@@ -79,7 +86,13 @@ impl StateStream {
             if let Some(lsn) = self.complete_at.take() {
                 self.head_bytes = 0;
                 let head_metas = std::mem::take(&mut self.head_metas);
-                return Ok(Snapshot { states: std::mem::take(&mut self.buffered), head_metas, lsn });
+                let head_checksums = self.head_checksums.take().unwrap_or_default();
+                return Ok(Snapshot {
+                    states: std::mem::take(&mut self.buffered),
+                    head_metas,
+                    head_checksums,
+                    lsn,
+                });
             }
             let received = self.subscription.receive().await?;
             if self.absorb(received).is_some() {
@@ -135,6 +148,9 @@ impl StateStream {
                     return Some((response, metas));
                 };
                 for (mut state, meta) in shards.into_iter().zip(metas) {
+                    if let Some(checksums) = &mut self.head_checksums {
+                        checksums.insert(state.name.clone(), state.head_data.as_deref().map(checksum));
+                    }
                     // A copy, because the original keeps a whole receive buffer alive.
                     let kept = state.head_data.filter(|data| self.head_bytes + data.len() <= HEAD_BYTES_MAX);
                     state.head_data = kept.as_deref().map(Bytes::copy_from_slice);

@@ -113,3 +113,32 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_change() {
         );
     }
 }
+
+/// The entries of `z` are the same in both branches, and displace that of `a` from the cursor's recent ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn e6_a_cursor_does_not_resume_after_a_rollback_that_repeats_its_lsns() {
+    let mut cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
+    cluster.history().waive("the test rolls the log back");
+    let (client, backup) = (client(&cluster).await, cluster.dir.path().join("backup"));
+    committed(&client, (0..1000).fold(Commit::new(), |commit, _| commit.append(&name("z"), "x"))).await;
+    cluster.rw.kill();
+    headwater_harness::files::copy_all(&cluster.rw.data_dir(), &backup).unwrap();
+    cluster.rw.start().await;
+    let lsn = committed(&self::client(&cluster).await, Commit::new().append(&name("a"), "same")).await;
+    let mut watch = client.watch_prefix(PrefixCursor::new(""));
+    assert_eq!(until_complete(&mut watch).await.len(), 1001);
+    let cursor = stored(&watch);
+    assert!(until_complete(&mut client.watch_prefix(cursor.clone())).await.is_empty());
+
+    cluster.rw.kill();
+    std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    std::fs::rename(backup, cluster.rw.data_dir()).unwrap();
+    cluster.rw.start().await;
+    let client = self::client(&cluster).await;
+    assert_eq!(committed(&client, Commit::new().append(&name("a"), "size")).await, lsn);
+    let result = next(&mut client.watch_prefix(cursor)).await;
+    assert!(
+        matches!(&result, Err(PrefixWatchError::Client(error)) if error.is_history_changed()),
+        "{result:?}"
+    );
+}
