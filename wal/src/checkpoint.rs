@@ -87,8 +87,8 @@ mod write;
 pub use checkpointer::{Checkpointer, Sources};
 pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
-pub use load::{evicted_memory, load, verify};
-pub(crate) use load::{load_within, verify_while};
+pub(crate) use load::{Missing, load_within, verify_while};
+pub use load::{evicted_memory, load, load_available, verify};
 pub use write::{write, write_quiescent, write_with_pauses};
 
 #[allow(deprecated)]

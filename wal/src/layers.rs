@@ -121,7 +121,13 @@ impl LayerStore {
 
     /// The status of the store of `log`. It does not touch the disk.
     pub fn status(log: &ShardLog) -> Option<HistoryStatus> {
-        let (store, mut status) = (LayerStore::of(log)?, HistoryStatus::default());
+        let mut status = HistoryStatus::default();
+        (status.entries, status.data_bytes) = log.evicted();
+        let Some(store) = LayerStore::of(log) else {
+            // These entries could not be loaded. The number of missing files is not kept.
+            status.corrupt_files = 1;
+            return (status.entries > 0).then_some(status);
+        };
         for layer in store.layers().iter() {
             status.files += u64::from(layer.bytes > 0);
             status.disk_bytes += layer.bytes + layer.stub_bytes.load(Relaxed);
@@ -129,7 +135,6 @@ impl LayerStore {
             status.corrupt_files += u64::from(layer.is_corrupt());
             status.end = layer.name.to;
         }
-        (status.entries, status.data_bytes) = log.evicted();
         (status.read_bytes, status.written_bytes) =
             (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
         status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());

@@ -120,7 +120,7 @@ impl DataDir {
         let (mut loaded, mut corrupt) = (None, Vec::new());
         for (_, path) in checkpoint::list(self.path())? {
             let log = new_log()?;
-            match checkpoint::load_within(&path, &log, budget) {
+            match checkpoint::load_within(&path, &log, budget, checkpoint::Missing::Fails) {
                 Ok((metadata, info)) => {
                     loaded = Some((log, Some((metadata, info.whole))));
                     break;

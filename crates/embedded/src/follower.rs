@@ -174,6 +174,11 @@ impl Driver {
         self.shared.copies.fetch_add(1, Ordering::Relaxed);
         let download = Download { stream, shared: &self.shared };
         let copied = copy::read(&mut BufReader::with_capacity(64 << 10, download), memory_max);
+        if let Ok((log, _)) = &copied
+            && log.has_evicted()
+        {
+            warn!(entries = log.evicted().0, "embedded replica lacks entries that the RW cannot read");
+        }
         let (log, consistency_point) = copied.map_err(|error| match error.kind() {
             io::ErrorKind::QuotaExceeded => OpenError::TooLarge(memory_max),
             _ => OpenError::Unavailable(format!("cannot copy the state from {}: {error}", self.peer.rw)),

@@ -8,7 +8,7 @@ use headwater_protocol::limits::{
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, Served, ShardInfo, ShardName};
 use headwater_replica::may_be_trimmed;
-use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
+use headwater_shard_log::{Bounds, Query, Scope, Shard, ShardLog};
 
 /// A result with the LSN that it reflects. `None` if only a node can give it, or its error.
 pub(crate) type Found<T> = Option<(T, Lsn)>;
@@ -45,8 +45,10 @@ impl View<'_> {
         self.log.reflects(bounds, self.position, self.served)
     }
 
-    fn may_lack_older(self, bounds: Bounds) -> bool {
-        may_be_trimmed(self.selection, bounds.lo, bounds.head)
+    /// Whether the RW may have entries below the resident ones: they were trimmed, or could not be copied (H7).
+    fn may_lack_older(self, shard: &Shard) -> bool {
+        let bounds = shard.bounds();
+        shard.cold().is_some() || may_be_trimmed(self.selection, bounds.lo, bounds.head)
     }
 
     /// Whether the shard's lowest seqno and size are the RW's.
@@ -121,11 +123,12 @@ impl Read for ScanRead<'_> {
     }
 
     fn local(self, view: View<'_>) -> (Found<Scan>, Option<Bounds>) {
-        let scan =
-            view.log.scan(self.shard.as_str(), self.from, self.limit.min(SCAN_ENTRIES_MAX), SCAN_BYTES_MAX);
-        let (entries, more, bounds) =
-            scan.map(|scan| (scan.entries, scan.more, Some(scan.bounds))).unwrap_or_default();
-        let has_all = bounds.is_none_or(|bounds| self.from >= bounds.lo || !view.may_lack_older(bounds));
+        let scan = view.log.read(self.shard.as_str(), |shard| {
+            let scan = shard.scan(self.from, self.limit.min(SCAN_ENTRIES_MAX), SCAN_BYTES_MAX);
+            let has_all = self.from >= shard.first_resident() || !view.may_lack_older(shard);
+            (scan.entries, scan.more, Some(scan.bounds), has_all)
+        });
+        let (entries, more, bounds, has_all) = scan.unwrap_or((Vec::new(), false, None, true));
         let reflects = view.reflects(bounds);
         (has_all.then_some((Scan { entries, more, reflects }, reflects.lsn)), bounds)
     }
@@ -150,7 +153,8 @@ impl Read for TailRead<'_> {
 
     fn local(self, view: View<'_>) -> (Found<Scan>, Option<Bounds>) {
         let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
-        let bounds = view.log.visit(self.shard.as_str(), Seqno::ZERO, |bounds, all| {
+        let found = view.log.read(self.shard.as_str(), |shard| {
+            let (bounds, all) = (shard.bounds(), shard.entries_from(Seqno::ZERO));
             for (seqno, data) in (0..=bounds.head.get()).rev().flat_map(Seqno::new).zip(all.rev()) {
                 bytes += data.len();
                 more = entries.len() == self.limit.min(SCAN_ENTRIES_MAX) as usize
@@ -160,10 +164,10 @@ impl Read for TailRead<'_> {
                 }
                 entries.push(Entry { seqno, data: data.clone() });
             }
-            bounds
+            (Some(bounds), more || !view.may_lack_older(shard))
         });
         entries.reverse();
-        let has_all = more || bounds.is_none_or(|bounds| !view.may_lack_older(bounds));
+        let (bounds, has_all) = found.unwrap_or((None, true));
         let reflects = view.reflects(bounds);
         (has_all.then_some((Scan { entries, more, reflects }, reflects.lsn)), bounds)
     }

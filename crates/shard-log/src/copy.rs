@@ -13,6 +13,7 @@
 //! | 1 | An entry of the next shard, newest first | data |
 //! | 2 | The shard of the preceding entries; without any, a tombstone | name, head, LSN |
 //! | 3 | The end | consistency point |
+//! | 4 | The next shard's remaining entries, which a corrupt or missing layer cuts off (H7) | the words of a [`Cold`], as data |
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,11 +24,12 @@ use headwater_protocol::embedded::Selection;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Lsn, Seqno, ShardName};
 
-use crate::{ColdRead, Entries, Shard, ShardLog, entries_memory};
+use crate::{Cold, ColdRead, Entries, Shard, ShardLog, entries_memory};
 
 const ENTRY: u64 = 1;
 const SHARD: u64 = 2;
 const END: u64 = 3;
+const LOST: u64 = 4;
 
 /// The names or entries that are read under one lock.
 const SLICE: usize = 256;
@@ -70,10 +72,11 @@ fn write_entries(
     newest: u64,
     out: &mut impl Write,
 ) -> io::Result<(Seqno, Lsn)> {
-    let (bounds, mut entries) = loop {
-        if let Some(first) =
-            log.visit(name.as_str(), Seqno::ZERO, |bounds, all| (bounds, slice(all, 0, newest)))
-        {
+    let first = |shard: &Shard| {
+        (shard.bounds(), shard.data_bytes(), slice(shard.entries_from(Seqno::ZERO), 0, newest))
+    };
+    let (bounds, mut bytes_left, mut entries) = loop {
+        if let Some(first) = log.read(name.as_str(), first) {
             break first;
         }
         // Without a tombstone, the shard has just been recreated.
@@ -84,6 +87,7 @@ fn write_entries(
     let mut written = 0;
     while !entries.is_empty() {
         written += entries.len() as u64;
+        bytes_left = bytes_left.saturating_sub(entries.iter().map(|data| data.len() as u64).sum());
         entries.into_iter().try_for_each(|data| write_bytes(out, ENTRY, &data))?;
         let end = bounds.head.get() + 1 - written;
         let next = |now: &Shard| {
@@ -94,13 +98,27 @@ fn write_entries(
             (resident, cold.map(|cold| ColdRead::new(name, cold, wanted, true, SLICE_BYTES as u64)))
         };
         entries = match (log.read(name.as_str(), next).unwrap_or_default(), log.store()) {
-            ((_, Some(read)), Some(store)) => {
-                store.read(&read)?.into_iter().map(|(entry, _)| entry.data).collect()
-            }
+            ((_, Some(read)), Some(store)) => match store.read(&read) {
+                Ok(entries) => entries.into_iter().map(|(entry, _)| entry.data).collect(),
+                Err(error) if is_corruption(&error) => {
+                    let lost =
+                        Seqno::new(end).ok().and_then(|end| read.cold.below(end, bounds.lsn, bytes_left));
+                    let words =
+                        Vec::from_iter(lost.ok_or(error)?.to_words().into_iter().map(u64::to_le_bytes));
+                    write_bytes(out, LOST, words.as_flattened())?;
+                    break;
+                }
+                Err(error) => return Err(error),
+            },
             ((resident, _), _) => resident,
         };
     }
     Ok((bounds.head, bounds.lsn))
+}
+
+/// Any other error, such as an unavailable archive, fails the copy, which the replica then repeats.
+fn is_corruption(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::NotFound)
 }
 
 /// Up to `limit` entries, descending, after the `skipped` newest.
@@ -126,17 +144,22 @@ fn write_bytes(out: &mut impl Write, tag: u64, bytes: &[u8]) -> io::Result<()> {
     bytes.chunks(SLICE_BYTES).try_for_each(|chunk| out.write_all(chunk))
 }
 
-/// Reads a copy, and returns it with its consistency point.
+/// Reads a copy, and returns it with its consistency point. Entries that the source could not read count as evicted.
 ///
 /// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
 pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn)> {
     let (log, mut entries, mut entry_memory) = (ShardLog::for_threads(), VecDeque::new(), 0);
+    let mut lost: Option<Vec<u64>> = None;
     while log.memory_bytes() + entry_memory <= memory_max {
         match read_number(input)? {
             ENTRY => {
                 let data = read_bytes(input, ENTRY_BYTES_MAX)?;
                 entry_memory += entries_memory(1, data.len() as u64);
                 entries.push_front(data.into());
+            }
+            LOST if !entries.is_empty() => {
+                let bytes = read_bytes(input, Cold::WORDS_MAX * 8)?;
+                lost = Some(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
             }
             SHARD => {
                 let name =
@@ -145,7 +168,10 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                 let lsn = Lsn::new(read_number(input)?);
                 if let Some(older) = entries.len().checked_sub(1) {
                     let lo = Seqno::new(head.get().wrapping_sub(older as u64)).map_err(invalid)?;
-                    log.install(name, lo, lsn, std::mem::take(&mut entries));
+                    let cold =
+                        lost.take().map(|words| Cold::from_words(&words, lo).ok_or("invalid lost entries"));
+                    let shard = Shard::of(lo, lsn, std::mem::take(&mut entries), VecDeque::new());
+                    log.install_shard(name, shard.with_cold(cold.transpose().map_err(invalid)?));
                     entry_memory = 0;
                 } else {
                     log.install_tombstone(name, head, lsn);

@@ -145,6 +145,9 @@ impl Reader {
             }
             sorted
         });
+        if sorted.is_none() && effort == Effort::Disk && store.is_none() {
+            return Err(crate::not_loaded());
+        }
         self.behind.take_if(|names| names.len() > BEHIND_MAX);
         self.cold = cold.filter(|cold| self.cursor.precedes_lsn(*cold.end()));
         self.effort = match &sorted {

@@ -46,5 +46,5 @@ pub use query::{Query, Scope};
 pub use removal::Removal;
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
-pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief};
+pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief, not_loaded};
 pub use watch::Watch;

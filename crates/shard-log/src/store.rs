@@ -118,3 +118,11 @@ pub trait ColdStore: Any + Send + Sync {
     /// The memory that eviction could not free when it last checked.
     fn unevictable(&self) -> u64;
 }
+
+/// The error for a read of evicted entries from a log without a store. It has some only if they were lost (H7).
+pub fn not_loaded() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        "one was corrupt or missing when this node joined; repair it, then restart this node",
+    )
+}

@@ -62,6 +62,11 @@ pub(crate) enum RebuildError {
     /// The node has applied pending records whose entries the RW has lost, and must repeat the handshake.
     #[error("this node has applied more of its own log")]
     Advanced,
+    #[error(
+        "the RW has lost a history file, and this node's memory may have the only copy of its entries; \
+         repair the file, or restart this node to drop them"
+    )]
+    OnlyCopy,
     /// The fetched file is invalid, and must be fetched again.
     #[error(transparent)]
     Checkpoint(OpenError),
@@ -331,7 +336,8 @@ impl Rebuilder<'_> {
         // H8. The layers are in the store before any shard refers to them. There is no way back from here.
         let file = self.adopt(&store, file, &about)?;
         self.state.positions.consistency_point.fetch_max(store.horizon().get(), Ordering::AcqRel);
-        let (about, info) = checkpoint::load(&file, &self.state.log).map_err(RebuildError::State)?;
+        let (about, info) =
+            checkpoint::load_available(&file, &self.state.log).map_err(RebuildError::State)?;
         *self.state.identity.lock() = Some(identity_of(rw));
         info!(
             target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,

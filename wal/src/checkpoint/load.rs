@@ -1,6 +1,7 @@
 //! Verifies a checkpoint and loads its shards.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -26,7 +27,20 @@ const COLD_SLICE_BYTES: u64 = 1 << 20;
 ///
 /// A `log` without a store also receives the evicted entries, from the layers beside the checkpoint.
 pub fn load(path: &Path, log: &ShardLog) -> Result<(Metadata, Info), OpenError> {
-    load_within(path, log, &Budget::unlimited())
+    load_within(path, log, &Budget::unlimited(), Missing::Fails)
+}
+
+/// Like [`load`], but a missing layer is no error for a `log` without a store. The entries of a shard up to its last one in
+/// such a layer stay evicted, and cannot be read (H7).
+pub fn load_available(path: &Path, log: &ShardLog) -> Result<(Metadata, Info), OpenError> {
+    load_within(path, log, &Budget::unlimited(), Missing::StaysEvicted)
+}
+
+/// What a missing layer means for a log without a store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Missing {
+    Fails,
+    StaysEvicted,
 }
 
 /// Like [`load`], within a memory budget.
@@ -34,6 +48,7 @@ pub(crate) fn load_within(
     path: &Path,
     log: &ShardLog,
     budget: &Budget<'_>,
+    missing: Missing,
 ) -> Result<(Metadata, Info), OpenError> {
     let opened = Opened::open(path)?;
     let store = match LayerStore::of(log) {
@@ -43,7 +58,7 @@ pub(crate) fn load_within(
         store => store.unwrap_or_default(),
     };
     store.require(opened.layers_end.unwrap_or_default());
-    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, &store, budget))?;
+    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, &store, budget, missing))?;
     // H3: a later compaction may have dropped entries, so replay must reach the layers' horizon to remove them too.
     Ok((opened.metadata, Info { whole: opened.info.whole.max(store.horizon()), ..opened.info }))
 }
@@ -54,6 +69,7 @@ fn install_all(
     log: &ShardLog,
     store: &LayerStore,
     budget: &Budget<'_>,
+    missing: Missing,
 ) -> Result<(), OpenError> {
     let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
     log.begin_load(if opened.format.has_commits { formats::COMMITS } else { formats::FIRST });
@@ -82,7 +98,11 @@ fn install_all(
         entries += shard.entries.len() as u64;
         data_bytes += shard.data_bytes;
         if log.store().is_none() {
-            shard.load_cold(store, budget, log.memory_bytes())?;
+            match shard.load_cold(store, budget, log.memory_bytes()) {
+                Err(error)
+                    if error.source.kind() == ErrorKind::NotFound && missing == Missing::StaysEvicted => {}
+                loaded => loaded?,
+            }
         }
         let Shard { name, lo, lsn, entries, metas, cold, .. } = shard;
         log.install_shard(name, headwater_shard_log::Shard::of(lo, lsn, entries, metas).with_cold(cold));
@@ -261,25 +281,25 @@ impl Shard {
     }
 
     /// Loads the shard's evicted entries from the layers, newest first. The layers may lack the oldest ones, but only
-    /// if the log removes those by the layers' horizon (H3).
+    /// if the log removes those by the layers' horizon (H3). After an error, `cold` describes those that are left.
     fn load_cold(&mut self, store: &LayerStore, budget: &Budget<'_>, mut used: u64) -> Result<(), FileError> {
-        let Some(cold) = self.cold.take() else { return Ok(()) };
-        loop {
-            let read = ColdRead::new(&self.name, &cold, 0..self.lo.get(), true, COLD_SLICE_BYTES);
+        while let Some(cold) = &self.cold {
+            let read = ColdRead::new(&self.name, cold, 0..self.lo.get(), true, COLD_SLICE_BYTES);
             let entries = store.read(&read).map_err(FileError::of("load", store.dir()))?;
-            if entries.is_empty() {
-                return Ok(());
-            }
+            let (last_lsn, mut bytes_left) = (entries.last().map(|(_, meta)| meta.lsn()), cold.data_bytes());
             for (entry, meta) in entries {
                 if !meta.is_none() {
                     self.metas.push_front(meta);
                 }
                 used += entries_memory(1, entry.data.len() as u64) + metas_memory(1);
+                bytes_left = bytes_left.saturating_sub(entry.data.len() as u64);
                 self.lo = entry.seqno;
                 self.entries.push_front(entry.data);
             }
+            self.cold = last_lsn.and_then(|lsn| cold.below(self.lo, lsn, bytes_left));
             budget.check(used, store.dir())?;
         }
+        Ok(())
     }
 
     /// Reads the next entry's metadata. `since` is the LSN of the format record.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use headwater_layer::Found;
 use headwater_protocol::{Entry, PackedMeta};
 use headwater_shard_log::{ColdEntries, ColdRead, LargeEntry, entries_memory};
+use rustix::io::Errno;
 
 use super::source::{Cursor, Reach};
 use super::{Layer, LayerStore, UNAVAILABLE};
@@ -160,7 +161,13 @@ impl Search<'_> {
     fn failed(&mut self, index: usize, error: io::Error) -> io::Error {
         self.reach = self.reach.after(&error);
         self.is_outdated |= !self.store.has(&self.layers[index]);
-        io::Error::new(error.kind(), self.store.failed(&self.layers[index], error))
+        // The wrapped error has no code, so its kind must show that an unreadable sector is corruption.
+        let kind = if Errno::from_io_error(&error) == Some(Errno::IO) {
+            io::ErrorKind::InvalidData
+        } else {
+            error.kind()
+        };
+        io::Error::new(kind, self.store.failed(&self.layers[index], error))
     }
 
     fn probe(&mut self, index: usize, seqno: u64) -> io::Result<Found> {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use headwater_protocol::{Entry, Error, Lsn, PackedMeta};
-use headwater_shard_log::{ColdRead, LargeEntry, ShardLog};
+use headwater_shard_log::{ColdRead, LargeEntry, ShardLog, not_loaded};
 
 use crate::memory::Account;
 
@@ -23,7 +23,8 @@ pub(crate) async fn read_cold(
 ) -> Result<Vec<(Entry, PackedMeta)>, Error> {
     read.memory_max = read.memory_max.min((account.room() / 8).clamp(SLICE_BYTES.start, SLICE_BYTES.end));
     read.entry_bytes_max = read.memory_max;
-    let (store, mut charge) = (log.store().expect("only a log with a store evicts"), account.charge());
+    let store = log.store().ok_or_else(|| Error::history_unreadable(applied, not_loaded()))?;
+    let mut charge = account.charge();
     let result = loop {
         // C4: charge before reading, because the result stays in memory for as long as a slow client blocks it.
         charge.raise_to(read.memory_max + read.entry_bytes_max)?;

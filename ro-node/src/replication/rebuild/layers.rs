@@ -27,10 +27,8 @@ impl Rebuilder<'_> {
             rw.members.others(peer.hello.node, &peer.hello.address).filter(|member| member.node != rw.node);
         let others = others.map(|member| Source::Node(member.address.clone()));
         let sources = [Source::Archive, Source::Node(peer.rw.clone())].into_iter().chain(others);
-        let fetcher =
-            Fetcher::new(access, Lineage::new(rw.cluster_id, rw.history.clone()), sources, is_obsolete);
-        // A node without a data directory holds every entry in memory, and cannot mark one as missing.
-        if self.durable.is_some() { fetcher.accepting_losses_of(&peer.rw) } else { fetcher }
+        Fetcher::new(access, Lineage::new(rw.cluster_id, rw.history.clone()), sources, is_obsolete)
+            .accepting_losses_of(&peer.rw)
     }
 
     /// The layers with which a checkpoint in `dir` is loaded.
@@ -53,7 +51,13 @@ impl Rebuilder<'_> {
             self.state.link_info.lock().why = "fetching history files".into();
         }
         let Some(durable) = self.durable else {
-            return Ok(fetcher.fetch(&Staging::at(dir.join(DIRECTORY)), at..end)?);
+            let staging = Staging::at(dir.join(DIRECTORY));
+            fetcher.fetch(&staging, at..end)?;
+            let has_lost_entries =
+                staging.gaps(Lsn::ZERO..end)?.first().is_some_and(|gap| gap.start < held.applied.lsn);
+            // The checkpoint would replace those entries, and this node cannot save them first.
+            let is_complete = self.state.log.evicted().0 == 0;
+            return if has_lost_entries && is_complete { Err(RebuildError::OnlyCopy) } else { Ok(()) };
         };
         // Create the directory now, because installing the checkpoint must be able to complete on a full disk.
         self.store(dir)?.create_dir()?;

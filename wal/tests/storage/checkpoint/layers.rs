@@ -169,6 +169,25 @@ fn h1_many_layers_need_no_more_memory_and_earlier_states_are_never_guessed() {
 }
 
 #[test]
+fn h7_without_a_store_the_entries_up_to_a_missing_layer_stay_evicted() {
+    for lost in 0..5 {
+        let ((steps, model), node, log) = (workload(8, 600, u32::MAX), Node::new(), ShardLog::new());
+        node.apply(&steps, 0..600);
+        (100..600).step_by(100).for_each(|end| assert!(node.worker.evict_to(lsn(end)).unwrap()));
+        let (path, lost) = (checkpoint_of(&node, 600).path, node.store.layers()[lost].clone());
+        fs::remove_file(&lost.path).unwrap();
+        checkpoint::load_available(&path, &log).unwrap();
+        assert!(log.evicted().0 > 0 && log.data_bytes() == model.data_bytes());
+        model.for_each_shard(|name, expected| {
+            let first = expected.resident_in(&lost.name.range());
+            let first = Seqno::new(if first.is_empty() { 0 } else { first.end }).unwrap();
+            let scan = |shard: &Shard| shard.scan(first, u32::MAX, u32::MAX);
+            assert_eq!(log.read(name.as_str(), scan), Some(scan(expected)), "{name}");
+        });
+    }
+}
+
+#[test]
 fn h3_a_missing_layer_is_rebuilt_from_layers_with_other_ranges() {
     let (steps, model) = workload(8, 600, u32::MAX);
     let [node, peer] = [100, 70].map(|span| {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use headwater_harness::files::copy_all;
+use headwater_tests::promotion::promote;
 
 use super::*;
 use crate::archive::support::{delete, headwater};
@@ -161,4 +162,30 @@ async fn a7_neither_a_prune_nor_an_rw_takes_over_the_objects_of_another_cluster(
     share(&mut other.rw, &first).start().await;
     until_archive_error(&other.rw, "belongs to the cluster").await;
     assert_eq!((directories(&first), first.files()), (vec![dir], files));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a7_a_prune_keeps_and_lists_a_directory_whose_cluster_is_unknown() {
+    let (first, second) = (Backup::new(), Backup::new());
+    let mut other = start(&first, |rw| rw).await;
+    other.crash_rw().await;
+    fill(&other, 0..200).await;
+    offloaded(&other.rw).await;
+    other.rw.kill();
+    let mut owner = start(&second, |rw| rw).await;
+    // After a promotion, the other cluster's second epoch could be that of a stale RW.
+    let ro = join(&owner, &second, |ro| ro).await;
+    std::mem::replace(&mut owner.rw, ro).kill();
+    promote(&owner.rw.client(PATIENCE).await, &Default::default()).await;
+    fill(&owner, 0..200).await;
+    second.make_prunable(&owner.rw, Lsn::ZERO).await;
+    owner.rw.kill();
+
+    let unknown = directories(&first).pop().unwrap();
+    let name = unknown.file_name().unwrap().to_str().unwrap();
+    let kept = Path::new(&second.place).join(name).join("history");
+    copy_all(&unknown.join("history"), &kept).unwrap();
+    let report = second.run(&["archive", "prune", "--keep", "0s"], 0).await;
+    assert!(report["objects"] != 0 && report["unknown_directories"] == serde_json::json!([name]), "{report}");
+    assert_eq!(fs::read_dir(kept).unwrap().count(), fs::read_dir(unknown.join("history")).unwrap().count());
 }

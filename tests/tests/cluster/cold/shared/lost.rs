@@ -4,7 +4,9 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use headwater_client::{ClientError, FeedError, FeedStart};
-use headwater_protocol::Error;
+use headwater_embedded::Replica;
+use headwater_protocol::status::ProblemKind;
+use headwater_protocol::{Consistency, Error};
 use headwater_tests::cluster::{connect, program};
 use serde_json::{Value, json};
 
@@ -120,6 +122,89 @@ async fn h7_a_corrupt_file_without_a_copy_stops_no_join() {
     assert_serves(&ro, 0..end).await;
 }
 
+/// Checks that a feed from the beginning fails without delivering a change.
+async fn assert_feed_fails(node: &Node) {
+    let reader = connect(options(node.address())).await.with_deadline(Duration::from_millis(300));
+    let mut feed = reader.feed("a", FeedStart::Beginning, Strong);
+    let error = loop {
+        match feed.next().await {
+            Ok(batch) => assert!(batch.changes.is_empty() && !batch.caught_up),
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(error, FeedError::Client(_)), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file() {
+    let mut cluster = Cluster::start(&crate::cold::replicas::SHORT_LOG, &[]).await;
+    fill(&cluster, 0..400).await;
+    let end = outrun_log(&cluster, &cluster.rw, 400).await;
+    cluster.rw.kill();
+    corrupt_first_file(&cluster.rw);
+    cluster.rw.start().await;
+    let (shard, writer) = (name("a"), client(&cluster).await);
+    let embedded = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
+    let mut ro = cluster.ro("diskless", cluster.rw.address(), "tcp");
+    ro.set("data-dir", "none").start().await;
+    ro.attached().await;
+    assert_lacks(&ro, "a", &[0], end - 1..end).await;
+    assert_feed_fails(&ro).await;
+    assert!(ro.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::HistoryCorrupt));
+    let bounds = writer.bounds(&[shard.clone()], Strong).await.unwrap().shards;
+    assert_eq!(embedded.bounds(&[shard.clone()], Strong).await.unwrap().shards, bounds);
+    assert_eq!(ro.client(PATIENCE).await.bounds(&[shard.clone()], Strong).await.unwrap().shards, bounds);
+
+    // The second flip repairs the RW's file. The RW then serves what the embedded replica lacks.
+    cluster.rw.kill();
+    corrupt_first_file(&cluster.rw);
+    cluster.rw.start().await;
+    fill(&cluster, end..end + 2).await;
+    let is_local = async || {
+        let before = embedded.status().local_reads;
+        assert_entries(
+            "a",
+            &embedded.scan(&shard, seqno(end), 9, Strong).await.unwrap().entries,
+            end..end + 2,
+        );
+        (embedded.status().local_reads > before).then_some(())
+    };
+    eventually("the embedded replica serves its entries", is_local).await;
+    let remote = embedded.status().remote_reads;
+    assert_entries("a", &embedded.scan(&shard, seqno(0), 9, Strong).await.unwrap().entries, 0..9);
+    assert_entries("a", &embedded.tail(&shard, 100_000, Strong).await.unwrap().entries, 0..end + 2);
+    assert_eq!(embedded.status().remote_reads, remote + 2);
+
+    for shard in SHARDS {
+        writer.truncate(&name(shard), seqno(end)).await.unwrap();
+    }
+    ro.until_report("the problem ends", |report| report.history.is_none()).await;
+    assert_serves(&ro, end..end + 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h7_a_lagging_ro_without_a_disk_keeps_the_only_copy_of_entries_until_it_is_restarted() {
+    let mut cluster = Cluster::start(&crate::cold::replicas::SHORT_LOG, &[]).await;
+    let mut ro = cluster.ro("diskless", cluster.rw.address(), "tcp");
+    ro.set("data-dir", "none").start().await;
+    fill(&cluster, 0..200).await;
+    assert_serves(&ro, 0..200).await;
+    ro.pause();
+    let end = outrun_log(&cluster, &cluster.rw, 200).await;
+    cluster.rw.kill();
+    corrupt_first_file(&cluster.rw);
+    cluster.rw.start().await;
+    let end = outrun_log(&cluster, &cluster.rw, end).await;
+    ro.resume();
+    ro.logged("this node's memory may have the only copy").await;
+    let scan = direct(&ro).await.scan(&name("a"), seqno(0), 200, Consistency::Eventual, PATIENCE).await;
+    assert_entries("a", &scan.unwrap().entries, 0..200);
+    ro.kill();
+    ro.start().await;
+    ro.attached().await;
+    assert_lacks(&ro, "a", &[0], end - 1..end).await;
+}
+
 /// Salvages a pruned archive without its first history file, and uses the new cluster.
 async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     let (original, new) = (Backup::new(), Backup::new());
@@ -158,15 +243,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     for node in [&cluster.rw, &ro] {
         assert_matches(node, &report, 260).await;
     }
-    let reader = connect(options(ro.address())).await.with_deadline(Duration::from_millis(300));
-    let mut feed = reader.feed("a", FeedStart::Beginning, Strong);
-    let error = loop {
-        match feed.next().await {
-            Ok(batch) => assert!(batch.changes.is_empty() && !batch.caught_up),
-            Err(error) => break error,
-        }
-    };
-    assert!(matches!(error, FeedError::Client(_)), "{error}");
+    assert_feed_fails(&ro).await;
     let exported = Command::new(program("headwater"))
         .args(["--deadline", "300ms", "--nodes", ro.address(), "export"])
         .arg(cluster.dir.path().join("export"))
