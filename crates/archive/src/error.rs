@@ -112,7 +112,7 @@ pub enum ArchiveError {
 
 impl ArchiveError {
     /// Whether an object was read, and its contents are wrong.
-    pub(crate) fn is_corruption(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         matches!(
             self,
             Self::Damaged { .. }

@@ -289,6 +289,9 @@ impl Cluster {
         if self.offloads() {
             self.check_shared_storage().await?;
         }
+        if self.rolls_back() {
+            self.check_branch().await?;
+        }
         self.verify(&history, &retained).await?;
         self.check_history_files().await?;
         self.check_format(is_upgraded).await

@@ -4,28 +4,33 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use headwater_client::Connection;
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::{copy_all, snapshot_all};
-use headwater_protocol::{Epoch, ShardName};
+use headwater_protocol::{Consistency, Epoch, Seqno, ShardName};
 use tracing::info;
 
 use super::shared_storage::ARCHIVE;
-use super::{Cluster, NODES, host};
+use super::{Cluster, NODES, PATIENCE, host};
 use crate::kernel;
 
 const FIRST_SEED: u64 = 4000;
 /// Several times what a node keeps in memory.
-const ABANDONED_ENTRIES: usize = 100;
+const ENTRIES: u64 = 100;
 const ENTRY_BYTES: usize = 4000;
+const ABANDONED_BYTE: u8 = b'a';
+const CURRENT_BYTE: u8 = b'c';
+/// Long enough for a node to offload its files, if it takes the abandoned branch's for copies.
+const OFFLOAD_DELAY: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub(super) fn rolls_back(&self) -> bool {
         self.outcome.seed >= FIRST_SEED && self.offloads() && !self.starts_in_older_format()
     }
 
-    /// Copies the disks, archives entries that no client records, and puts the copies back. The workload then reuses
-    /// the LSNs of those entries.
+    /// Copies the disks, archives entries that no client records, and puts the copies back. Other entries then take their
+    /// seqnos and LSNs.
     pub(super) async fn roll_back_cluster(&mut self) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot roll the cluster back: {error}");
         let copy = |node: usize| PathBuf::from(format!("copy-{node}"));
@@ -36,9 +41,9 @@ impl Cluster {
             kernel::outside(|| back_up(&kernel::disk(host(node)), &copy(node))).map_err(failed)?;
         }
         self.heal().await?;
-        let (client, shard) = (self.client(), ShardName::new("abandoned").expect("the name is valid"));
-        for _ in 0..ABANDONED_ENTRIES {
-            let appended = client.append(&shard, vec![0; ENTRY_BYTES].into()).await;
+        let client = self.client();
+        for seqno in 0..ENTRIES {
+            let appended = client.append(&shard(), data(ABANDONED_BYTE, seqno).into()).await;
             appended.map_err(|error| format!("cannot write the abandoned branch: {error}"))?;
         }
         let has_offloaded =
@@ -55,7 +60,44 @@ impl Cluster {
             self.start_etcd();
         }
         self.outcome.faults.insert("cluster-rollback".into(), 1);
-        self.heal().await.map(drop)
+        let rw = self.heal().await?;
+        let failed = |error| format!("cannot write the current branch: {error}");
+        let connection = self.nodes[rw].open(PATIENCE).await.map_err(failed)?;
+        for seqno in 0..ENTRIES {
+            let head = seqno.checked_sub(1).and_then(|head| Seqno::new(head).ok());
+            connection
+                .compare_and_set(&shard(), head, data(CURRENT_BYTE, seqno).into(), PATIENCE)
+                .await
+                .map_err(failed)?;
+        }
+        tokio::time::sleep(OFFLOAD_DELAY).await;
+        self.check_branch().await
+    }
+
+    /// Checks that every node serves the entries that were written after the rollback.
+    pub(super) async fn check_branch(&self) -> Result<(), String> {
+        for node in &self.nodes {
+            let failed = |error| format!("cannot read the current branch from {}: {error}", node.address());
+            let connection = Connection::open(node.address(), PATIENCE).await.map_err(failed)?;
+            let mut entries = Vec::new();
+            while let Ok(from) = Seqno::new(entries.len() as u64) {
+                let scan = connection.scan(&shard(), from, u32::MAX, Consistency::Strong, PATIENCE).await;
+                let scan = scan.map_err(failed)?;
+                entries.extend(scan.entries);
+                if !scan.more {
+                    break;
+                }
+            }
+            let current =
+                entries.iter().filter(|entry| entry.data == data(CURRENT_BYTE, entry.seqno.get())).count();
+            if [current, entries.len()] != [ENTRIES as usize; 2] {
+                let (address, all) = (node.address(), entries.len());
+                return Err(format!(
+                    "wrong read: {current} of the {all} entries on {address} are of the current branch"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Does what the manual tells an operator to do with a diverged archive.
@@ -71,6 +113,16 @@ impl Cluster {
         let hold = Path::new(ARCHIVE).join("hold");
         kernel::outside(|| if hold.exists() { fs::remove_file(&hold) } else { Ok(()) }).map_err(failed)
     }
+}
+
+fn shard() -> ShardName {
+    ShardName::new("branch").expect("the name is valid")
+}
+
+fn data(branch: u8, seqno: u64) -> Vec<u8> {
+    let mut data = seqno.to_string().into_bytes();
+    data.resize(ENTRY_BYTES, branch);
+    data
 }
 
 fn directories_after(epoch: Epoch) -> io::Result<Vec<PathBuf>> {

@@ -35,17 +35,20 @@ enum Damage {
     RollBackFile,
     /// An older copy of the data directory is put back.
     RestoreDirectory,
+    /// The files of an older copy overwrite those of the data directory.
+    OverwriteDirectory,
 }
 
 impl Damage {
     /// Every kind, with its name in reports. The first four need no older copy.
-    const ALL: [(Damage, &str); 6] = [
+    const ALL: [(Damage, &str); 7] = [
         (Damage::Flip, "flipped-bit"),
         (Damage::Zero, "zeroed-block"),
         (Damage::Truncate, "truncated-file"),
         (Damage::Remove, "removed-file"),
         (Damage::RollBackFile, "rolled-back-file"),
         (Damage::RestoreDirectory, "restored-directory"),
+        (Damage::OverwriteDirectory, "overwritten-directory"),
     ];
 }
 
@@ -89,8 +92,8 @@ impl Cluster {
             let copied = kernel::outside(|| copy_all(&kernel::disk(host(*victim)), &older(*victim)));
             copied.map_err(|error| format!("cannot copy a disk: {error}"))?;
         }
-        if self.chance.u32(..4) == 0 {
-            // The copies lack a whole epoch.
+        let lacks_epoch = self.chance.u32(..3) == 0;
+        if lacks_epoch {
             self.kill(rw);
             rw = self.heal().await?;
         }
@@ -108,7 +111,7 @@ impl Cluster {
         stopped.iter().for_each(|node| self.kill(*node));
         let mut damaged = Vec::new();
         for victim in victims.iter().copied() {
-            let done = kernel::outside(|| damage_copy_of(victim, &mut self.chance));
+            let done = kernel::outside(|| damage_copy_of(victim, lacks_epoch, &mut self.chance));
             let (name, file) = done.map_err(|error| format!("cannot damage a file: {error}"))?;
             kernel::replace_disk(host(victim), Some(Path::new(COPY))).map_err(|error| error.to_string())?;
             info!(victim, rw, name, file = %file.display(), stops_all, "damaged a node");
@@ -179,11 +182,13 @@ fn older(node: usize) -> PathBuf {
 }
 
 /// Writes a damaged version of the node's disk to [`COPY`], and uses its older copy up. Returns the damage and its file.
-fn damage_copy_of(node: usize, chance: &mut Rng) -> io::Result<(&'static str, PathBuf)> {
+fn damage_copy_of(node: usize, lacks_epoch: bool, chance: &mut Rng) -> io::Result<(&'static str, PathBuf)> {
     let (dir, older_dir) = (Path::new(COPY).join("data"), older(node).join("data"));
     // Before log format 4, a node notices an older version only of its log.
     let has_state = older_dir.join("state-a").exists();
-    let (damage, name) = Damage::ALL[chance.usize(..if has_state { 6 } else { 5 })];
+    // It notices an overwrite once it has replaced `log.flushed`, as it does for each epoch.
+    let kinds = if has_state { 6 + usize::from(lacks_epoch) } else { 5 };
+    let (damage, name) = Damage::ALL[chance.usize(..kinds)];
     if damage == Damage::RestoreDirectory {
         return fs::rename(older(node), COPY).map(|()| (name, dir));
     }
@@ -191,6 +196,10 @@ fn damage_copy_of(node: usize, chance: &mut Rng) -> io::Result<(&'static str, Pa
     // With the same file, the node does not take the directory for a copy.
     if fs::remove_file(dir.join("log.flushed")).is_ok() {
         fs::hard_link(kernel::disk(host(node)).join("data/log.flushed"), dir.join("log.flushed"))?;
+    }
+    if damage == Damage::OverwriteDirectory {
+        copy_all(&older_dir, &dir)?;
+        return fs::remove_dir_all(older(node)).map(|()| (name, dir));
     }
     let source = if damage == Damage::RollBackFile { &older_dir } else { &dir };
     let target = |file: &Path| dir.join(file.strip_prefix(source).expect("it was listed there"));

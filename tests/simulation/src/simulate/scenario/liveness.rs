@@ -81,8 +81,19 @@ impl Cluster {
         Ok(Some(outage))
     }
 
-    /// F17. Whether a power loss has left a log in doubt, while a further fault may keep a member from the election.
+    /// F17. Whether a power loss has left a log in doubt, while a further fault keeps a member from the election.
     async fn waits_for_a_member(&self, faults: &[Fault]) -> bool {
+        let can_promise = |node: usize| {
+            let disk = self.disks[node];
+            kernel::state(self.processes[node]) == ProcessState::Running
+                && !disk.hangs
+                && !disk.is_full
+                && kernel::is_linked(host(node), host((node + 1) % NODES))
+                && self.etcd.is_none_or(|_| kernel::is_linked(host(node), ETCD))
+        };
+        if (0..NODES).all(can_promise) {
+            return false;
+        }
         let mut is_in_doubt = false;
         for node in &self.nodes {
             let failover = health::report(node).await.ok().and_then(|report| report.failover);

@@ -43,7 +43,7 @@ impl Cluster {
                 Err(ArchiveError::Nothing) | Ok(PrunePlan { base: None, .. }) => {
                     (may_be_empty || may_fail).then_some(Ok(None))
                 }
-                Err(error) if may_fail => {
+                Err(error) if may_fail && is_damage(&error) => {
                     info!(%error, "the damaged archive is not pruned");
                     Some(Ok(None))
                 }
@@ -86,5 +86,14 @@ impl Cluster {
                 }
             }
         }
+    }
+}
+
+/// Whether a corrupt or missing object explains `error`.
+fn is_damage(error: &ArchiveError) -> bool {
+    match error {
+        ArchiveError::History { .. } | ArchiveError::TooShort { .. } => true,
+        ArchiveError::Place { why, .. } => why.contains("until the RW has replaced them"),
+        error => error.is_corruption(),
     }
 }
