@@ -146,7 +146,7 @@ pub fn run(
     *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
     let state = Arc::new(state);
     state.link_info.lock().commit =
-        durable.as_ref().map(|durable| durable.dir.commit()).transpose()?.flatten();
+        durable.as_ref().map(|durable| durable.dir.quorum_commit()).transpose()?.flatten();
     let hello = Hello {
         node,
         name: host.common.name.clone(),

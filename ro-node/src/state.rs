@@ -156,11 +156,11 @@ impl State {
 
     /// Persists the RW's default commit mode, which determines the promotion quorum even after a restart (E4).
     pub(crate) fn learn_commit(&self, commit: CommitMode) -> Result<(), FileError> {
-        if self.link_info.lock().commit == Some(commit) {
-            return Ok(());
-        }
-        // On disk first: if the write fails, the check above must not skip the retry.
-        if let Some(dir) = &self.dir {
+        let is_known = self.link_info.lock().commit == Some(commit);
+        // On disk first: if the write fails, the retry must not be skipped. A known mode may only be assumed (F17).
+        if let Some(dir) = &self.dir
+            && !(is_known && dir.commit().is_ok_and(|stored| stored == Some(commit)))
+        {
             dir.set_commit(commit)?;
         }
         self.link_info.lock().commit = Some(commit);

@@ -195,6 +195,11 @@ impl Config {
         self.entry_bytes_max.as_u64() as usize
     }
 
+    /// The default commit mode while this node is the RW.
+    pub fn commit(&self) -> CommitMode {
+        self.commit
+    }
+
     /// How long an RO may serve strong reads without contact with this node.
     pub fn lease(&self) -> Duration {
         self.lease

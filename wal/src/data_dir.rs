@@ -72,6 +72,7 @@ pub struct DataDir {
     /// Held while the file `node` is written, so that readers of `node` do not wait for the disk. Lock it first.
     changing_node: Mutex<()>,
     files: SmallFiles,
+    assumed_commit: Mutex<Option<CommitMode>>,
     /// Serializes access to the file `clock`, which has no copy and uses no spare.
     clock_file: Mutex<()>,
     reserve: Reserve,
@@ -117,6 +118,7 @@ impl DataDir {
             locked,
             changing_node: Mutex::new(()),
             files,
+            assumed_commit: Mutex::default(),
             clock_file: Mutex::new(()),
             reserve: Reserve::default(),
             health: DiskHealth::default(),
@@ -212,7 +214,21 @@ impl DataDir {
 
     /// Persists the default commit mode.
     pub fn set_commit(&self, commit: CommitMode) -> Result<(), FileError> {
-        self.write_json(COMMIT, &commit)
+        self.write_json(COMMIT, &commit)?;
+        *self.assumed_commit.lock() = None;
+        Ok(())
+    }
+
+    /// The commit mode from which this node derives promotion quorums.
+    pub fn quorum_commit(&self) -> Result<Option<CommitMode>, OpenError> {
+        let stored = self.commit()?;
+        Ok(self.assumed_commit.lock().or(stored))
+    }
+
+    /// Replaces [`DataDir::quorum_commit`] until a mode is persisted. The stored one stays, so that an RW still sees
+    /// that its members may know only that one.
+    pub fn assume_commit(&self, commit: CommitMode) {
+        *self.assumed_commit.lock() = Some(commit);
     }
 
     /// Where this node's log starts, even if its first segment covers earlier LSNs: the start LSN of the
@@ -351,7 +367,8 @@ fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, Op
 /// to change. That needs log format 4, because the nodes of earlier releases would ignore its doubt.
 fn keeps_id(files: &SmallFiles, target: &Path) -> bool {
     let why = target.file_name().and_then(|name| Some(name.to_str()?.rsplit_once('-')?.0));
-    why == Some(DAMAGED) && files.has_state() && files.read(DOUBT).is_some_and(|doubt| doubt != "null")
+    let doubt = files.read(DOUBT).and_then(|json| serde_json::from_str::<Epoch>(&json).ok());
+    why == Some(DAMAGED) && files.has_state() && doubt.is_some()
 }
 
 /// Extension of a quarantine directory that is not complete yet.

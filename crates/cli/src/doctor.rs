@@ -63,6 +63,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: DoctorArgs) ->
     let mut checks = machine::checks();
     checks.extend(rdma::checks());
     checks.push(file_system::copy_on_write(&args.data_dir));
+    checks.extend(file_system::creation_times(&args.data_dir));
     // Before any traffic of its own: both measure what others would notice.
     let measured =
         tokio::task::spawn_blocking(move || [measure::fdatasync(&args.data_dir), measure::loopback()]);

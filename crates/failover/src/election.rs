@@ -195,6 +195,7 @@ impl Elector {
                 refusal @ (Refusal::NoQuorum { .. }
                 | Refusal::InDoubt { .. }
                 | Refusal::NoMemberList
+                | Refusal::CopiedMemberList(_)
                 | Refusal::Lost(_)),
             ) => return Err(refusal),
             // A node that cannot be skipped is better than no RW, even with a bad disk.

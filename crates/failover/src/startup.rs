@@ -1,5 +1,7 @@
 //! The role in which a node starts (F1 to F3).
 
+use headwater_protocol::{CommitMode, Epoch};
+
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -38,6 +40,12 @@ pub fn may_resume(own: &NodeView) -> bool {
 pub fn needs_promotion(own: &NodeView) -> bool {
     let quorum = Quorum::of([own].into_iter());
     own.was_last_rw() && quorum.fences() && (own.is_in_doubt(own.epoch) || own.members.nodes.is_empty())
+}
+
+/// F17. Whether a node uses its `configured` commit mode instead of the `stored` one. A copy's mode is as old as its log, and
+/// `local` would waive the quorum that protects the later writes.
+pub fn distrusts_commit(doubt: Option<Epoch>, stored: Option<CommitMode>, configured: CommitMode) -> bool {
+    doubt == Some(Epoch::MAX) && stored == Some(CommitMode::Local) && configured.replicas() > 0
 }
 
 /// Why the last RW must start as an RO.

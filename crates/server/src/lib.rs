@@ -26,6 +26,7 @@ use std::time::Instant;
 
 use headwater_archive::Archive;
 use headwater_failover::leader_lease::lease_wait_start;
+use headwater_failover::startup::distrusts_commit;
 use headwater_node::config::{ConfigError, Fsync};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
@@ -346,6 +347,9 @@ impl Node {
                 options,
             ));
         };
+        if distrusts_commit(dir.doubt()?, dir.commit()?, self.config.rw.commit()) {
+            dir.assume_commit(self.config.rw.commit());
+        }
         // With etcd, every node with a log starts as an RO and takes part in the election.
         if self.coordination.is_none() && startup::resumes(&self.host, dir, &recovered)? {
             recovered.fits(self.config.rw.ring_bytes())?;

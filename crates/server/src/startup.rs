@@ -86,7 +86,7 @@ pub(crate) fn resumes(
     (own.id, own.cluster_id, own.epoch) = (dir.node(), Some(recovered.identity.cluster_id), history.epoch());
     (own.promised, own.members, own.fsync_off) = (dir.pledge()?.epoch, dir.members()?, flushing_is_off());
     own.advertised.clone_from(&host.address);
-    own.commit = dir.commit()?;
+    own.commit = dir.quorum_commit()?;
     own.log.insert(FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn)).doubt =
         dir.doubt()?;
     if !may_resume(&own) {

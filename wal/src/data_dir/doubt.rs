@@ -32,10 +32,15 @@ impl DataDir {
     }
 
     /// Doubts the recovered `log` if there is any sign that flushed records followed its end. If that is certain and
-    /// no other member can have them, the log is corrupt.
+    /// no other member can have them, the log is corrupt, unless the directory is a copy.
     pub(crate) fn check_end(&self, log: &LogFiles, report: &Report) -> Result<(), OpenError> {
         if self.has_lost_records_after(report.end) {
-            if matches!(&self.members()?.nodes[..], [only] if only.node == self.node()) {
+            let is_alone = matches!(&self.members()?.nodes[..], [only] if only.node == self.node());
+            let mark = FlushMark::read(&self.path);
+            if is_alone && mark.is_copy {
+                // The files of a running node are copied at different times.
+                tracing::warn!(end = %report.end, flushed = %mark.lsn, "the data directory is a copy that lacks the last writes");
+            } else if is_alone {
                 tracing::error!(
                     end = %report.end,
                     "the log ends before the LSN in log.flushed; to start without the missing writes, delete that file"

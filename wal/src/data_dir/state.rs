@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -112,7 +113,12 @@ impl State {
 /// If the file is missing or cannot be overwritten, as on a full copy-on-write file system, it is replaced.
 fn write_copy(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let overwrite = |file: File| file.write_all_at(bytes, 0).and_then(|()| flush_data(&file));
-    File::options().write(true).open(path).and_then(overwrite).or_else(|_| write_durably(path, bytes))
+    File::options().write(true).open(path).and_then(overwrite).or_else(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            warn!(file = %path.display(), %error, "cannot overwrite a state file; replacing it");
+        }
+        write_durably(path, bytes)
+    })
 }
 
 /// Whole blocks, so that the state can grow on a full disk.

@@ -171,6 +171,25 @@ fn an_unflushed_marker_is_flushed_before_the_log_is_cut() {
     });
 }
 
+/// Otherwise, a power loss would put the node in doubt again (F17).
+#[test]
+fn a_restored_directory_durably_stops_being_a_copy() {
+    let prepare = |dir: &Path| {
+        three_copied_epochs(dir);
+        let (mark, bytes) = (dir.join("log.flushed"), fs::read(dir.join("log.flushed")).unwrap());
+        fs::write(dir.join("copy"), &bytes).and_then(|()| fs::rename(dir.join("copy"), mark)).unwrap();
+        bytes
+    };
+    check_every_crash(
+        Disk::Roomy,
+        prepare,
+        |dir| follow(dir, 17),
+        |dir, copied, has_returned| {
+            assert!(!has_returned || fs::read(dir.join("log.flushed")).unwrap() != *copied)
+        },
+    );
+}
+
 fn check_promotion(disk: Disk, keep: usize) {
     check_every_crash(
         disk,

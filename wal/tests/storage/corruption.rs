@@ -157,6 +157,25 @@ fn on_an_ro_only_the_marker_proves_durability() {
     }
 }
 
+/// After a quarantine, a node receives its own epoch again. Those records were flushed on its former disk.
+#[test]
+fn in_an_own_epoch_that_was_received_again_only_the_marker_proves_durability() {
+    let model = Model::new(false);
+    let lost = model.written.len() - 5;
+    assert!(model.proven(&[lost]));
+    let (record, marker) = (&model.written[lost], model.dir.path().join("log.copied"));
+    let copied_up_to = |lsn: Lsn| {
+        fs::write(&marker, [lsn.get(), !lsn.get()].map(u64::to_le_bytes).concat()).unwrap();
+        read(model.dir.path()).1.map(|report| report.end)
+    };
+    change_byte(&record.file, record.offset, 1, || {
+        assert_eq!(copied_up_to(record.info.start).unwrap(), record.info.start);
+        for lsn in [Lsn::ZERO, record.info.end] {
+            assert!(matches!(copied_up_to(lsn), Err(OpenError::Damaged(_))), "{lsn}");
+        }
+    });
+}
+
 #[test]
 fn every_changed_byte_of_a_header_block_is_found() {
     let model = Model::new(false);

@@ -308,3 +308,12 @@ fn a_restart_cannot_begin_a_new_term() {
     let refused = with_identity(dir.path(), last_of_its_term).err().unwrap();
     assert!(matches!(refused, OpenError::InvalidOptions(_)), "{refused}");
 }
+
+#[test]
+#[should_panic(expected = "commit LSN")]
+fn the_commit_lsn_cannot_pass_the_flushed_lsn() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = Log::open(dir.path()).unwrap();
+    let appended = log.append(&change(0, 10));
+    log.wal.set_published(appended);
+}

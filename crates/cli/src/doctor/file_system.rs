@@ -1,4 +1,4 @@
-//! Whether a node survives a full disk on this file system (W5).
+//! Whether a node on this file system survives a full disk (W5), and notices a copy of its directory (F17).
 
 use std::path::Path;
 
@@ -26,5 +26,27 @@ pub(super) fn copy_on_write(dir: &Path) -> Check {
         Err(error) => {
             Check::warn(&check, error.to_string(), "pass an existing directory, and run as the node's user")
         }
+    }
+}
+
+/// A warning if the file system records no creation times.
+pub(super) fn creation_times(dir: &Path) -> Option<Check> {
+    dir.metadata().ok()?.created().err().map(|_| {
+        Check::warn(
+            &format!("creation times in {}", dir.display()),
+            "not recorded".into(),
+            "a node cannot notice that its data directory is a restored copy; use ext4, XFS or btrfs",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_creation_times_has_a_warning() {
+        assert!(creation_times(Path::new("/proc")).is_some());
+        assert!(creation_times(tempfile::tempdir().unwrap().path()).is_none());
     }
 }

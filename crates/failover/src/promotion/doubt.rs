@@ -28,6 +28,12 @@ pub(super) fn check<'a>(
     }
     let trusted = promised.clone().filter(|node| survey.trusts(node));
     let Some(node) = trusted.clone().find(|node| node.is_in_doubt(epoch)) else { return Ok(()) };
+    // With n ≤ k, all members can be copies from before the cluster grew. A new node knows nothing about that.
+    let is_too_small = Some(quorum.members.nodes.len()) <= quorum.replicas();
+    let is_member = |node: &&NodeView| quorum.members.nodes.iter().any(|member| node.is_member(member));
+    if is_too_small && trusted.clone().filter(is_member).all(|node| node.is_in_doubt(Epoch::MAX)) {
+        return Err(Refusal::CopiedMemberList(node.name.clone()));
+    }
     let mut absent = quorum.missing(promised.clone());
     // A node with a new id has taken that member's place, so waiting for it would reveal nothing more.
     absent.retain(|member| {

@@ -72,6 +72,12 @@ pub enum Refusal {
          Start the other members, or accept a loss of writes with `headwater promote --force`"
     )]
     NoMemberList,
+    /// The only member list is that of a copied directory, and is too short for the commit mode (F17).
+    #[error(
+        "the data directory of {0} is a copy from a cluster with too few members to commit, which may have grown since. \
+         Run `headwater promote` with all current nodes in --nodes, or with --force if it has not grown"
+    )]
+    CopiedMemberList(String),
     /// The target is not the most up-to-date node.
     #[error("{} is behind {}", .target.0, .best.0)]
     Behind {

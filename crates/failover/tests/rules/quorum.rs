@@ -2,7 +2,9 @@
 
 use headwater_failover::promotion::{Mode, Refusal};
 use headwater_failover::quorum::Quorum;
+use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::CommitMode::{Applied, Flushed, Local, Received};
+use headwater_protocol::Epoch;
 
 use crate::fixtures::*;
 
@@ -124,7 +126,7 @@ fn f3_a_copy_does_not_promise_for_its_original() {
 #[test]
 fn f3_a_rolled_back_rw_counts_toward_no_quorum() {
     let mut nodes = cluster(3, 1);
-    nodes[0].role = headwater_failover::NodeRole::Ro;
+    nodes[0].role = NodeRole::Ro;
     assert!(promote(Mode::Failover, None, &nodes[..2]).is_ok());
     set_log(&mut nodes[0], 50, 50);
     assert!(matches!(promote(Mode::Failover, None, &nodes[..2]), Err(Refusal::NoQuorum { promised: 1, .. })));
@@ -144,5 +146,24 @@ fn f5_terms_are_skipped_only_where_quorums_can_split() {
         let nodes = cluster(n, k);
         assert!(!Quorum::of(nodes.iter()).can_split(), "{n}, {k}");
         assert_eq!(plan(Mode::Forced, None, &nodes[n - 1..]).unwrap().pledge().epoch, NEXT_TERM, "{n}, {k}");
+    }
+}
+
+#[test]
+fn f17_copies_alone_are_no_quorum_of_a_list_that_is_too_short_to_commit() {
+    for (n, k, copies, is_allowed) in [(1, 1, 1, false), (2, 2, 2, false), (2, 2, 1, true), (2, 1, 2, true)] {
+        let mut nodes = cluster(n, k);
+        nodes[0].role = NodeRole::Ro;
+        nodes[..copies].iter_mut().for_each(|node| log(node).doubt = Some(Epoch::MAX));
+        let mut blank = NodeView::default();
+        (blank.id, blank.address, blank.keeps_log) = (id(9), "blank".into(), true);
+        blank.log = Some(Default::default());
+        start_epoch(&mut blank, Epoch::NONE, 0);
+        nodes.push(blank);
+        match promote(Mode::Failover, None, &nodes) {
+            Err(Refusal::CopiedMemberList(_)) => assert!(!is_allowed, "{n} {k} {copies}"),
+            result => assert!(is_allowed && result.is_ok(), "{n} {k} {copies}: {result:?}"),
+        }
+        assert!(promote(Mode::Forced, None, &nodes).is_ok());
     }
 }

@@ -118,6 +118,66 @@ async fn f17_an_election_does_not_rely_on_an_older_copy_of_a_directory() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_cold_backup_that_overwrites_the_files_in_place_is_noticed() {
+    let mut cluster = start("flushed 1", None).await;
+    back_up(&cluster);
+    cluster.crash_rw().await;
+    cluster.settled(FIRST.next()).await;
+    stop_with_a_lagging_node(&mut cluster).await;
+    let [rw, ro, lagging] = three(&mut cluster);
+    files(ro, "wal").into_iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    copy_all(&backup(ro), &ro.data_dir()).unwrap();
+    ro.start().await;
+    lagging.start().await;
+    let client = lagging.client(PATIENCE).await;
+    assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains(WAITING)).await;
+    rw.start().await;
+    assert_recovers(&cluster, FIRST, 60, BYTES).await;
+}
+
+/// The copy knows neither the ROs nor, with `local`, that commits wait for one.
+async fn a_copy_from_before_the_cluster_grew_waits(commit: &str, etcd: Option<&Etcd>) {
+    let mut flags = vec![("commit", commit)];
+    flags.extend(etcd.into_iter().flat_map(|etcd| [("etcd", etcd.endpoint()), ("etcd-ttl", "2s")]));
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    cluster.rw.kill();
+    copy_all(&cluster.rw.data_dir(), &backup(&cluster.rw)).unwrap();
+    cluster.rw.set("commit", "flushed 1").start().await;
+    for name in ["first", "second"] {
+        let mut ro = cluster.ro(name, cluster.rw.address(), "tcp");
+        for (flag, value) in &flags[1..] {
+            ro.set(flag, value);
+        }
+        ro.set("commit", "flushed 1").start().await;
+        ro.attached().await;
+        cluster.ros.push(ro);
+    }
+    write(&cluster.rw, 0..10, BYTES).await;
+    crash(three(&mut cluster));
+    restore_directory(&cluster.rw);
+    cluster.rw.start().await;
+    cluster.rw.logged("is a copy from a cluster with too few members").await;
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    if etcd.is_none() {
+        promote(&cluster.client().await, &Promotion::default()).await;
+    }
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
+    assert!(!cluster.ros.iter().any(is_quarantined));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_copy_from_before_the_cluster_grew_is_not_promoted_alone() {
+    let etcd = Etcd::start().await;
+    tokio::join!(
+        a_copy_from_before_the_cluster_grew_waits("flushed 1", None),
+        a_copy_from_before_the_cluster_grew_waits("local", None),
+        a_copy_from_before_the_cluster_grew_waits("local", Some(&etcd)),
+    );
+}
+
 /// The lagging node has reached that epoch, which would end any other doubt.
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_a_copy_may_lack_the_writes_of_a_later_epoch() {
@@ -203,6 +263,59 @@ async fn a_lone_rw_drops_a_flushed_record_only_if_the_operator_accepts_that() {
     fs::remove_file(cluster.rw.data_dir().join("log.flushed")).unwrap();
     cluster.rw.start().await;
     assert_recovers(&cluster, FIRST, 10, BYTES).await;
+}
+
+/// `cp` can read a running node's segment before a write, and `log.flushed` after it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_rw_starts_from_a_copy_that_was_taken_while_it_ran() {
+    for format in ["3", "4"] {
+        let mut cluster = Cluster::start(&[("log-format-max", format)], &[]).await;
+        cluster.history().waive("the copy lacks the last write");
+        write(&cluster.rw, 0..10, BYTES).await;
+        back_up(&cluster);
+        write_a_marked_entry(&cluster.rw).await;
+        cluster.rw.kill();
+        fs::copy(cluster.rw.data_dir().join("log.flushed"), backup(&cluster.rw).join("log.flushed")).unwrap();
+        restore_directory(&cluster.rw);
+        cluster.rw.start().await;
+        cluster.rw.logged("a copy that lacks the last writes").await;
+        assert_recovers(&cluster, FIRST, 10, BYTES).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_forced_promotion_starts_a_cluster_from_one_copy() {
+    let mut cluster = start("flushed 1", None).await;
+    back_up(&cluster);
+    crash(three(&mut cluster));
+    cluster.nodes().skip(1).for_each(|ro| fs::remove_dir_all(ro.data_dir()).unwrap());
+    restore_directory(&cluster.rw);
+    cluster.rw.start().await;
+    let client = cluster.rw.client(PATIENCE).await;
+    assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains("quorum")).await;
+    promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    for ro in &mut cluster.ros {
+        ro.start().await;
+    }
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_record_its_flushed_lsn_logs_that_once_and_serves() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    write(&cluster.rw, 0..10, BYTES).await;
+    let mark = cluster.rw.data_dir().join("log.flushed");
+    cluster.rw.pause();
+    fs::remove_file(&mark).and_then(|()| fs::create_dir(&mark)).unwrap();
+    cluster.rw.resume();
+    for seqno in 10..13 {
+        sleep(MARK_INTERVAL).await;
+        write(&cluster.rw, seqno..seqno + 1, BYTES).await;
+    }
+    cluster.rw.logged("cannot record the flushed LSN").await;
+    assert_eq!(cluster.rw.log().matches("cannot record the flushed LSN").count(), 1);
+    cluster.crash_rw().await;
+    assert_recovers(&cluster, FIRST, 13, BYTES).await;
 }
 
 /// The promise keeps the RO from its RW, so only a promotion can bring it back.
