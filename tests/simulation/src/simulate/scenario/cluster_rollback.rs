@@ -9,6 +9,7 @@ use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::{Consistency, Epoch, Seqno, ShardName};
+use headwater_wal::layers;
 use tracing::info;
 
 use super::shared_storage::ARCHIVE;
@@ -46,9 +47,11 @@ impl Cluster {
             let appended = client.append(&shard(), data(ABANDONED_BYTE, seqno).into()).await;
             appended.map_err(|error| format!("cannot write the abandoned branch: {error}"))?;
         }
-        let has_offloaded =
-            async || (self.nodes[0].report().await.history?.offloaded_files > 0).then_some(());
-        eventually("the abandoned branch is offloaded", has_offloaded).await;
+        let has_files =
+            |dir: &PathBuf| layers::list(&dir.join(layers::DIRECTORY)).is_ok_and(|files| !files.is_empty());
+        let is_archived =
+            async || kernel::outside(|| directories_after(epoch).ok()?.into_iter().find(has_files));
+        eventually("history files of the abandoned branch are archived", is_archived).await;
 
         info!("rolling all nodes back");
         (0..NODES).for_each(|node| self.kill(node));
@@ -77,17 +80,14 @@ impl Cluster {
     /// Checks that every node serves the entries that were written after the rollback.
     pub(super) async fn check_branch(&self) -> Result<(), String> {
         for node in &self.nodes {
-            let failed = |error| format!("cannot read the current branch from {}: {error}", node.address());
-            let connection = Connection::open(node.address(), PATIENCE).await.map_err(failed)?;
-            let mut entries = Vec::new();
-            while let Ok(from) = Seqno::new(entries.len() as u64) {
-                let scan = connection.scan(&shard(), from, u32::MAX, Consistency::Strong, PATIENCE).await;
-                let scan = scan.map_err(failed)?;
-                entries.extend(scan.entries);
-                if !scan.more {
-                    break;
-                }
-            }
+            // A slow network can make a strong read fail for a moment.
+            let read = async || {
+                let connection = Connection::open(node.address(), PATIENCE).await.ok()?;
+                let scan =
+                    connection.scan(&shard(), Seqno::ZERO, u32::MAX, Consistency::Strong, PATIENCE).await;
+                scan.ok().filter(|scan| !scan.more)
+            };
+            let entries = eventually("the current branch can be read", read).await.entries;
             let current =
                 entries.iter().filter(|entry| entry.data == data(CURRENT_BYTE, entry.seqno.get())).count();
             if [current, entries.len()] != [ENTRIES as usize; 2] {

@@ -84,7 +84,7 @@ impl Cluster {
     /// others can stop too, one of them early. They all start in any order.
     pub(super) async fn damage_nodes(&mut self, load: &Load) -> Result<(), String> {
         self.end_promotions().await;
-        let mut rw = self.heal().await?;
+        let rw = self.heal().await?;
         let mut victims = Vec::from_iter(0..NODES);
         self.chance.shuffle(&mut victims);
         victims.truncate(if self.commit == CommitMode::Flushed(2) { self.chance.usize(1..=2) } else { 1 });
@@ -95,10 +95,12 @@ impl Cluster {
         let lacks_epoch = self.chance.u32(..3) == 0;
         if lacks_epoch {
             self.kill(rw);
-            rw = self.heal().await?;
+            self.heal().await?;
         }
         self.rest(20..200).await;
         load.writes(10).await;
+        // A node that was in doubt may have taken its role back meanwhile (F17).
+        let rw = self.heal().await?;
 
         let stops_all = matches!(self.commit, CommitMode::Flushed(_)) && self.chance.u32(..4) > 0;
         let lagging = (0..NODES).find(|node| ![rw, victims[0]].contains(node));

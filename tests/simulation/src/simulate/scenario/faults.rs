@@ -78,7 +78,7 @@ impl Fault {
         matches!(self, Fault::CutFromEtcd | Fault::EtcdFrozen | Fault::EtcdWiped)
     }
 
-    pub(super) fn cuts_power(self) -> bool {
+    fn cuts_power(self) -> bool {
         matches!(self, Fault::PowerLoss | Fault::PowerLossAfterCrash | Fault::Blackout)
     }
 
@@ -92,7 +92,7 @@ impl Fault {
         !is_shared && !self.ends_several_nodes()
     }
 
-    fn ends_a_node(self) -> bool {
+    pub(super) fn ends_a_node(self) -> bool {
         let is_crash = matches!(self, Fault::Kill | Fault::KillInFileChange | Fault::FailedFlush);
         is_crash || self.cuts_power() || self.ends_several_nodes()
     }

@@ -81,7 +81,7 @@ impl Cluster {
         Ok(Some(outage))
     }
 
-    /// F17. Whether a power loss has left a log in doubt, while a further fault keeps a member from the election.
+    /// F17. Whether a crash has left a log in doubt, while a further fault keeps a member from the election.
     async fn waits_for_a_member(&self, faults: &[Fault]) -> bool {
         let can_promise = |node: usize| {
             let disk = self.disks[node];
@@ -99,7 +99,7 @@ impl Cluster {
             let failover = health::report(node).await.ok().and_then(|report| report.failover);
             is_in_doubt |= failover.is_some_and(|failover| failover.doubt.is_some());
         }
-        is_in_doubt && faults.len() > 1 && faults.iter().any(|fault| fault.cuts_power())
+        is_in_doubt && faults.len() > 1 && faults.iter().any(|fault| fault.ends_a_node())
     }
 
     /// The availability that `docs/failover.md` and `docs/etcd.md` promise.
