@@ -88,7 +88,7 @@ fn offloaded_entries_survive_faults_and_a_prune() {
 /// The first two turns run while the archive has the abandoned branch.
 #[test]
 fn a_cluster_that_was_rolled_back_never_reads_the_abandoned_branch() {
-    let (is_right, said) = simulate(&["--seed", "4001", "--turns", "3", "--accidents", "0"]);
+    let (is_right, said) = simulate(&["--seed", "4040", "--turns", "3", "--accidents", "0"]);
     assert!(is_right, "{said}");
     let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
     for count in [&outcome["archive_read_bytes"], &outcome["faults"]["cluster-rollback"]] {
