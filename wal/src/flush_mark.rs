@@ -4,7 +4,8 @@
 //! of the directory, the file was created at another time. A running node keeps replacing the file, so that this also
 //! holds for a copy that overwrites the directory's files in place.
 //!
-//! A new file is flushed before it gets its name, so a power loss leaves a valid one. Updates are not flushed. Errors are only logged, because the node needs this file only to notice damage.
+//! A new file is flushed before it gets its name, so a power loss leaves a valid one. Updates are not flushed.
+//! Errors are only logged, because the node needs this file only to notice damage.
 
 use std::fs::{self, File};
 use std::io;

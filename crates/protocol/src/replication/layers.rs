@@ -100,15 +100,15 @@ pub enum Response {
         /// Its size.
         bytes: u64,
     },
-    /// Neither the sender nor its archive has that layer. An earlier release cannot decode this, and tries another source.
-    Lost {
-        /// The end of the layer's range.
-        to: Lsn,
-    },
     /// Ends the connection. [`ToRo::Refused`](super::ToRo::Refused) also decodes as this.
     Refused {
         /// The reason.
         message: String,
+    },
+    /// Neither the sender nor its archive has that layer. An earlier release cannot decode this, and tries another source.
+    Lost {
+        /// The end of the layer's range.
+        to: Lsn,
     },
 }
 

@@ -151,9 +151,9 @@ async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file()
     assert_lacks(&ro, "a", &[0], end - 1..end).await;
     assert_feed_fails(&ro).await;
     assert!(ro.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::HistoryCorrupt));
-    let bounds = writer.bounds(&[shard.clone()], Strong).await.unwrap().shards;
-    assert_eq!(embedded.bounds(&[shard.clone()], Strong).await.unwrap().shards, bounds);
-    assert_eq!(ro.client(PATIENCE).await.bounds(&[shard.clone()], Strong).await.unwrap().shards, bounds);
+    let bounds = writer.bounds(&[name("a")], Strong).await.unwrap().shards;
+    assert_eq!(embedded.bounds(&[name("a")], Strong).await.unwrap().shards, bounds);
+    assert_eq!(ro.client(PATIENCE).await.bounds(&[name("a")], Strong).await.unwrap().shards, bounds);
 
     // The second flip repairs the RW's file. The RW then serves what the embedded replica lacks.
     cluster.rw.kill();
