@@ -26,11 +26,11 @@ async fn any_checkpoint_and_the_later_log_are_enough() {
         fs::rename(checkpoint, checkpoint.with_extension("aside")).unwrap();
     }
     assert!(restored(dir.path(), "log-only", &[]).await.1 == writer.state);
-    for checkpoint in &checkpoints {
+    for (index, checkpoint) in checkpoints.iter().enumerate() {
         let from = start_of(checkpoint);
         fs::rename(checkpoint.with_extension("aside"), checkpoint).unwrap();
         delete(objects(&archive, ".log").iter().filter(|object| end_of(object) <= from));
-        assert!(restored(dir.path(), &format!("from-{from}"), &[]).await.1 == writer.state);
+        assert!(restored(dir.path(), &format!("from-{index}"), &[]).await.1 == writer.state);
         let (code, report) = verify(&archive).await;
         assert_eq!((code, &report["ranges"][0]["to_lsn"]), (0, &writer.end.get().into()), "{report}");
         delete([checkpoint]);
