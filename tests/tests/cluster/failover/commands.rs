@@ -94,8 +94,13 @@ async fn f7_a_switchover_whose_target_fails_is_rolled_back() {
         fs::remove_file(&obstacle).and_then(|()| fs::create_dir(&obstacle)).unwrap();
         let is_rolled_back =
             |error: &PromotionError| error.to_string().contains("rolled back, and rw is the RW");
-        assert_not_promoted(&cluster.client().await, &switchover("ro0"), is_rolled_back).await;
-        fs::remove_dir(obstacle).unwrap();
+        // The target exits if it still cannot write when it attaches, after the RW's wait for the leases.
+        let repair = async {
+            cluster.rw.logged("promotion accepted").await;
+            fs::remove_dir(obstacle).unwrap();
+        };
+        let (client, switchover) = (cluster.client().await, switchover("ro0"));
+        tokio::join!(assert_not_promoted(&client, &switchover, is_rolled_back), repair);
         assert_eq!(cluster.rw.status().await.role, Role::Rw);
         append(&cluster.rw).await;
         assert_entries(&cluster, 10).await;
