@@ -44,6 +44,7 @@ mod connection;
 mod error;
 mod feed;
 mod forget;
+mod durability;
 mod member_address;
 mod nodes;
 mod operation;
@@ -73,6 +74,7 @@ pub use confirm_clock::ClockConfirmation;
 pub use connection::Connection;
 pub use error::ClientError;
 pub use feed::{Feed, FeedError};
+pub use headwater_protocol::annotations::WriteLoss;
 pub use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
 pub use headwater_protocol::feed::{
     ChangeKind, FeedBatch, FeedChange, FeedGap, FeedPosition, FeedStart, InvalidPosition,

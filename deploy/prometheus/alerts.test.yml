@@ -196,6 +196,10 @@ tests:
       - { series: 'headwater_problem{instance="brief", problem="certificate-expiring"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="log-in-doubt"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="log-in-doubt"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="failover-impossible"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="failover-impossible"}', values: 0x14 1 }
+      - { series: 'headwater_problem{instance="lasting", problem="writes-lost"}', values: 1x15 }
+      - { series: 'headwater_problem{instance="brief", problem="writes-lost"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="clock-jumped"}', values: 1x15 }
       - { series: 'headwater_problem{instance="brief", problem="clock-jumped"}', values: 0x14 1 }
       - { series: 'headwater_problem{instance="lasting", problem="member-missing"}', values: 1x15 }
@@ -217,6 +221,8 @@ tests:
           - { labels: '{alertname="HeadwaterDiskLow", instance="lasting", problem="disk-low"}', value: 1 }
           - { labels: '{alertname="HeadwaterCertificateExpiring", instance="lasting", problem="certificate-expiring"}', value: 1 }
           - { labels: '{alertname="HeadwaterLogInDoubt", instance="lasting", problem="log-in-doubt"}', value: 1 }
+          - { labels: '{alertname="HeadwaterFailoverImpossible", instance="lasting", problem="failover-impossible"}', value: 1 }
+          - { labels: '{alertname="HeadwaterWritesLost", instance="lasting", problem="writes-lost"}', value: 1 }
           - { labels: '{alertname="HeadwaterClockJumped", instance="lasting", problem="clock-jumped"}', value: 1 }
           - { labels: '{alertname="HeadwaterMemberMissing", instance="lasting", problem="member-missing"}', value: 1 }
 

@@ -173,6 +173,16 @@ groups:
           description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
           runbook: docs/runbooks.md#repair-history-files
 
+      - alert: HeadwaterWritesLost
+        expr: headwater_problem{problem="writes-lost"} == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          problem: writes-lost
+          summary: '{{ $labels.instance }}: A promotion may have lost acknowledged writes'
+          description: Check the applications' latest writes, then run `headwater acknowledge-loss`.
+          runbook: docs/runbooks.md#repair-replication
+
       - alert: HeadwaterLogInDoubt
         expr: headwater_problem{problem="log-in-doubt"} == 1
         for: 5m
@@ -283,6 +293,16 @@ groups:
           problem: member-missing
           summary: '{{ $labels.instance }}: A member is missing'
           description: Start it. If it is lost, remove it with `headwater forget`.
+          runbook: docs/runbooks.md#repair-replication
+
+      - alert: HeadwaterFailoverImpossible
+        expr: headwater_problem{problem="failover-impossible"} == 1
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          problem: failover-impossible
+          summary: '{{ $labels.instance }}: Too few members for a failover'
+          description: Start the absent members. Remove those that are gone for good with `headwater forget`.
           runbook: docs/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaDoesNotCount

@@ -1,5 +1,6 @@
 use headwater_attach::Choice;
 use headwater_node::config::{Setting, Switch};
+use headwater_protocol::CommitMode;
 use headwater_settings::{address, de, list};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -14,6 +15,11 @@ pub struct Config {
     pub(crate) read_lease: Switch,
     #[serde(default, deserialize_with = "peers")]
     peers: String,
+    #[serde(default = "on", deserialize_with = "de::keyword")]
+    voter: Switch,
+    /// The node's setting `commit`, if it has one. The RO only reports it (F21).
+    #[serde(skip)]
+    pub commit_setting: Option<CommitMode>,
 }
 
 impl Config {
@@ -43,7 +49,19 @@ impl Config {
             "HOST[:PORT],...",
             "Addresses of the cluster's nodes; an RO finds the RW through them, and an empty rw-node bootstraps only after all have responded that they are empty too",
         ),
+        Setting(
+            "voter",
+            "on|off",
+            "Whether an RO with a data directory is a member, which counts toward quorums and can become the RW\n\n\
+             With off, it only serves reads, and can be added and removed freely. A member that restarts with off is \
+             removed once the other ROs meet the commit mode.",
+        ),
     ];
+
+    /// Whether the setting `voter` is on.
+    pub fn is_voter(&self) -> bool {
+        self.voter == Switch::On
+    }
 
     /// The addresses in the setting `peers`.
     pub fn peers(&self) -> impl Iterator<Item = &str> {
@@ -63,8 +81,19 @@ impl Config {
 
 impl Default for Config {
     fn default() -> Config {
-        Config { rw: None, transport: Choice::Auto, read_lease: Switch::Off, peers: String::new() }
+        Config {
+            rw: None,
+            transport: Choice::Auto,
+            read_lease: Switch::Off,
+            peers: String::new(),
+            voter: on(),
+            commit_setting: None,
+        }
     }
+}
+
+fn on() -> Switch {
+    Switch::On
 }
 
 fn rw<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {

@@ -141,6 +141,9 @@ pub fn run(
         stop.clone(),
     );
     state.memory = host.memory().clone();
+    state.is_voter &= config.is_voter();
+    state.annotations = state.stored_members().annotations.into();
+    state.commit_setting = config.commit_setting;
     // A log that has reached a later epoch is no longer in doubt.
     let doubt = durable.as_ref().map(|durable| durable.dir.doubt()).transpose()?.flatten();
     *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
@@ -153,7 +156,7 @@ pub fn run(
         address: host.address.clone(),
         cluster: host.common.cluster.clone(),
         cluster_id: None,
-        keeps_log: durable.is_some(),
+        keeps_log: state.is_voter,
         pledged: Epoch::NONE,
     };
     let (rdma, identity_here) = (host.common.rdma.clone(), host.identity.clone());

@@ -303,7 +303,7 @@ impl Ro {
             disk_full: state.dir.as_ref().is_some_and(|dir| dir.health().is_full()),
             fsync_off: flushing_is_off(),
             pledged: state.control.reported_promise(),
-            keeps_log: state.dir.is_some(),
+            keeps_log: state.is_voter,
             members: state.seeds.lock().members().clone(),
             commit: info.commit,
             replicas: Vec::new(),

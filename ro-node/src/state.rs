@@ -6,8 +6,11 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
+use headwater_failover::commit_mode::stores_list_first;
+use headwater_failover::quorum::Quorum;
 use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer};
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
@@ -32,6 +35,9 @@ pub(crate) struct State {
     /// `None` until the node has a log.
     pub(crate) identity: Mutex<Option<LogIdentity>>,
     pub(crate) dir: Option<Arc<DataDir>>,
+    /// F20. Other nodes, of any version, treat a non-voter as an RO without a log.
+    pub(crate) is_voter: bool,
+    pub(crate) commit_setting: Option<CommitMode>,
     pub(crate) control: Control,
     /// The RW has lost records that this node has committed (F8). Cleared when it attaches.
     pub(crate) rollback_detected: AtomicBool,
@@ -40,6 +46,8 @@ pub(crate) struct State {
     /// The latest epoch whose records the log may have lost (F17).
     pub(crate) doubt: Mutex<Option<Epoch>>,
     pub(crate) seeds: Mutex<SeedAddresses>,
+    /// Those of the stored member list.
+    pub(crate) annotations: Mutex<Annotations>,
     /// Serializes writes of the member list. `seeds` is not held during the write, so a hung disk cannot block a status
     /// request (E5).
     members_write: Mutex<()>,
@@ -90,11 +98,14 @@ impl State {
             replica: Arc::new(ReplicaState::new(initial.log.clone(), positions)),
             identity: Mutex::new(initial.kept.as_ref().and_then(|kept| kept.identity.clone())),
             dir: initial.kept.as_ref().map(|kept| kept.dir.clone()),
+            is_voter: initial.kept.is_some(),
+            commit_setting: None,
             control: Control::new(pledge, position),
             rollback_detected: AtomicBool::new(false),
             attach_failing: AtomicBool::new(false),
             doubt: Mutex::new(None),
             seeds: Mutex::new(seeds),
+            annotations: Mutex::default(),
             members_write: Mutex::new(()),
             role_stop,
             follower: OnceLock::new(),
@@ -137,25 +148,62 @@ impl State {
     /// promotion derives its quorum from it (E4).
     pub(crate) fn learn_members(&self, members: WithFormats<Members>) -> Result<(), FileError> {
         let _writing = self.members_write.lock();
-        if members.value.version() <= self.seeds.lock().members().version() {
+        let (version, known) = (members.value.version(), self.seeds.lock().members().version());
+        // The same list may have come without its extensions, with a checkpoint or a promotion.
+        let lacks_extensions =
+            |stored: WithFormats<Members>| stored.value == members.value && stored != members;
+        if version <= known && !(version == known && lacks_extensions(self.stored_members())) {
             return Ok(());
         }
         // On disk first: a list that this node has reported must survive a restart.
         if let Some(dir) = &self.dir {
             dir.set_members_with_formats(&members)?;
         }
+        *self.annotations.lock() = members.annotations;
         self.seeds.lock().learn(members.value);
         Ok(())
     }
 
-    /// Like [`State::learn_members`], for a list that comes without log formats. The known ones stay.
-    pub(crate) fn learn_members_without_formats(&self, members: Members) -> Result<(), FileError> {
-        let stored = self.dir.as_ref().and_then(|dir| dir.members_with_formats().ok());
-        self.learn_members(WithFormats::new(members, stored.unwrap_or_default().formats))
+    /// Persists a promotion's member list if it is newer, and adds its `annotations` (F23). The known log formats stay.
+    pub(crate) fn learn_promotion(
+        &self,
+        members: Members,
+        annotations: &Annotations,
+    ) -> Result<(), FileError> {
+        let Some(dir) = &self.dir else { return Ok(()) };
+        let _writing = self.members_write.lock();
+        let known = self.seeds.lock().members().clone();
+        let stored = self.stored_members();
+        let mut next = stored.with(if members.version() > known.version() { members } else { known });
+        next.annotations.merge(annotations);
+        if next != stored {
+            dir.set_members_with_formats(&next)?;
+            *self.annotations.lock() = next.annotations;
+            self.seeds.lock().learn(next.value);
+        }
+        Ok(())
+    }
+
+    /// Empty without a data directory.
+    pub(crate) fn stored_members(&self) -> WithFormats<Members> {
+        self.dir.as_ref().and_then(|dir| dir.members_with_formats().ok()).unwrap_or_default()
+    }
+
+    /// Persists an RW's default commit mode and member list, in the order that a crash in between allows (F21).
+    pub(crate) fn learn_quorum(
+        &self,
+        commit: CommitMode,
+        members: WithFormats<Members>,
+    ) -> Result<(), FileError> {
+        if stores_list_first(self.link_info.lock().commit, commit) {
+            self.learn_members(members).and_then(|()| self.learn_commit(commit))
+        } else {
+            self.learn_commit(commit).and_then(|()| self.learn_members(members))
+        }
     }
 
     /// Persists the RW's default commit mode, which determines the promotion quorum even after a restart (E4).
-    pub(crate) fn learn_commit(&self, commit: CommitMode) -> Result<(), FileError> {
+    fn learn_commit(&self, commit: CommitMode) -> Result<(), FileError> {
         let is_known = self.link_info.lock().commit == Some(commit);
         // On disk first: if the write fails, the retry must not be skipped. A known mode may only be assumed (F17).
         if let Some(dir) = &self.dir
@@ -196,6 +244,10 @@ impl State {
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
         status.attach_failing = self.attach_failing.load(Ordering::Relaxed);
         status.doubt = doubt;
+        status.annotations = self.annotations.lock().clone();
+        status.commit_setting = self.commit_setting;
+        let members = self.seeds.lock().members().clone();
+        status.promotion_quorum = Some(Quorum::new(members, self.link_info.lock().commit).size());
         status
     }
 

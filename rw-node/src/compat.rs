@@ -7,10 +7,24 @@ use headwater_wal::{EpochOptions, LogState};
 
 use crate::{Config, Ended, HeldLease, LeaderLease, RwError};
 
-/// Like [`run`](crate::run), for an RW that steps down as soon as it loses `mandate`.
+#[deprecated(note = "use `run_epoch`")]
+#[doc(hidden)]
+pub fn run(
+    host: &Host,
+    server: Server,
+    config: &Config,
+    initial: LogState,
+    options: &EpochOptions,
+    lease: Option<LeaderLease>,
+    archive: Option<Archive>,
+) -> Result<Ended, RwError> {
+    Ok(crate::run_epoch(host, server, config, initial, options, lease, archive)?.0)
+}
+
+/// Like [`run_epoch`](crate::run_epoch), for an RW that steps down as soon as it loses `mandate`.
 ///
 /// It never starts log format 3: the released ways to recover a `standing` drop the entries' times.
-#[deprecated(note = "use `run`")]
+#[deprecated(note = "use `run_epoch`")]
 #[doc(hidden)]
 pub fn reign(
     host: &Host,
@@ -23,7 +37,7 @@ pub fn reign(
 ) -> Result<Ended, RwError> {
     let lease = mandate.map(|held| LeaderLease { held, key: None });
     let config = Config { log_format_max: config.log_format_max.min(formats::COMMITS), ..config.clone() };
-    crate::run(host, server, &config, standing, options, lease, archive)
+    Ok(crate::run_epoch(host, server, &config, standing, options, lease, archive)?.0)
 }
 
 #[deprecated(note = "use `LeaseCheck`")]

@@ -2,6 +2,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use headwater_failover::commit_mode::EpochMode;
 use headwater_node::config::{ConfigError, Setting, Switch};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
@@ -62,6 +63,9 @@ pub struct Config {
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
     pub(crate) lease: Duration,
     pub(crate) commit: CommitMode,
+    /// Whether `commit` overrides the settings of later RWs.
+    #[serde(skip)]
+    pub(crate) commit_pinned: bool,
     #[serde(deserialize_with = "de::keyword")]
     pub(crate) commit_when_short: WhenShort,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -141,8 +145,8 @@ impl Config {
             "commit",
             "MODE",
             "Default commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs\n\n\
-             Set the same mode on all nodes. Change N only while all are up, because writes wait until \
-             every member knows it.",
+             It is the mode of a new cluster. A node without this setting keeps the cluster's mode when it becomes \
+             the RW. Change the mode with `headwater commit-mode`, which overrides this setting from then on.",
         ),
         Setting(
             "commit_when_short",
@@ -193,6 +197,11 @@ impl Config {
     /// The maximum size of an entry.
     pub fn entry_bytes_max(&self) -> usize {
         self.entry_bytes_max.as_u64() as usize
+    }
+
+    /// These settings, with the commit mode of a new epoch.
+    pub fn with_commit(&self, commit: EpochMode) -> Config {
+        Config { commit: commit.mode, commit_pinned: commit.pinned, ..self.clone() }
     }
 
     /// The default commit mode while this node is the RW.
@@ -268,6 +277,7 @@ impl Default for Config {
             page_entries: 64,
             lease: Duration::from_millis(500),
             commit: CommitMode::Local,
+            commit_pinned: false,
             commit_when_short: WhenShort::Wait,
             read_lease_duration: default_read_lease_duration(),
             embedded_max: default_embedded_max(),

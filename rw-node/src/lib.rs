@@ -1,6 +1,6 @@
 //! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! [`run`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
+//! [`run_epoch`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
 //! a node takes the role, `headwater-node` runs its client sessions, and `headwater-wal` stores its log.
 //!
 //! | Module | Job |
@@ -94,19 +94,21 @@ use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
 #[allow(deprecated)]
-pub use crate::compat::{Holds, Mandate, ReignError, reign};
+pub use crate::compat::{Holds, Mandate, ReignError, reign, run};
 pub use crate::config::Config;
 use crate::config::WhenShort;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::membership::members::Members;
-use crate::membership::reconciler;
+use crate::membership::{floor, reconciler};
 use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, SecondConnection};
 use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
+pub use crate::service::commit_mode::ModeChange;
 use crate::write::commit::{CommitSettings, Committer};
+use crate::write::condition::position_word;
 use crate::write::initial_format;
 use crate::write::writer::Writer;
 
@@ -150,8 +152,8 @@ pub enum Ended {
 }
 
 /// Starts a new epoch from `initial`, and serves as the RW until the process shuts down or the node steps
-/// down.
-pub fn run(
+/// down. If it stepped down to change the commit mode, it also returns how to start the next epoch.
+pub fn run_epoch(
     host: &Host,
     server: Server,
     config: &Config,
@@ -159,7 +161,7 @@ pub fn run(
     options: &EpochOptions,
     lease: Option<LeaderLease>,
     archive: Option<Archive>,
-) -> Result<Ended, RwError> {
+) -> Result<(Ended, Option<ModeChange>), RwError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (initial.dir.clone(), initial.log.clone());
     let timekeeper = retention::timekeeper::Timekeeper::open(&initial);
@@ -172,6 +174,11 @@ pub fn run(
     let writer = Arc::new(writer.with_memory(host.memory().clone()));
     writer.gate.limit(config.log_format_max);
     let committer = new_committer(config, &wal, &log, &writer, &table_region);
+    let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
+    // F22. Members that miss a change to `local` would take their quorum for proof that they have every write.
+    if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas)) {
+        host.control().block_on(floor::record(&**key, &wal, wal.recovered(), false));
+    }
     let members = open_members(host, config, &wal, &committer)?;
     let flusher = start_flusher(&wal, &committer)?;
     let mut upkeep = replication::repair::start(host, &wal, &committer, archive.clone())?;
@@ -233,22 +240,28 @@ pub fn run(
         retention: retention::progress::Progress::new(config.retention_every.is_none()),
         timekeeper,
         handover: Mutex::default(),
+        next_commit: Default::default(),
     });
     let read_lease_timer = host.control().spawn(committer.clone().expire_read_leases());
     let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every));
-    let tasks = BackgroundTasks::spawn(host, &service, lost);
+    let tasks = BackgroundTasks::spawn(host, &service, lost, floor_key.clone());
 
-    host.serve(server, service, entry_bytes_max, &stop)?;
+    host.serve(server, service.clone(), entry_bytes_max, &stop)?;
+    let next_commit = service.requested_commit();
+    drop(service);
 
     // The close record must reach the disk and the ROs before the listeners close.
     retention.abort();
     drop(checkpointer);
     tasks.abort();
-    let drained = drain_and_close_wal(host, &wal, &committer);
+    let (drained, acknowledged) = drain_and_close_wal(host, &wal, &committer);
     // The timer must outlive the drain, which may wait for a read lease to expire.
     read_lease_timer.abort();
     flusher.stop();
     detach_replicas(&committer.replicas, &closing, drained);
+    if let Some(key) = floor_key {
+        host.control().block_on(floor::record(&*key, &wal, acknowledged, next_commit.is_none()));
+    }
     attacher.verbs.shut_down();
     if let Some(thread) = shm_thread {
         stop_shm_listener(thread, &socket);
@@ -267,7 +280,8 @@ pub fn run(
     if let Some(archiving) = archiving {
         archiving.abort();
     }
-    Ok(if host.stop.is_stopped() { Ended::Stopped } else { Ended::StoodDown })
+    let change = next_commit.map(|mode| ModeChange::new(mode, &committer, drained.then_some(acknowledged)));
+    Ok(if host.stop.is_stopped() { (Ended::Stopped, None) } else { (Ended::StoodDown, change) })
 }
 
 /// Opens the WAL in a new epoch, with its ring buffer in shared memory.
@@ -322,8 +336,12 @@ fn open_members(
     let (needed, before) = (config.commit.replicas(), dir.commit()?);
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
     let (replicas, gate) = (committer.replicas.clone(), committer.writer.gate.clone());
-    let members =
+    let mut members =
         Members::open(dir.clone(), own, wal.history(), replicas, gate, needed.into(), is_same_mode)?;
+    members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
+    members
+        .annotate(|annotations| annotations.commit_pinned |= config.commit_pinned)
+        .map_err(OpenError::from)?;
     // Persist the mode last. Otherwise a crash in between would hide a mode change from the next start.
     dir.set_commit(config.commit).map_err(OpenError::from)?;
     Ok(Arc::new(members))
@@ -458,10 +476,16 @@ struct BackgroundTasks {
     drain_timeout: JoinHandle<()>,
     /// Steps down when the etcd leader lease is lost for good.
     lease_watcher: Option<JoinHandle<()>>,
+    floor: Option<JoinHandle<()>>,
 }
 
 impl BackgroundTasks {
-    fn spawn(host: &Host, rw: &Arc<Rw>, lease_lost: Option<BoxFuture<'static, ()>>) -> BackgroundTasks {
+    fn spawn(
+        host: &Host,
+        rw: &Arc<Rw>,
+        lease_lost: Option<BoxFuture<'static, ()>>,
+        floor_key: Option<Arc<dyn LeaderKey>>,
+    ) -> BackgroundTasks {
         let lease_watcher = lease_lost.map(|lost| {
             let (committer, stop) = (rw.committer.clone(), rw.stop.clone());
             host.control().spawn(async move {
@@ -475,25 +499,26 @@ impl BackgroundTasks {
         let (committer, stop) = (rw.committer.clone(), rw.stop.clone());
         let drain_timeout = host.control().spawn(async move { committer.abort_waits_after(&stop).await });
         let reconciler = host.control().spawn(reconciler::run(rw.clone(), rw.stop.clone()));
-        BackgroundTasks { reconciler, drain_timeout, lease_watcher }
+        let floor = floor_key.map(|key| host.control().spawn(floor::maintain(key, rw.committer.clone())));
+        BackgroundTasks { reconciler, drain_timeout, lease_watcher, floor }
     }
 
     fn abort(&self) {
         self.reconciler.abort();
         self.drain_timeout.abort();
-        if let Some(lease_watcher) = &self.lease_watcher {
-            lease_watcher.abort();
-        }
+        self.lease_watcher.iter().chain(&self.floor).for_each(JoinHandle::abort);
     }
 }
 
-/// Waits for pending writes and appends the close record if all of them commit. Returns whether they did.
-fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> bool {
+/// Waits for pending writes and appends the close record if all of them commit. Returns whether they did, and the
+/// end of the committed ones.
+fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> (bool, Lsn) {
     // A SQL session may still be preparing a write.
     committer.writer.refuse();
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
     let drained = host.control().block_on(committer.drain());
+    let acknowledged = committer.visible().get();
     if drained {
         match committer.writer.close() {
             Ok(end) => info!(%end, "close record written"),
@@ -503,7 +528,7 @@ fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> bool {
         let (visible, end) = (wal.published(), wal.appended());
         warn!(%visible, %end, "close record skipped: uncommitted writes still wait for ROs");
     }
-    drained
+    (drained, acknowledged)
 }
 
 /// Stops the shippers. After a complete drain, the ROs first get a grace period to apply the rest of the log.

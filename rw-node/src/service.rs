@@ -1,22 +1,25 @@
 //! The RW's request handling: writes, reads, watches, status and control commands.
 
 mod commands;
+pub(crate) mod commit_mode;
 mod writes;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use headwater_archive::Archiver;
+use headwater_failover::quorum::Quorum;
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop,
     Timer, WriteTarget, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::Pledge;
+use headwater_protocol::replication::SILENT_LEASES;
 use headwater_protocol::replication::layers::Lineage;
-use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role};
-use headwater_protocol::{Consistency, Error, Lsn, Served};
+use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role, Tolerance};
+use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::{Query, ShardLog};
 use headwater_wal::layers::LayerStore;
@@ -52,6 +55,8 @@ pub(crate) struct Rw {
     pub(crate) timekeeper: Timekeeper,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
+    /// The commit mode for which this RW is ending its epoch (F21).
+    pub(crate) next_commit: OnceLock<CommitMode>,
 }
 
 impl Service for Rw {
@@ -242,12 +247,22 @@ impl Rw {
         }
     }
 
+    fn tolerance(&self) -> Tolerance {
+        let (Committer { replicas, settings, .. }, own) = (&*self.committer, &self.attacher.welcome);
+        let quorum = Quorum::new(self.attacher.members.list(), Some(settings.default));
+        quorum.tolerance(|member| {
+            member.node == own.node || replicas.responds(member.node, own.lease() * SILENT_LEASES)
+        })
+    }
+
     fn status(&self) -> Reply {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
         report.embedded =
             Some(self.committer.replicas.embedded.status(self.committer.visible().get(), holders));
+        report.tolerance = Some(self.tolerance());
+        report.write_losses = self.attacher.members.list_with_formats().annotations.losses;
         report.log_format = Some(self.committer.log.format());
         report.history = LayerStore::status(&self.committer.log);
         report.retention = Some(self.retention.status());

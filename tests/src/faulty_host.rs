@@ -24,7 +24,7 @@ impl FaultyHost {
         let mut compiler = Command::new("cc");
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
-        fs::write(&words, [0; 48]).expect("a file can be written");
+        fs::write(&words, [0; 56]).expect("a file can be written");
         let variables =
             [("LD_PRELOAD", library.display().to_string()), ("FAULTS", words.display().to_string())];
         for (name, value) in &variables {
@@ -66,6 +66,11 @@ impl FaultyHost {
     /// Makes the writing of history files hang, or lets it proceed. The WAL is unaffected.
     pub fn set_history_hangs(&self, hangs: bool) {
         self.set(3, hangs.into());
+    }
+
+    /// Delays each `fdatasync`.
+    pub fn set_flush_delay_s(&self, seconds: i64) {
+        self.set(6, seconds);
     }
 
     /// Makes the next `fdatasync` fail. Later ones succeed.

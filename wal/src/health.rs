@@ -16,6 +16,7 @@ const SLOW_WRITES_MIN: u32 = 2;
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 /// Without further writes, the disk is reported as slow for this long after the latest slow one.
 const SLOW_VALID: Duration = Duration::from_secs(60);
+const LATENCY_VALID: Duration = Duration::from_secs(10);
 
 /// The timing of WAL writes, each with its flush.
 #[derive(Debug, Default)]
@@ -23,6 +24,9 @@ struct Writes {
     busy_since: Option<Instant>,
     /// Set if the latest write was slow.
     slow: Option<SlowWrites>,
+    /// How long the last two took.
+    latest: [Duration; 2],
+    latest_ended: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +40,14 @@ impl Writes {
     fn end(&mut self, now: Instant) {
         let Some(began) = self.busy_since.take() else { return };
         let (took, count) = (now - began, self.slow.map_or(0, |slow| slow.count).saturating_add(1));
+        (self.latest, self.latest_ended) = ([self.latest[1], took], Some(now));
         self.slow = (took > SLOW_WRITE).then_some(SlowWrites { count, latest_took: took, latest_ended: now });
+    }
+
+    /// The longer of the last two writes. It expires, because the ROs of a hung RW get no more to write.
+    fn latency(&self, now: Instant) -> Duration {
+        let took = self.latest[0].max(self.latest[1]);
+        self.latest_ended.filter(|ended| now - *ended < LATENCY_VALID + took).map_or(Duration::ZERO, |_| took)
     }
 
     /// The latest write's duration, if the disk is slow.
@@ -74,6 +85,7 @@ impl DiskHealth {
         let writes = self.writes.lock();
         health.disk_wait_ms = writes.busy_since.map_or(0, |since| since.elapsed().as_millis() as u64);
         health.disk_slow_ms = writes.slowness(Instant::now()).map(|took| took.as_millis() as u64);
+        health.disk_latency_ms = Some(writes.latency(Instant::now()).as_millis() as u64);
         drop(writes);
         health.disk_low_bytes = *self.low_space.lock();
         health.reserve_error.clone_from(&self.reserve_error.lock());
@@ -140,6 +152,7 @@ mod tests {
             writes.end(now);
             assert_eq!(writes.slowness(now), is_slow.then_some(took));
         }
+        assert_eq!([now, now + SLOW_VALID].map(|at| writes.latency(at).as_millis()), [1200, 0]);
         assert_eq!(writes.slowness(now + SLOW_VALID), None);
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use headwater_failover::NodeView;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 
-use crate::{Client, ClientError, Connection};
+use crate::{Client, ClientError, Connection, operation};
 
 /// The requests that a promotion sends. [`Client`] sends them over the network; a node that promotes itself
 /// executes its own directly.
@@ -27,6 +28,17 @@ pub trait ControlPlane: Sync {
         order: &Order,
         timeout: Duration,
     ) -> impl Future<Output = Result<Obeyed, ClientError>> + Send;
+
+    /// The same for a command with the fields that the exhaustive [`Order`] lacks. By default they are left out, and the
+    /// new RW's status then does not show that its promotion may have lost writes.
+    fn extended_command(
+        &self,
+        address: &str,
+        order: &WithFormats<Order>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Obeyed, ClientError>> + Send {
+        self.command(address, &order.value, timeout)
+    }
 }
 
 impl ControlPlane for Client {
@@ -41,6 +53,26 @@ impl ControlPlane for Client {
 
     async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
         self.open_checked(address, timeout).await?.0.order(order, timeout).await
+    }
+
+    async fn extended_command(
+        &self,
+        address: &str,
+        order: &WithFormats<Order>,
+        timeout: Duration,
+    ) -> Result<Obeyed, ClientError> {
+        self.open_checked(address, timeout).await?.0.extended_order(order, timeout).await
+    }
+}
+
+impl Connection {
+    /// Like [`Connection::order`], with the fields that the exhaustive [`Order`] lacks.
+    pub async fn extended_order(
+        &self,
+        order: &WithFormats<Order>,
+        deadline: Duration,
+    ) -> Result<Obeyed, ClientError> {
+        Ok(self.perform(operation::order(order), deadline).await?.0)
     }
 }
 

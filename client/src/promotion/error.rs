@@ -82,7 +82,8 @@ pub enum PromotionError {
     },
     /// The target is not a reachable RO.
     #[error(
-        "no reachable RO has the name, address or id {0}; `headwater status` lists the nodes and their roles"
+        "no reachable RO has the name, address or id {0}; `headwater status` lists the nodes and their roles, \
+         and only a voter can be promoted"
     )]
     NoSuchNode(String),
     /// The promotion began and did not complete. The text says whether it was rolled back.

@@ -18,8 +18,8 @@ pub struct Promoted {
     pub whole: bool,
     /// The number of ROs that promised.
     pub pledged: usize,
-    /// A quorum promised, so no write in the default commit mode is lost, unless it was only in the memory of an RO
-    /// that has restarted. [`PromotionReport::may_have_lost_writes`] accounts for that too.
+    /// A quorum promised and no rule was waived, so no write in the default commit mode is lost, unless it was only in the
+    /// memory of an RO that has restarted. [`PromotionReport::may_have_lost_writes`] accounts for that too.
     pub fenced: bool,
     /// Milliseconds from the step-down, or from the start of the command, until the new RW served.
     pub without_rw_ms: u64,

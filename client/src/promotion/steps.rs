@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use headwater_failover::promotion::{Attempt, Choice, Mode, Promise, Refusal, Request};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::ErrorKind;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
@@ -199,7 +200,9 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         let choice = self.attempt.choose(&self.promises).map_err(|refusal| self.explain(refusal))?;
         let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
         let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
-        match execute(self.context.plane, &choice.candidate.node.address, &order, PERSIST_TIMEOUT).await {
+        let mut order = WithFormats::from(order);
+        order.annotations = choice.annotations(pledge.epoch, &self.promises);
+        match execute(self.context.plane, &choice.candidate.node.address, order, PERSIST_TIMEOUT).await {
             Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
             _ => Ok(choice),
         }
@@ -256,7 +259,12 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     async fn broadcast(&self, nodes: Vec<&NodeView>, order: &Order) {
         let mut requests = Vec::new();
         for node in &nodes {
-            requests.push(execute(self.context.plane, &node.address, order, BROADCAST_TIMEOUT));
+            requests.push(execute(
+                self.context.plane,
+                &node.address,
+                order.clone().into(),
+                BROADCAST_TIMEOUT,
+            ));
         }
         for (response, node) in join_all(requests).await.into_iter().zip(nodes) {
             if let Err(error) = response {
@@ -290,15 +298,15 @@ async fn request_promise(
     attempt: &Attempt,
     voter: &NodeView,
 ) -> Result<Result<Promise, String>, Refusal> {
-    let error = match execute(plane, &voter.address, &Order::Pledge(attempt.pledge()), PERSIST_TIMEOUT).await
-    {
-        Ok(ack) => match plane.view(&voter.address, RESPONSE_TIMEOUT).await {
-            Ok(node) if node.id == voter.id => return Ok(Ok(Promise::new(node, ack.received))),
-            Ok(_) => return Ok(Err("its node id has changed".into())),
+    let error =
+        match execute(plane, &voter.address, Order::Pledge(attempt.pledge()).into(), PERSIST_TIMEOUT).await {
+            Ok(ack) => match plane.view(&voter.address, RESPONSE_TIMEOUT).await {
+                Ok(node) if node.id == voter.id => return Ok(Ok(Promise::new(node, ack.received))),
+                Ok(_) => return Ok(Err("its node id has changed".into())),
+                Err(error) => error,
+            },
             Err(error) => error,
-        },
-        Err(error) => error,
-    };
+        };
     warn!(ro = voter.name, %error, "an RO did not promise");
     if matches!(error, ClientError::Refused(_)) && had_no_effect(&error) {
         // Check whether a competing attempt caused the refusal. A silent voter may be its candidate, becoming the RW.
@@ -315,7 +323,7 @@ async fn request_promise(
 async fn execute(
     plane: &impl ControlPlane,
     address: &str,
-    order: &Order,
+    order: WithFormats<Order>,
     limit: Duration,
 ) -> Result<Obeyed, ClientError> {
     let began = Instant::now();
@@ -331,7 +339,7 @@ async fn execute(
     };
     tokio::select! {
         biased;
-        response = plane.command(address, order, limit) => response,
+        response = plane.extended_command(address, &order, limit) => response,
         // The command may have been executed, so this must not be an error that `had_no_effect`.
         () = falls_silent => {
             Err(ClientError::Timeout { address: address.into(), after: began.elapsed(), in_flight_write: false })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_protocol::formats::Formats;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::{log, region};
 use headwater_protocol::replication::{
     Attach, ReplicationPosition, SILENT_LEASES, STEP_MAX, ToRw, Transport, Welcome,
@@ -70,15 +70,15 @@ impl PreferredTransport {
     }
 }
 
-/// Makes one attempt to attach to the RW. Also returns the log formats of the members in the RW's welcome.
+/// Makes one attempt to attach to the RW. The result has the extensions of the RW's welcome.
 ///
 /// `tos` is the type of service for a verbs link and its probes.
-pub fn attach_with_tos(
+pub fn open_link(
     peer: &Peer,
     position: ReplicationPosition,
     choice: Choice,
     tos: Option<u8>,
-) -> Result<(Attached, Formats), AttachError> {
+) -> Result<WithFormats<Attached>, AttachError> {
     let first = connect_tcp(peer)?;
     let (mut why, mut better) = (Vec::new(), Vec::new());
     let wanted: &[Transport] = match choice {
@@ -93,11 +93,15 @@ pub fn attach_with_tos(
             _ => attach_verbs(peer, &first.welcome, position, tos, &why.join("; ")),
         };
         match tried {
-            Ok((link, log_region, welcome, formats, keeps)) => {
-                return Ok((
-                    Attached { link, log_region, welcome, keeps, why: why.join("; "), better },
-                    formats,
-                ));
+            Ok((link, log_region, welcome, extensions, keeps)) => {
+                return Ok(extensions.with(Attached {
+                    link,
+                    log_region,
+                    welcome,
+                    keeps,
+                    why: why.join("; "),
+                    better,
+                }));
             }
             // The RW rejected this node, for example for its history or cluster id. No transport changes that.
             Err(Unavailable::Failed(error @ AttachError::Refused { .. })) => return Err(error),
@@ -118,15 +122,15 @@ pub fn attach_with_tos(
     let mut handshake = if better.is_empty() { first } else { connect_tcp(peer)? };
     let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
     let (token, keeps) = handshake.request_link(attach_request(Transport::Tcp, position, &why))?;
-    let Handshake { address, stream, welcome, formats } = handshake;
+    let Handshake { address, stream, welcome, extensions } = handshake;
     let second = join(peer, token)?;
     let silence_max = welcome.lease() * SILENT_LEASES;
     let link =
         tcp::link_on_demand(second, stream, exports, silence_max).map_err(AttachError::io(&address))?;
-    Ok((Attached { link, log_region, welcome, keeps, why, better }, formats))
+    Ok(extensions.with(Attached { link, log_region, welcome, keeps, why, better }))
 }
 
-type Established = (Arc<dyn Link>, Arc<Region>, Welcome, Formats, bool);
+type Established = (Arc<dyn Link>, Arc<Region>, Welcome, WithFormats<()>, bool);
 
 fn attach_shm(
     peer: &Peer,
@@ -139,13 +143,13 @@ fn attach_shm(
         let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
         let (stream, keeps) = handshake.request_shm(attach_request(Transport::Shm, position, ""))?;
         let link = shm::link(stream, exports, STEP_MAX).map_err(AttachError::link(&peer.rw))?;
-        return Ok((link, log_region, handshake.welcome, handshake.formats, keeps));
+        return Ok((link, log_region, handshake.welcome, handshake.extensions, keeps));
     }
     let mut handshake = connect_unix(socket, peer)?;
     let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
     let (_, keeps) = handshake.request_link(attach_request(Transport::Shm, position, ""))?;
     let link = shm::link(handshake.stream, exports, STEP_MAX).map_err(AttachError::link(socket))?;
-    Ok((link, log_region, handshake.welcome, handshake.formats, keeps))
+    Ok((link, log_region, handshake.welcome, handshake.extensions, keeps))
 }
 
 fn attach_verbs(
@@ -163,7 +167,7 @@ fn attach_verbs(
     let side = Side::Connecting(route, token.into_bytes());
     let link = verbs::link_with_lease(side, handshake.stream, exports, lease * SILENT_LEASES, lease)
         .map_err(AttachError::link(&handshake.address))?;
-    Ok((link, log_region, handshake.welcome, handshake.formats, keeps))
+    Ok((link, log_region, handshake.welcome, handshake.extensions, keeps))
 }
 
 fn attach_request(transport: Transport, position: ReplicationPosition, why: &str) -> ToRw {

@@ -6,24 +6,33 @@ use headwater_protocol::formats::Formats;
 use headwater_protocol::replication::{ReplicationPosition, Transport, Welcome};
 use headwater_rdma::Link;
 
-use crate::{
-    AttachError, Attached, Choice, Partial, Peer, PreferredTransport, attach_with_tos, probe_with_tos,
-};
+use crate::{AttachError, Attached, Choice, Partial, Peer, PreferredTransport, open_link, probe_with_tos};
 
-#[deprecated(note = "use `attach_with_tos`")]
+#[deprecated(note = "use `open_link`")]
 #[doc(hidden)]
 pub fn attach(peer: &Peer, stand: ReplicationPosition, choice: Choice) -> Result<Attached, AttachError> {
-    Ok(attach_with_tos(peer, stand, choice, None)?.0)
+    Ok(open_link(peer, stand, choice, None)?.value)
 }
 
-#[deprecated(note = "use `attach_with_tos`")]
+#[deprecated(note = "use `open_link`")]
 #[doc(hidden)]
 pub fn attach_with_formats(
     peer: &Peer,
     stand: ReplicationPosition,
     choice: Choice,
 ) -> Result<(Attached, Formats), AttachError> {
-    attach_with_tos(peer, stand, choice, None)
+    open_link(peer, stand, choice, None).map(|attached| (attached.value, attached.formats))
+}
+
+#[deprecated(note = "use `open_link`")]
+#[doc(hidden)]
+pub fn attach_with_tos(
+    peer: &Peer,
+    position: ReplicationPosition,
+    choice: Choice,
+    tos: Option<u8>,
+) -> Result<(Attached, Formats), AttachError> {
+    open_link(peer, position, choice, tos).map(|attached| (attached.value, attached.formats))
 }
 
 #[deprecated(note = "use `probe_with_tos`")]

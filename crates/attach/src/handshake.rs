@@ -27,8 +27,8 @@ pub(crate) struct Handshake<S> {
     pub(crate) address: String,
     pub(crate) stream: S,
     pub(crate) welcome: Welcome,
-    /// The log formats of the members in `welcome`.
-    pub(crate) formats: Formats,
+    /// What came with the member list in `welcome`.
+    pub(crate) extensions: WithFormats<()>,
 }
 
 impl<S: Read + Write> Handshake<S> {
@@ -39,9 +39,10 @@ impl<S: Read + Write> Handshake<S> {
         at_least: Epoch,
     ) -> Result<Handshake<S>, AttachError> {
         let request = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
-        let WithFormats { value: response, formats, .. } = exchange(&mut stream, address, &request)?;
-        match response {
-            ToRo::Welcome(_) if hello.is_embedded() && formats.of(hello.node) == FIRST => {
+        let response = exchange(&mut stream, address, &request)?;
+        let extensions = response.with(());
+        match response.value {
+            ToRo::Welcome(_) if hello.is_embedded() && extensions.formats.of(hello.node) == FIRST => {
                 Err(AttachError::Refused {
                     address: address.to_owned(),
                     refusal: Refusal::Invalid,
@@ -56,7 +57,9 @@ impl<S: Read + Write> Handshake<S> {
                     None if epoch < at_least => {
                         Err(AttachError::Deposed { address: address.to_owned(), epoch, at_least })
                     }
-                    None => Ok(Handshake { address: address.to_owned(), stream, welcome: *welcome, formats }),
+                    None => {
+                        Ok(Handshake { address: address.to_owned(), stream, welcome: *welcome, extensions })
+                    }
                     Some(what) => Err(AttachError::Nonsense { address: address.to_owned(), what }),
                 }
             }

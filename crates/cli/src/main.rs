@@ -19,6 +19,7 @@ mod failure;
 mod output;
 mod promote;
 mod forget;
+mod durability;
 mod upgrade_format;
 mod restore;
 mod archive;
@@ -154,6 +155,12 @@ enum Command {
     /// Remove a permanently lost member, so that quorums no longer include it
     #[command(after_long_help = help!("forget"))]
     Forget(forget::ForgetArgs),
+    /// Show or change the cluster's default commit mode
+    #[command(after_long_help = help!("commit-mode"))]
+    CommitMode(durability::CommitModeArgs),
+    /// Stop reporting that a promotion has lost writes
+    #[command(after_long_help = help!("acknowledge-loss"))]
+    AcknowledgeLoss,
     /// Move an upgraded cluster to the newest log format; this cannot be undone
     #[command(after_long_help = help!("upgrade-format"))]
     UpgradeFormat,
@@ -239,6 +246,8 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Promote(args) => promote::promote(out, cluster, args).await,
         Command::Switchover(args) => promote::switchover(out, cluster, args).await,
         Command::Forget(args) => forget::run(out, cluster, args).await,
+        Command::CommitMode(args) => durability::commit_mode(out, cluster, args).await,
+        Command::AcknowledgeLoss => durability::acknowledge_loss(out, cluster).await,
         Command::UpgradeFormat => upgrade_format::run(out, cluster).await,
         Command::Archive(command) => archive::run(out, command).await,
         Command::Restore(args) => restore::run(out, args).await,

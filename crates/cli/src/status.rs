@@ -5,7 +5,7 @@ use clap::Args;
 use comfy_table::Cell;
 use headwater_client::{ClientError, ReadFrom};
 use headwater_protocol::status::{
-    MemoryStatus, NodeReport, Problem, Role, SERVED_BY_LEASE, UpstreamStatus, cluster_problems,
+    MemoryStatus, NodeReport, Problem, Role, SERVED_BY_LEASE, Tolerance, UpstreamStatus, cluster_problems,
 };
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Lsn, Served};
@@ -97,6 +97,7 @@ impl Report {
         tables.extend(self.known().filter_map(retention::line));
         tables.extend(read_leases::table(out, &known));
         tables.extend(self.known().filter_map(|node| embedded::table(out, node)));
+        tables.extend(self.known().filter_map(tolerance));
         tables.extend(problems::list(self));
         tables.join("\n\n")
     }
@@ -206,6 +207,12 @@ impl Report {
         }
         table.to_string()
     }
+}
+
+/// `None` unless the node is an RW with other members.
+fn tolerance(rw: &NodeReport) -> Option<String> {
+    let Tolerance { writes, failover, .. } = rw.tolerance.as_ref().filter(|_| rw.members.nodes.len() > 1)?;
+    Some(format!("further failures tolerated: {writes} for writes, {failover} for a failover"))
 }
 
 /// The share of the memory quota that is in use.

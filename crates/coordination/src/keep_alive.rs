@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_protocol::Epoch;
+use headwater_protocol::status::ElectionFloor;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -22,6 +23,7 @@ const LOG_TARGET: &str = "headwater_coordination::keeper";
 /// A command from the [`Leadership`](crate::Leadership), with the channel for its result.
 pub(crate) enum Command {
     SetEpoch(Epoch, oneshot::Sender<Result<(), Error>>),
+    SetFloor(ElectionFloor, oneshot::Sender<Result<(), Error>>),
     Resign(oneshot::Sender<Result<(), Error>>),
 }
 
@@ -35,6 +37,7 @@ pub(crate) struct Claim {
     pub(crate) keys: Keys,
     /// The leases of evicted holders that may still serve.
     pub(crate) unfenced: Vec<i64>,
+    pub(crate) floor: Option<ElectionFloor>,
 }
 
 /// Renews one holder's lease, and restores the key `rw` if etcd loses it.
@@ -130,14 +133,16 @@ impl KeepAlive {
                         // `replace` has waited out the evicted leases, and its caller a lost one (`Previous::None`).
                         self.claim.unfenced.clear();
                         self.claim.epoch_min = self.claim.epoch_min.max(epoch);
-                        let claim = self.claim.clone();
-                        writes.push(async move { result.send(write(coordinator, &claim).await) });
+                        writes.push(write(coordinator, self.claim.clone(), coordinator.puts(&self.claim), result));
+                    }
+                    Some(Command::SetFloor(floor, result)) => {
+                        self.claim.floor = Some(floor);
+                        writes.push(write(coordinator, self.claim.clone(), coordinator.put_floor(&self.claim), result));
                     }
                     Some(Command::Resign(result)) => return End::Resigned(result),
                     None => return End::Dropped,
                 },
-                // The send fails only if `set_epoch` was cancelled.
-                Some(_) = writes.next() => {}
+                Some(()) = writes.next() => {}
                 () = tokio::time::sleep_until(next) => {
                     renewals.push(renew(coordinator, self.claim.lease));
                     next = Instant::now() + interval;
@@ -209,9 +214,16 @@ async fn renew(coordinator: &Coordinator, lease: i64) -> Result<Renewal, Error> 
     Ok(Renewal { sent, snapshot: coordinator.snapshot().await? })
 }
 
-/// Records the holder's epoch, if `rw` is still its own. Otherwise the next renewal notices.
-async fn write(coordinator: &Coordinator, claim: &Claim) -> Result<(), Error> {
-    if_own(coordinator, claim, coordinator.puts(claim)?).await
+/// Records the holder's epoch or floor, if `rw` is still its own. Otherwise the next renewal notices.
+async fn write(
+    coordinator: &Coordinator,
+    claim: Claim,
+    puts: Result<Vec<TxnOp>, Error>,
+    result: oneshot::Sender<Result<(), Error>>,
+) {
+    let written = async { if_own(coordinator, &claim, puts?).await };
+    // The send fails only if the caller was cancelled.
+    let _ = result.send(written.await);
 }
 
 async fn if_own(coordinator: &Coordinator, claim: &Claim, operations: Vec<TxnOp>) -> Result<(), Error> {

@@ -14,6 +14,7 @@ use crate::record::from_kv;
 use crate::scope::Snapshot;
 use crate::{Boottime, Coordinator, Error, Holder, Holding, NotAcquired, Previous};
 use headwater_protocol::Epoch;
+use headwater_protocol::status::ElectionFloor;
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_coordination::reign";
@@ -26,6 +27,7 @@ const LOG_TARGET: &str = "headwater_coordination::reign";
 pub struct Leadership {
     previous: Previous,
     predecessor: Option<Holder>,
+    floor: Option<ElectionFloor>,
     validity: Arc<Validity>,
     /// Closed when the lease has ended.
     ended: watch::Receiver<()>,
@@ -63,7 +65,14 @@ impl Coordinator {
             let evicted_leases = evict.map(|holding| holding.unfenced.clone()).unwrap_or_default();
             let mut unfenced = evicted_leases.clone();
             unfenced.extend(predecessor.is_none().then_some(LOST_LEASE));
-            let claim = Claim { holder, epoch_min: previous.epoch(), lease, keys, unfenced };
+            let claim = Claim {
+                holder,
+                epoch_min: previous.epoch(),
+                lease,
+                keys,
+                unfenced,
+                floor: snapshot.floor()?,
+            };
             // If the keys have changed since the snapshot, `create` returns false, and the loop reads them again.
             if self.create(&claim, &snapshot).await? {
                 let (Holder { name, address, .. }, key) = (&candidate, &claim.keys.rw);
@@ -97,15 +106,23 @@ impl Coordinator {
         Ok(after.is_some_and(|rw| rw.lease() == claim.lease))
     }
 
-    /// Writes `rw` and `reign`.
+    /// Writes `rw`, `reign` and `floor`.
     pub(crate) fn puts(&self, claim: &Claim) -> Result<Vec<TxnOp>, Error> {
-        let Claim { holder, epoch_min, lease, keys, unfenced } = claim;
+        let Claim { holder, epoch_min, lease, keys, unfenced, .. } = claim;
         let last = Holder { epoch: holder.epoch.max(*epoch_min), ..holder.clone() };
         let leased = PutOptions::new().with_lease(*lease);
-        Ok(vec![
+        let mut puts = vec![
             TxnOp::put(keys.rw.as_str(), self.to_json(holder, unfenced)?, Some(leased)),
             TxnOp::put(keys.last_holder.as_str(), self.to_json(&last, &[])?, None),
-        ])
+        ];
+        puts.extend(self.put_floor(claim)?);
+        Ok(puts)
+    }
+
+    /// Writes only `floor`, if there is one.
+    pub(crate) fn put_floor(&self, claim: &Claim) -> Result<Vec<TxnOp>, Error> {
+        let put = |floor| Ok(TxnOp::put(claim.keys.floor.as_str(), self.to_json(floor, &[])?, None));
+        claim.floor.iter().map(put).collect()
     }
 
     /// Starts to renew a lease whose grant was requested at `sent`.
@@ -119,6 +136,7 @@ impl Coordinator {
         let validity = Arc::new(Validity::new(self.etcd.valid_until(sent)));
         let (end, ended) = watch::channel(());
         let (commands, receiver) = mpsc::channel(1);
+        let floor = claim.floor;
         let keep_alive = KeepAlive {
             coordinator: self.clone(),
             claim,
@@ -129,6 +147,7 @@ impl Coordinator {
         Leadership {
             previous,
             predecessor,
+            floor,
             validity,
             ended,
             commands,
@@ -179,8 +198,25 @@ impl Leadership {
     /// Records the epoch that has started in `rw` and `reign`. After [`Error::Unavailable`] the outcome is
     /// unknown.
     pub async fn set_epoch(&self, epoch: Epoch) -> Result<(), Error> {
+        self.write(|reply| Command::SetEpoch(epoch, reply)).await
+    }
+
+    /// The floor that the earlier holders have left.
+    pub fn floor(&self) -> Option<ElectionFloor> {
+        self.floor
+    }
+
+    /// Records the position that the next RW needs. It is restored with `rw` if etcd loses its data.
+    pub async fn set_floor(&self, floor: ElectionFloor) -> Result<(), Error> {
+        self.write(|reply| Command::SetFloor(floor, reply)).await
+    }
+
+    async fn write(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<(), Error>>) -> Command,
+    ) -> Result<(), Error> {
         let (reply, result) = oneshot::channel();
-        self.commands.send(Command::SetEpoch(epoch, reply)).await.map_err(|_| Error::Over)?;
+        self.commands.send(command(reply)).await.map_err(|_| Error::Over)?;
         result.await.map_err(|_| Error::Over)?
     }
 

@@ -8,6 +8,7 @@
 //! | --- | --- | --- |
 //! | `rw` | its holder's lease | [`Holder`]: the current primary (RW) |
 //! | `reign` | permanent | [`Holder`]: the last holder, with the highest epoch of any holder |
+//! | `floor` | permanent | The [position](Leadership::set_floor) that a node needs in order to be elected |
 //! | `nodes/<node id>` | the node's lease | [`Member`]: a live node |
 //!
 //! Each value names its writer's cluster id. If these keys belong to another id, as for a restored copy, the cluster
@@ -44,8 +45,8 @@
 //!
 //! # Revisions
 //!
-//! Renewals write nothing, so a cluster with an RW makes no etcd revisions, idle or busy. Node starts, stops
-//! and elections make a few each. Without a promotion quorum, each RO slows to two revisions per 30 s.
+//! Renewals write nothing, so a cluster with an RW makes no etcd revisions, idle or busy. Node starts, stops,
+//! elections and a new floor make a few each. Without a promotion quorum, each RO slows to two revisions per 30 s.
 
 mod access;
 mod clock;

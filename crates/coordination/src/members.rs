@@ -1,6 +1,7 @@
 //! The keys by which live nodes announce themselves.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use headwater_protocol::status::ElectionFloor;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -35,6 +36,12 @@ impl Coordinator {
     /// The nodes that are live, or were less than a TTL ago, ordered by id.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         self.snapshot().await?.members()
+    }
+
+    /// The [members](Coordinator::members), and the floor that the winner of an election must reach.
+    pub async fn electorate(&self) -> Result<(Vec<Member>, Option<ElectionFloor>), Error> {
+        let snapshot = self.snapshot().await?;
+        Ok((snapshot.members()?, snapshot.floor()?))
     }
 }
 

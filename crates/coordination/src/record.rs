@@ -72,12 +72,13 @@ pub(crate) struct Keys {
     /// The key `reign`.
     pub(crate) last_holder: String,
     pub(crate) nodes: String,
+    pub(crate) floor: String,
 }
 
 impl Keys {
     pub(crate) fn under(prefix: &str) -> Keys {
         let key = |name| format!("{prefix}{name}");
-        Keys { rw: key("rw"), last_holder: key("reign"), nodes: key("nodes/") }
+        Keys { rw: key("rw"), last_holder: key("reign"), nodes: key("nodes/"), floor: key("floor") }
     }
 }
 

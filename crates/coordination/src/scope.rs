@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use etcd_client::{Client, Compare, CompareOp, GetOptions, KeyValue};
 use futures_util::future::BoxFuture;
+use headwater_protocol::status::ElectionFloor;
 use tracing::warn;
 use uuid::Uuid;
 
@@ -172,6 +173,14 @@ impl Snapshot {
             _ => self.all("/reign").map(from_kv).collect(),
         };
         Ok(records?.into_iter().max_by_key(|last| last.epoch))
+    }
+
+    /// This cluster's latest floor.
+    pub(crate) fn floor(&self) -> Result<Option<ElectionFloor>, Error> {
+        let kvs = [&self.named, &self.own].into_iter().filter_map(|keys| self.get(&keys.floor));
+        let floors: Vec<Tagged<ElectionFloor>> = kvs.map(from_kv).collect::<Result<_, _>>()?;
+        let own = floors.into_iter().filter(|floor| floor.cluster_id == self.affiliation.cluster_id());
+        Ok(own.map(|floor| floor.value).max_by_key(|floor| (floor.position.epoch, floor.position.lsn)))
     }
 
     /// The conditions under which no node has created a leader key for this cluster since this snapshot.

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Attached, Peer, attach_with_tos, request_copy};
+use headwater_attach::{AttachError, Attached, Peer, open_link, request_copy};
 use headwater_protocol::replication::{ReplicationPosition, SILENT_LEASES, Welcome};
 use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_rdma::Region;
@@ -155,8 +155,8 @@ impl Driver {
         let copy = self.copy.clone().map_or_else(|| self.fetch_copy(), Ok)?;
         let (stand, options) =
             (ReplicationPosition { applied: copy.applied, received: copy.applied }, &self.shared.options);
-        let attached = attach_with_tos(&self.peer, stand, options.transport, options.rdma_tos);
-        let (attached, _) = attached.map_err(|error| self.rejected(&error))?;
+        let attached = open_link(&self.peer, stand, options.transport, options.rdma_tos);
+        let attached = attached.map_err(|error| self.rejected(&error))?.value;
         self.learn(&attached.welcome);
         // E1 checks only the applied records, and an inconsistent copy has later changes.
         if copy.applied.lsn < copy.consistency_point && copy.source.as_ref() != attached.welcome.epoch() {

@@ -5,9 +5,11 @@
 
 mod eviction;
 mod handover;
+mod stall;
 
 use std::time::Duration;
 
+use headwater_protocol::status::ElectionFloor;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
@@ -44,8 +46,8 @@ pub enum Action {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum Ineligible {
-    /// It keeps no log, or has not joined yet.
-    #[error("this node has no log")]
+    /// It is no voter, or has not joined yet.
+    #[error("this node has no log, or `voter` is off")]
     NoLog,
     /// Its primary (RW) serves without the key, so the vacancy does not fence that RW.
     #[error("the ROs follow an RW that etcd does not know: it cannot reach etcd, or `etcd` is not set on it")]
@@ -134,6 +136,8 @@ pub struct Elector {
     retry_at: Duration,
     /// The addresses of the nodes that it has tried to promote since it last tried itself.
     tried: Vec<String>,
+    /// F22. The floor in etcd. The caller sets it before each nomination.
+    pub floor: Option<ElectionFloor>,
 }
 
 impl Elector {
@@ -184,6 +188,7 @@ impl Elector {
             let evicted = nodes.iter().filter(|node| node.role == NodeRole::Rw);
             request.unfit = unfit.iter().copied().chain(evicted).map(|node| node.address.clone()).collect();
             request.on_behalf = better.is_some();
+            request.floor = self.floor;
             request
         };
         let mut request = request_for(best_ahead_of(own, fit.iter().copied()));
@@ -194,6 +199,7 @@ impl Elector {
             Err(
                 refusal @ (Refusal::NoQuorum { .. }
                 | Refusal::InDoubt { .. }
+                | Refusal::Outdated { .. }
                 | Refusal::NoMemberList
                 | Refusal::CopiedMemberList(_)
                 | Refusal::Lost(_)),

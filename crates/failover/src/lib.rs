@@ -6,16 +6,20 @@
 //! | Module | Decides | Rules |
 //! | --- | --- | --- |
 //! | [`startup`] | Bootstrap or join; whether the last primary (RW) may resume. | F1 to F3 |
-//! | [`quorum`] | Whose promises a promotion needs. | F3, F4 |
+//! | [`quorum`] | Whose promises a promotion needs, and how many more members can fail. | F3, F4 |
 //! | [`promise`] | Whether a read replica (RO) promises, follows or accepts a promotion. | F5 |
 //! | [`follower`] | What an RO keeps at an attach, when it adopts a history, and what it reports in a promise. | E2, F12 |
 //! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
 //! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
 //! | [`election`] | When a node competes for the etcd leader key, or gives it up. | F13 to F16 |
+//! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
+//! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
+pub mod commit_mode;
 pub mod election;
+pub mod floor;
 pub mod leader_lease;
 pub mod follower;
 pub mod membership;

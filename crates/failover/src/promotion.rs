@@ -1,4 +1,4 @@
-//! One promotion attempt (F4 to F7, F11, F15, F17). Its driver takes these steps:
+//! One promotion attempt (F4 to F7, F11, F15, F17, F22). Its driver takes these steps:
 //!
 //! 1. Collect a [`Survey`] and call [`Attempt::plan`].
 //! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
@@ -13,13 +13,16 @@
 mod attempt;
 mod candidate;
 mod doubt;
+mod outdated;
 mod refusal;
 mod survey;
 mod term;
 
 use std::time::Duration;
 
+use headwater_protocol::annotations::{Annotations, WriteLoss};
 use headwater_protocol::replication::Members;
+use headwater_protocol::status::ElectionFloor;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
 use crate::NodeView;
@@ -63,12 +66,14 @@ pub struct Request {
     /// The caller holds the etcd leader key on behalf of the target, which needs that key to serve. So the command
     /// ends once it has sent the promotion.
     pub on_behalf: bool,
+    /// F22. The floor that etcd has recorded. With one, no term after that of [`Request::after`] has started.
+    pub floor: Option<ElectionFloor>,
 }
 
 impl Request {
     /// A request with these fields, which considers every node fit and waits until the target serves.
     pub fn new(mode: Mode, target: Option<String>, after: Epoch) -> Request {
-        Request { mode, target, after, unfit: Vec::new(), on_behalf: false }
+        Request { mode, target, after, unfit: Vec::new(), on_behalf: false, floor: None }
     }
 }
 
@@ -105,12 +110,28 @@ pub struct Choice {
     pub members: Members,
     /// The previous RW stepped down, and the candidate has its whole log.
     pub lossless: bool,
-    /// A quorum promised, so the candidate has every write in the default commit mode that the ROs still have.
+    /// A quorum promised and no rule was waived, so the candidate has every write in the default commit mode that the
+    /// ROs still have.
     pub fenced: bool,
-    /// False if the promotion is lossless, or fenced by ROs that cannot have lost records (F11, F17).
+    /// False if the promotion is lossless, or fenced by ROs that cannot have lost records (F11, F17), or if etcd
+    /// shows that the candidate has every write (F22).
     pub may_lose_writes: bool,
     /// F15. The names of the unfit nodes that are more up to date than the candidate.
     pub skipped: Vec<String>,
+}
+
+impl Choice {
+    /// F23. What the candidate stores before it starts `epoch`: the annotations of the latest list, and any new loss.
+    pub fn annotations(&self, epoch: Epoch, promises: &[Promise]) -> Annotations {
+        let mut annotations = Annotations::default();
+        let latest = promises.iter().filter(|promise| promise.node.members == self.members);
+        latest.flat_map(|promise| &promise.node.log).for_each(|log| annotations.merge(&log.annotations));
+        // A cluster that was restored from an archive has no commit mode yet, and has acknowledged nothing.
+        if self.may_lose_writes && self.candidate.node.commit.is_some() {
+            annotations.add_loss(WriteLoss::new(epoch, self.candidate.last.lsn, false));
+        }
+        annotations
+    }
 }
 
 /// F7. Whether this RO was the RW and has promised an epoch that it has not seen start.

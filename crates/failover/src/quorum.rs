@@ -5,6 +5,7 @@
 
 use headwater_protocol::CommitMode;
 use headwater_protocol::replication::{Member, Members};
+use headwater_protocol::status::Tolerance;
 
 use crate::NodeView;
 
@@ -19,10 +20,36 @@ pub struct Quorum {
 }
 
 impl Quorum {
+    /// The quorum of these members.
+    pub fn new(members: Members, commit: Option<CommitMode>) -> Quorum {
+        Quorum { members, commit }
+    }
+
+    /// How many more members can fail, given which ones are running, including the RW.
+    pub fn tolerance(&self, is_present: impl Fn(&Member) -> bool) -> Tolerance {
+        let (present, absent): (Vec<_>, Vec<_>) =
+            self.members.nodes.iter().partition(|member| is_present(member));
+        let counted = present.iter().filter(|member| member.counts).count();
+        let mut tolerance = Tolerance::default();
+        tolerance.writes = counted.saturating_sub(self.commit_size());
+        if self.missing_confirmations(is_present) == 0 {
+            tolerance.failover = present.len().saturating_sub(self.size().max(1));
+        }
+        tolerance.absent = absent.into_iter().map(|member| member.address.clone()).collect();
+        tolerance
+    }
+
     /// The latest list and mode that `nodes` know. By F10 that list has every node that a commit depends on.
     pub fn of<'a>(nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Quorum {
         // A rolled-back RW can have an old list under a new version, so nodes with a new id come last.
-        let recency = |node: &NodeView| (!node.has_new_id() && !node.members.nodes.is_empty(), node.epoch);
+        let recency = |node: &NodeView| {
+            // A node stores an epoch's list and mode before it has any record of that epoch.
+            (
+                !node.has_new_id() && !node.members.nodes.is_empty(),
+                node.epoch.max(node.members.epoch),
+                node.epoch,
+            )
+        };
         let latest = nodes.clone().map(recency).max();
         let commit = nodes.clone().filter(|node| Some(recency(node)) == latest).find_map(|node| node.commit);
         let best = nodes.max_by_key(|node| (recency(node).0, node.members.version()));

@@ -1,7 +1,8 @@
-//! What running nodes do when they disagree about the log or the RW (F8, F9).
+//! What running nodes do when they disagree about the log or the RW (F8, F9, F23).
 
-use headwater_protocol::Epoch;
+use headwater_protocol::annotations::WriteLoss;
 use headwater_protocol::order::Pledge;
+use headwater_protocol::{Epoch, History, LastRecord};
 
 use crate::{NodeRole, NodeView};
 
@@ -72,4 +73,11 @@ pub fn divergence(own: &NodeView, rw: &NodeView) -> Divergence {
     } else {
         Divergence::Discard
     }
+}
+
+/// F23. The promotion in the RW's `history` that dropped a record which an RO has `committed`. `None` if no promotion
+/// explains its absence.
+pub fn proven_loss(history: &History, committed: &LastRecord) -> Option<WriteLoss> {
+    let promotion = history.0.iter().find(|start| start.epoch >= committed.epoch.next_term())?;
+    Some(WriteLoss::new(promotion.epoch, promotion.previous_end, true))
 }

@@ -8,7 +8,7 @@ use headwater_protocol::{CommitMode, Epoch, Lsn};
 use uuid::Uuid;
 
 /// A disk is slow once a single write or flush has taken this long.
-const SLOW_DISK: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_DISK: Duration = Duration::from_secs(1);
 /// A link is silent once the RO has reported nothing for this long.
 const SILENT_LINK: Duration = Duration::from_secs(1);
 
@@ -49,7 +49,7 @@ pub struct NodeView {
     pub epoch: Epoch,
     /// It neither serves nor follows an earlier epoch.
     pub promised: Epoch,
-    /// Whether it has a data directory.
+    /// Whether it is a voter: it has a data directory, and `voter` is on.
     pub keeps_log: bool,
     /// Whether it runs with `fsync = off`.
     pub fsync_off: bool,
@@ -61,6 +61,8 @@ pub struct NodeView {
     pub disk_wait: Duration,
     /// Whether its latest WAL flushes were slow.
     pub disk_slow: bool,
+    /// The longer of its last two WAL writes; `None` before version 0.1.2.
+    pub disk_latency: Option<Duration>,
     /// Whether its requests to etcd fail.
     pub etcd_failing: bool,
     /// Its member list.
@@ -115,6 +117,7 @@ impl NodeView {
             log_cannot_grow: role == NodeRole::Rw && report.disk_full,
             disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
             disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
+            disk_latency: health.and_then(|health| health.disk_latency_ms).map(Duration::from_millis),
             etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
             members: report.members.clone(),
             commit: report.commit,
@@ -174,8 +177,18 @@ impl NodeView {
 
     /// Whether it is an RO whose confirmations count toward commits, and whose disk can take them.
     pub(crate) fn can_confirm(&self, members: &Members) -> bool {
+        self.counts_with_space(members) && self.disk_wait < SLOW_DISK
+    }
+
+    /// The same, however slow its disk is.
+    pub(crate) fn counts_with_space(&self, members: &Members) -> bool {
         let counts = members.nodes.iter().any(|member| member.counts && self.is_member(member));
-        self.role == NodeRole::Ro && self.keeps_log && counts && !self.disk_full && self.disk_wait < SLOW_DISK
+        self.role == NodeRole::Ro && self.keeps_log && counts && !self.disk_full
+    }
+
+    /// How long its WAL writes take, including the one in progress.
+    pub(crate) fn flush_time(&self) -> Duration {
+        self.disk_wait.max(self.disk_latency.unwrap_or_default())
     }
 
     /// F17. Whether it may have lost an acknowledged record that a log which reaches `epoch` can lack too. The RW of a

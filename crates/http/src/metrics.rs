@@ -43,6 +43,12 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         if let Some(history) = &status.history {
             text.history(history);
         }
+        if let Some(tolerance) = &status.tolerance {
+            let help = "Further members that can fail while enough remain to commit.";
+            text.gauge("headwater_write_tolerance", help, tolerance.writes as f64);
+            let help = "Further members that can fail while enough remain for a promotion.";
+            text.gauge("headwater_failover_tolerance", help, tolerance.failover as f64);
+        }
         if let Some(retention) = &status.retention {
             text.retention(retention);
         }

@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{Error, Lsn};
@@ -175,6 +176,15 @@ impl Current {
 
     /// Executes a control command and returns its acknowledgement.
     pub async fn execute(&self, order: &Order, timeout: Duration) -> Result<Obeyed, Error> {
+        self.execute_extended(&order.clone().into(), timeout).await
+    }
+
+    /// The same for a command with the fields that the exhaustive [`Order`] lacks.
+    pub async fn execute_extended(
+        &self,
+        order: &WithFormats<Order>,
+        timeout: Duration,
+    ) -> Result<Obeyed, Error> {
         let order = serde_json::to_vec(order).map_err(|error| Error::InvalidArgument(error.to_string()))?;
         match self.call_now(Operation::Command(order.into()), timeout).await {
             Reply::Error(error) => Err(error),

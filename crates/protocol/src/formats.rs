@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::annotations::Annotations;
+
 /// The log format that every version reads.
 pub const FIRST: u32 = 1;
 /// The log format that adds commit records and tombstones.
@@ -50,7 +52,7 @@ impl FromIterator<(Uuid, u32)> for Formats {
     }
 }
 
-/// A JSON object of version 0.1.0, extended by the field `formats`.
+/// A JSON object of version 0.1.0, extended by the fields `formats` and `annotations`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WithFormats<T> {
@@ -60,11 +62,25 @@ pub struct WithFormats<T> {
     /// Empty if the field is absent.
     #[serde(default, skip_serializing_if = "Formats::is_empty")]
     pub formats: Formats,
+    /// Empty unless the object has a member list.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl<T> WithFormats<T> {
     /// Adds `formats` to `value`, which must serialize as an object.
     pub fn new(value: T, formats: Formats) -> WithFormats<T> {
-        WithFormats { value, formats }
+        WithFormats { value, formats, annotations: Annotations::default() }
+    }
+
+    /// Another object with the same extensions.
+    pub fn with<U>(&self, value: U) -> WithFormats<U> {
+        WithFormats { value, formats: self.formats.clone(), annotations: self.annotations.clone() }
+    }
+}
+
+impl<T> From<T> for WithFormats<T> {
+    fn from(value: T) -> WithFormats<T> {
+        WithFormats::new(value, Formats::default())
     }
 }

@@ -22,6 +22,7 @@ mod wire;
 pub mod commit;
 pub mod feed;
 pub mod retention;
+pub mod annotations;
 pub mod clock;
 pub mod request;
 pub mod response;

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::clock::ClockRecord;
 use crate::replication::Members;
-use crate::{Epoch, LastRecord, Lsn};
+use crate::{CommitMode, Epoch, LastRecord, Lsn};
 
 /// A promise to one promotion attempt. A node promises each epoch to at most one attempt (F5).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
@@ -67,6 +67,16 @@ pub enum AdminCommand {
     ShareClock {
         /// The RW's record.
         record: ClockRecord,
+    },
+    /// To the RW: continue in a new epoch with this default commit mode (F21). It responds before that epoch starts.
+    SetCommitMode {
+        /// The new mode.
+        mode: CommitMode,
+    },
+    /// To the RW: stop reporting the writes that promotions have lost (F23).
+    AcknowledgeLoss {
+        /// The latest such promotion that the operator has seen.
+        epoch: Epoch,
     },
 }
 

@@ -104,13 +104,13 @@ pub struct Hello {
     pub cluster: String,
     /// The cluster id of its state, if it has any.
     pub cluster_id: Option<Uuid>,
-    /// Whether it keeps a log, and can be promoted.
+    /// Whether it is a voter: it keeps a log, and can be promoted.
     pub keeps_log: bool,
     /// The epoch that it has promised. It follows no earlier one.
     pub pledged: Epoch,
 }
 
-/// A cluster member: a node that keeps a log, and so can be the RW or be promoted.
+/// A cluster member: a voter, which keeps a log and can be the RW or be promoted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
     /// The node id from its data directory.

@@ -21,7 +21,7 @@ use crate::{CommitMode, Epoch, Lsn};
 pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
-pub use failover::{FailoverStatus, LogPosition};
+pub use failover::{ElectionFloor, FailoverStatus, LogPosition, Tolerance};
 pub use health::{ClockJump, HealthStatus};
 pub use history::HistoryStatus;
 pub use memory::MemoryStatus;
@@ -103,10 +103,10 @@ pub struct NodeStatus {
     /// The epoch that it has promised. It takes part in no earlier one.
     #[serde(default)]
     pub pledged: Epoch,
-    /// Whether it keeps a log on disk, and can be promoted.
+    /// Whether it is a voter: it keeps a log on disk, and can be promoted.
     #[serde(default)]
     pub keeps_log: bool,
-    /// The nodes that keep a log, as far as it knows.
+    /// The voters, as far as it knows.
     #[serde(default)]
     pub members: Members,
     /// The default commit mode; on an RO, that of its latest RW.

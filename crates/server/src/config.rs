@@ -276,7 +276,8 @@ impl Config {
         };
         let about = format!("A Headwater node. With an empty data directory, it {action}.");
         let command = clap::Command::new(program.name()).about(about);
-        let (config, given) = load_with_sources(command, args, variables, ALL_SETTINGS, &defaults)?;
+        let (mut config, given) = load_with_sources(command, args, variables, ALL_SETTINGS, &defaults)?;
+        config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }

@@ -16,8 +16,10 @@ use headwater_failover::NodeRole;
 use headwater_failover::election::{self, Position};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
+use headwater_protocol::status::ElectionFloor;
 use headwater_rw_node::{HeldLease, LeaderLease};
 use headwater_wal::DataDir;
+use tokio::sync::watch;
 use tracing::info;
 use uuid::Uuid;
 
@@ -41,6 +43,8 @@ pub(crate) struct Coordination {
     address: String,
     current: Current,
     peers: Peers,
+    /// The latest epoch that this node has given up because of its disk (F16).
+    abandoned: watch::Sender<Epoch>,
 }
 
 impl Coordination {
@@ -68,6 +72,7 @@ impl Coordination {
             address: host.address.clone(),
             current: host.current.clone(),
             peers: Peers::of(host),
+            abandoned: watch::Sender::default(),
         })))
     }
 
@@ -137,7 +142,7 @@ impl headwater_rw_node::LeaderKey for Coordination {
     }
 
     fn reacquire(&self, epoch: Epoch) -> BoxFuture<'_, Option<HeldLease>> {
-        Box::pin(async move {
+        let reacquired = async move {
             loop {
                 match self.key.reclaim(epoch).await {
                     Ok(Claim::Granted) => {
@@ -158,6 +163,21 @@ impl headwater_rw_node::LeaderKey for Coordination {
                 }
                 tokio::time::sleep(RETRY).await;
             }
+        };
+        let mut abandoned = self.abandoned.subscribe();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = abandoned.wait_for(|abandoned| *abandoned >= epoch) => None,
+                held = reacquired => held,
+            }
+        })
+    }
+
+    fn set_floor(&self, floor: ElectionFloor) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(lease) = self.key.held() else { return false };
+            lease.set_floor(floor).await.is_ok()
         })
     }
 

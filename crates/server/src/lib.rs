@@ -6,6 +6,7 @@
 //! A process runs one role at a time, at one address, and changes roles without restarting. A promoted RO
 //! keeps its state in memory. An RW that steps down recovers as after a crash.
 
+mod commit_mode;
 mod config;
 #[cfg_attr(not(feature = "etcd"), path = "without_etcd.rs")]
 mod coordinate;
@@ -25,13 +26,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_archive::Archive;
+use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
 use headwater_node::config::{ConfigError, Fsync};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
-use headwater_protocol::{Epoch, EpochStart, LastRecord};
+use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord};
 use headwater_ro_node::{DurableLog, Ended, InitialState, RoError};
+use headwater_rw_node::ModeChange;
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::layers::LayerStore;
@@ -108,11 +111,15 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
 
 /// What a node does next.
 enum Role {
-    Rw(LogState, EpochOptions),
+    /// With the commit mode that an operator has requested for this epoch.
+    Rw(LogState, EpochOptions, Option<CommitMode>),
     Ro(InitialState<AnyRecord>),
 }
 
 fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError> {
+    if program == Program::Rw && !config.ro.is_voter() {
+        return Err(ConfigError("voter: rw-node is always a voter; start ro-node instead".into()).into());
+    }
     for (setting, why) in config.warnings() {
         warn!(setting, why, "suspicious setting");
     }
@@ -161,7 +168,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let archive = config.common.archive().map(Archive::open).transpose()?;
     let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
     let handover =
-        node.coordination.clone().map(|etcd| node.host.control().spawn(etcd.hand_over_when_full()));
+        node.coordination.clone().map(|etcd| node.host.control().spawn(etcd.hand_over_when_stalled()));
     let result = node.run_roles(server);
     if let Some(handover) = handover {
         handover.abort();
@@ -186,6 +193,12 @@ impl Node {
     /// Runs one role after another until the process shuts down.
     fn run_roles(&self, server: Server) -> Result<(), RunError> {
         let mut role = self.role_from_disk()?;
+        // An RW warns when it starts its epoch. An empty RO without the setting does not know the mode yet.
+        if let (Role::Ro(_), Some(dir)) = (&role, &self.dir)
+            && dir.commit()?.or(self.config.ro.commit_setting).is_some()
+        {
+            commit_mode::warn_about(&self.config, commit_mode::own(&self.config, dir)?.mode);
+        }
         let mut server = Some(server);
         while !self.host.stop.is_stopped() {
             let bound = match server.take() {
@@ -207,7 +220,12 @@ impl Node {
     /// Runs one role. Returns the next, or `None` if the process is stopping.
     fn run_role(&self, role: Role, server: Server) -> Result<Option<Role>, RunError> {
         match role {
-            Role::Rw(log_state, mut options) => {
+            Role::Rw(log_state, mut options, requested) => {
+                let commit = match requested {
+                    Some(mode) => EpochMode::pinned(mode),
+                    None => commit_mode::of_next_epoch(&self.host, &self.config, &log_state)?,
+                };
+                commit_mode::warn_about(&self.config, commit.mode);
                 self.set_affiliation(Affiliation::Member(log_state.identity.cluster_id));
                 if !self.may_start_epoch(&log_state.identity, options.epoch) {
                     return if self.host.stop.is_stopped() {
@@ -224,10 +242,10 @@ impl Node {
                     };
                     (lease, options.quiet_since) = (Some(held), lease_wait_start(options.quiet_since, since));
                 }
-                let ended = headwater_rw_node::run(
+                let (ended, change) = headwater_rw_node::run_epoch(
                     &self.host,
                     server,
-                    &self.config.rw,
+                    &self.config.rw.with_commit(commit),
                     log_state,
                     &options,
                     lease,
@@ -235,7 +253,7 @@ impl Node {
                 )?;
                 match ended {
                     headwater_rw_node::Ended::Stopped => Ok(None),
-                    headwater_rw_node::Ended::StoodDown => self.after_step_down().map(Some),
+                    headwater_rw_node::Ended::StoodDown => self.after_step_down(change).map(Some),
                 }
             }
             Role::Ro(initial) => self.follow(initial, server),
@@ -246,13 +264,18 @@ impl Node {
     ///
     /// An election during that time would miss what this node has not shipped (F7). So the node keeps the etcd
     /// leader key until a candidate needs it, or until it responds as an RO.
-    fn after_step_down(&self) -> Result<Role, RunError> {
+    fn after_step_down(&self, change: Option<ModeChange>) -> Result<Role, RunError> {
+        let (ended, requested) = (Some(Instant::now()), change.as_ref().map(|change| change.mode));
+        // F21. An RW that has only ended its epoch continues from memory.
+        if let Some(state) = change.and_then(|change| change.state) {
+            return Ok(Role::Rw(state, EpochOptions::new(self.config.rw.lease(), Instant::now()), requested));
+        }
         let (Some(coordination), Some(dir)) = (&self.coordination, &self.dir) else {
-            return self.role_from_disk();
+            return self.recover_role(ended, requested);
         };
         let members = dir.members()?.nodes.into_iter().map(|member| member.address).collect();
         let handover = self.host.control().spawn(coordination.clone().resign_for_candidate(members));
-        let role = self.role_from_disk();
+        let role = self.recover_role(ended, requested);
         handover.abort();
         role
     }
@@ -261,7 +284,8 @@ impl Node {
     fn follow(&self, initial: InitialState<AnyRecord>, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
-            Some(coordination) => host.control().spawn(coordination.clone().stand_by(role.clone())),
+            Some(coordination) => drop(host.control().spawn(coordination.clone().stand_by(role.clone()))),
+            None if !self.config.ro.is_voter() => {}
             None => {
                 host.control().spawn(resume::resume(Peers::of(host), role.clone()));
                 let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
@@ -269,9 +293,9 @@ impl Node {
                     Peers::of(host),
                     pledge.epoch,
                     role.clone(),
-                ))
+                ));
             }
-        };
+        }
         let ended =
             headwater_ro_node::run(host, server, &self.config.ro, self.config.rw.entry_bytes_max(), initial);
         role.stop();
@@ -285,7 +309,7 @@ impl Node {
                     log_state.identity.history.current().map(EpochStart::outlives_rw).unwrap_or_default();
                 let mut options = EpochOptions::new(self.config.rw.lease(), Instant::now() - waited);
                 (options.epoch, options.handed_out) = (pledge.epoch, handed_out);
-                Ok(Some(Role::Rw(log_state, options)))
+                Ok(Some(Role::Rw(log_state, options, None)))
             }
             Ok(Ended::Diverged(why)) => {
                 self.quarantine("diverged", &why)?;
@@ -302,6 +326,11 @@ impl Node {
 
     /// Recovers the data directory, and chooses the role by the start-up rules (F1 to F3).
     fn role_from_disk(&self) -> Result<Role, RunError> {
+        self.recover_role(None, None)
+    }
+
+    /// The same for a node that was the RW until `ended`, and may have been `requested` to change the commit mode.
+    fn recover_role(&self, ended: Option<Instant>, requested: Option<CommitMode>) -> Result<Role, RunError> {
         let Some(dir) = &self.dir else { return Ok(Role::Ro(self.empty())) };
         // Read first, so that only `log.origin` can be the corrupt small file below.
         let (members, _) = (dir.members()?, dir.doubt()?);
@@ -322,7 +351,8 @@ impl Node {
             }
             recovered => recovered?,
         };
-        let options = EpochOptions::new(self.config.rw.lease(), dir.locked());
+        // E3. The leases of an epoch that this process has served run from its end.
+        let options = EpochOptions::new(self.config.rw.lease(), ended.unwrap_or(dir.locked()));
         let Some((log, recovered, whole)) = recovered else {
             // A member list but no log means that the log was quarantined or lost. The cluster exists, so the node must join.
             if can_join || !startup::may_bootstrap(&self.host, &self.config.ro) {
@@ -345,13 +375,17 @@ impl Node {
             return Ok(Role::Rw(
                 LogState { dir: dir.clone(), identity, log, end, published: end.lsn },
                 options,
+                None,
             ));
         };
         if distrusts_commit(dir.doubt()?, dir.commit()?, self.config.rw.commit()) {
             dir.assume_commit(self.config.rw.commit());
         }
-        // With etcd, every node with a log starts as an RO and takes part in the election.
-        if self.coordination.is_none() && startup::resumes(&self.host, dir, &recovered)? {
+        // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
+        // commit mode keeps the leader key instead.
+        let keeps_key = |etcd: &Arc<Coordination>| requested.is_some() && etcd.leader_lease().is_some();
+        let may_resume = self.config.ro.is_voter() && self.coordination.as_ref().is_none_or(keeps_key);
+        if may_resume && startup::resumes(&self.host, dir, &recovered, options.quiet_since)? {
             recovered.fits(self.config.rw.ring_bytes())?;
             if recovered.end.lsn < whole {
                 let (end, dir) = (recovered.end.lsn, dir.path().display());
@@ -359,7 +393,7 @@ impl Node {
                     "the log in {dir} ends at LSN {end}, but its checkpoint needs it up to {whole}: segments are missing"
                 )));
             }
-            return Ok(Role::Rw(apply_tail(dir, Arc::new(log), recovered)?, options));
+            return Ok(Role::Rw(apply_tail(dir, Arc::new(log), recovered)?, options, requested));
         }
         let Recovered { identity, applied, tail, .. } = recovered;
         self.set_affiliation(Affiliation::Member(identity.cluster_id));

@@ -8,6 +8,7 @@ use headwater_client::{ClientError, Connection, ControlPlane, PromotionError, ru
 use headwater_failover::NodeView;
 use headwater_failover::promotion::{Mode, Request};
 use headwater_node::{Current, Host};
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::{Epoch, Error};
 use headwater_security::Identity;
@@ -54,7 +55,7 @@ impl Peers {
 
     #[cfg(feature = "etcd")]
     pub(crate) fn with_silent(self, silent: Option<String>) -> Peers {
-        Peers { silent, ..self }
+        Peers { silent: self.silent.clone().or(silent), ..self }
     }
 
     /// This node; `None` between two roles.
@@ -115,9 +116,18 @@ impl ControlPlane for Peers {
     }
 
     async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
+        self.extended_command(address, &order.clone().into(), timeout).await
+    }
+
+    async fn extended_command(
+        &self,
+        address: &str,
+        order: &WithFormats<Order>,
+        timeout: Duration,
+    ) -> Result<Obeyed, ClientError> {
         if address == self.address {
-            return Ok(self.current.execute(order, timeout).await?);
+            return Ok(self.current.execute_extended(order, timeout).await?);
         }
-        Connection::open_as(&self.identity, address, timeout).await?.order(order, timeout).await
+        Connection::open_as(&self.identity, address, timeout).await?.extended_order(order, timeout).await
     }
 }

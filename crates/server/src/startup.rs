@@ -80,6 +80,7 @@ pub(crate) fn resumes(
     host: &Host,
     dir: &DataDir,
     recovered: &Recovered<AnyRecord>,
+    quiet_since: Instant,
 ) -> Result<bool, RunError> {
     let history = &recovered.identity.history;
     let mut own = NodeView::default();
@@ -95,7 +96,7 @@ pub(crate) fn resumes(
     let lease_wait = history.current().map_or(Duration::ZERO, EpochStart::outlives_rw);
     let ask = async {
         // Wait out the previous epoch's leases (E3) before the survey, so that it sees a promotion made meanwhile.
-        sleep(lease_wait.saturating_sub(dir.locked().elapsed())).await;
+        sleep(lease_wait.saturating_sub(quiet_since.elapsed())).await;
         // Port first, then the survey. A promotion collects promises first and then probes the port, so one
         // of the two sees the other.
         host.hold_port().await?;

@@ -40,7 +40,7 @@ impl Coordination {
 
     pub(crate) async fn resign_for_candidate(self: Arc<Self>, _: Vec<String>) {}
 
-    pub(crate) async fn hand_over_when_full(self: Arc<Self>) {}
+    pub(crate) async fn hand_over_when_stalled(self: Arc<Self>) {}
 
     pub(crate) async fn stand_by(self: Arc<Self>, _: Stop) {}
 }

@@ -78,6 +78,11 @@ impl Given {
         Given { known: known.into_iter().collect(), values: BTreeMap::new() }
     }
 
+    /// Whether any source has set `key`.
+    pub fn has(&self, key: &str) -> bool {
+        self.values.contains_key(key)
+    }
+
     /// Adds `text`, the contents of the TOML file at `path`.
     pub fn add_file(&mut self, path: &Path, text: &str) -> Result<(), SettingError> {
         let text = text.trim_start_matches(crate::file::BOM);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::replication::Members;
@@ -34,9 +35,9 @@ impl State {
             Order::Pledge(attempt) => self.promise(attempt).await,
             Order::Release(attempt) => self.release(attempt).await,
             Order::Forget { .. } => Err(refused("this node is an RO; send the command to the RW")),
-            Order::Members(members) => self.learn(WithFormats::new(members, order.formats)).await,
+            Order::Members(ref members) => self.learn(order.with(members.clone())).await,
             Order::Reign { pledge, handed_out, members } => {
-                self.prepare_promotion(members, deadline).await?;
+                self.prepare_promotion(members, order.annotations, deadline).await?;
                 let _changing = self.control.changing.lock().await;
                 self.accept_promotion(pledge, handed_out)
             }
@@ -130,9 +131,14 @@ impl State {
     }
 
     /// Persists the promotion's member list, and checks that this node can start an epoch.
-    async fn prepare_promotion(self: &Arc<State>, members: Members, deadline: Instant) -> Result<(), Error> {
+    async fn prepare_promotion(
+        self: &Arc<State>,
+        members: Members,
+        annotations: Annotations,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let state = self.clone();
-        on_disk(move || state.learn_members_without_formats(members)).await?;
+        on_disk(move || state.learn_promotion(members, &annotations)).await?;
         self.await_flush(deadline).await?;
         // An epoch starts with a new segment. Without space for it, the node would exit.
         let state = self.clone();
@@ -159,8 +165,8 @@ impl State {
     /// Makes this node the candidate. It stays an RO until the previous epoch's leases have expired (E3), so that
     /// a competing promotion finds it (F5).
     fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
-        if self.dir.is_none() {
-            return Err(refused("this node keeps no log on disk, and cannot be the RW"));
+        if !self.is_voter {
+            return Err(refused("this node keeps no log on disk or has `voter` off, and cannot be the RW"));
         }
         // Hold the lock throughout, so that the history, which determines the lease wait, cannot change.
         let identity = self.identity.lock();

@@ -317,8 +317,7 @@ impl Rebuilder<'_> {
         self.state.link_info.lock().rw_address.clone_from(&rw.address);
         // Persist these first. After a crash, a log without a member list would pass for a restored cluster's, which
         // can be promoted without a quorum.
-        self.state.learn_commit(rw.commit)?;
-        self.state.learn_members_without_formats(rw.members.clone())?;
+        self.state.learn_quorum(rw.commit, self.state.stored_members().with(rw.members.clone()))?;
         // F12. Installing a checkpoint drops the whole log, including later records that may have been acknowledged. If
         // this node has received the checkpoint's start, it instead applies its own log up to there.
         if held.has_pending(&about.from) {

@@ -13,7 +13,7 @@ use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in}
 use headwater_node::{Handled, Reply, lease_clock_us};
 use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::replication::{Member, Welcome};
-use headwater_protocol::status::HealthStatus;
+use headwater_protocol::status::ElectionFloor;
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -40,11 +40,16 @@ pub trait LeaderKey: Send + Sync {
     fn ttl(&self) -> Duration;
 
     /// Takes the key again for the running `epoch`, however long etcd is unavailable. `None` if another node holds the
-    /// key or has recorded a later epoch.
+    /// key or has recorded a later epoch, or if this node has resigned (F16).
     fn reacquire(&self, epoch: Epoch) -> BoxFuture<'_, Option<HeldLease>>;
 
     /// Releases the key. The RW acknowledges nothing more.
     fn release(&self) -> BoxFuture<'_, ()>;
+
+    /// Records the position that the next RW needs (F22). Returns whether that has succeeded.
+    fn set_floor(&self, _floor: ElectionFloor) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
 }
 
 /// The leader lease with which an epoch starts.
@@ -100,6 +105,11 @@ impl Fence {
         self.holds.load()() || self.is_confirmed()
     }
 
+    /// Whether this node has the leader lease itself, as it must to start an epoch.
+    pub(crate) fn has_key(&self) -> bool {
+        self.holds.load()()
+    }
+
     /// The time from which an RO's epoch lease may run; 0 if none. `now_us` was read before this call.
     pub(crate) fn as_of_us(&self, now_us: u64) -> u64 {
         if self.holds.load()() { now_us } else { self.confirmed_at().map_or(0, |at| at.as_micros() as u64) }
@@ -123,14 +133,7 @@ impl Fence {
         instant(self.confirmed_us.fetch_max(at_us, Ordering::AcqRel).max(at_us))
     }
 
-    /// Whether the log can grow, and no flush has taken `ttl`.
-    fn disk_works(&self, ttl: Duration) -> bool {
-        let (wal, mut health) = (&self.committer.wal, HealthStatus::default());
-        wal.dir().health().report(&mut health);
-        !wal.disk_full() && Duration::from_millis(health.disk_wait_ms) < ttl
-    }
-
-    /// Replaces each lost lease, for as long as the members confirm this RW and its disk works.
+    /// Replaces each lost lease, for as long as the members confirm this RW.
     async fn ride_out_outages(self: Arc<Self>, mut lost: BoxFuture<'static, ()>) {
         loop {
             let Some(key) = &self.key else { return lost.await };
@@ -144,13 +147,6 @@ impl Fence {
                     sleep(remaining()).await;
                 }
             };
-            // Step down if the disk fails: ROs that still follow this RW hold no election to replace it (F14).
-            let cannot_commit = async {
-                while self.disk_works(key.ttl()) {
-                    sleep(key.ttl() / 10).await;
-                }
-                warn!("no etcd leader lease, and the disk is full or hangs; stepping down");
-            };
             let reacquired = async {
                 warn!("etcd leader lease lost; serving while every member confirms this RW");
                 let held = key.reacquire(self.committer.wal.epoch()).await?;
@@ -163,7 +159,6 @@ impl Fence {
             let held = tokio::select! {
                 biased;
                 () = unconfirmed => None,
-                () = cannot_commit => None,
                 held = reacquired => held,
             };
             let Some(held) = held else { return };

@@ -15,7 +15,7 @@
 //!
 //! The RW checks the lease *after* reading the state, because it could be paused between the two steps.
 //!
-//! Only ROs that keep a log count. The others cannot be promoted and are not asked for a promise.
+//! Only voters count. The others cannot be promoted and are not asked for a promise.
 //!
 //! Without the lease, the RW returns `ReplicaBehind` for every result that must reflect the latest state:
 //! strong reads, mismatches and commit conflicts, rejected and no-op truncates, `NotEmpty`, and writes to

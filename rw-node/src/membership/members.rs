@@ -1,4 +1,4 @@
-//! The durable list of nodes that keep a log, used to find (E5) and promote (E4) the next RW.
+//! The durable list of voters, used to find (E5) and promote (E4) the next RW.
 //!
 //! `headwater_failover::membership` decides when a member counts toward the commit quorum (F10).
 //!
@@ -12,9 +12,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use headwater_failover::membership::{counted, enroll, missing_confirmations};
-use headwater_protocol::History;
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::{Formats, NEWEST, WithFormats};
 use headwater_protocol::replication::{Hello, Member, Members as List};
+use headwater_protocol::{History, Lsn};
 use headwater_wal::{DataDir, FileError, OpenError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -37,6 +38,8 @@ pub(crate) struct Members {
     gate: Arc<FormatGate>,
     /// *k*: the number of ROs that the default commit mode requires.
     needed: usize,
+    /// The progress word of the default commit mode, and the end of the recovered log.
+    pub(crate) recovered: Option<(usize, Lsn)>,
     inner: Mutex<Inner>,
     /// Serializes changes, and is taken before `inner`. Only this lock is held during the disk write, so readers of the
     /// list never wait for the disk.
@@ -49,11 +52,18 @@ struct Inner {
     list: List,
     /// The newest log format that each member reads. Changing one creates a new revision of `list`.
     formats: Formats,
+    annotations: Annotations,
     /// The highest revision that each member is known to have persisted in this epoch.
     known: HashMap<Uuid, u64>,
 }
 
 impl Inner {
+    fn stored(&self) -> WithFormats<List> {
+        let mut stored = WithFormats::new(self.list.clone(), self.formats.clone());
+        stored.annotations = self.annotations.clone();
+        stored
+    }
+
     fn has_latest(&self, member: &Member) -> bool {
         self.known.get(&member.node) == Some(&self.list.revision)
     }
@@ -78,8 +88,10 @@ impl Members {
         needed: usize,
         is_same_mode: bool,
     ) -> Result<Members, OpenError> {
-        let WithFormats { value: List { epoch: before, mut nodes, .. }, formats, .. } =
+        let WithFormats { value: List { epoch: before, mut nodes, .. }, formats, mut annotations, .. } =
             dir.members_with_formats()?;
+        // A candidate stores its loss before it accepts, and that promotion may have failed.
+        annotations.losses.retain(|loss| history.0.iter().any(|start| start.epoch == loss.epoch));
         let own = Member { counts: nodes.is_empty(), ..own };
         nodes.iter_mut().for_each(|member| member.counts &= is_same_mode);
         // The RW that wrote the stored list knows all its members. Unless this node is new to the list or *k* has
@@ -88,9 +100,11 @@ impl Members {
         let author = author.filter(|_| is_same_mode && nodes.iter().any(|member| member.node == own.node));
         enroll(&mut nodes, own);
         let epoch = history.epoch();
-        let inner = Inner { list: List { epoch, ..List::default() }, formats, known: HashMap::new() };
+        let inner =
+            Inner { list: List { epoch, ..List::default() }, formats, annotations, known: HashMap::new() };
         let (inner, changing, needs_distribution) = (Mutex::new(inner), Mutex::default(), Notify::new());
-        let members = Members { dir, replicas, gate, needed, inner, changing, needs_distribution };
+        let members =
+            Members { dir, replicas, gate, needed, recovered: None, inner, changing, needs_distribution };
         members.change(Some((members.dir.node(), NEWEST)), |_, list| {
             *list = nodes;
             true
@@ -107,11 +121,28 @@ impl Members {
 
     /// The list as it is sent to ROs.
     pub(crate) fn list_with_formats(&self) -> WithFormats<List> {
-        let inner = self.inner.lock();
-        WithFormats::new(inner.list.clone(), inner.formats.clone())
+        self.inner.lock().stored()
     }
 
-    /// Enrolls an attaching RO that reads up to `format`, if it keeps a log. Returns the list that it must persist.
+    /// Changes the annotations durably, in a new revision.
+    pub(crate) fn annotate(&self, change: impl FnOnce(&mut Annotations)) -> Result<(), FileError> {
+        let _changing = self.changing.lock();
+        let before = self.list_with_formats();
+        let mut stored = before.clone();
+        change(&mut stored.annotations);
+        if stored == before {
+            return Ok(());
+        }
+        stored.value.revision += 1;
+        self.persist(stored)?;
+        // The nodes are the same, so a detached member's acknowledgement still holds. It may be the failed RW's.
+        for (node, known) in &mut self.inner.lock().known {
+            *known += u64::from(*known == before.value.revision && !self.replicas.has(*node));
+        }
+        Ok(())
+    }
+
+    /// Enrolls an attaching RO that reads up to `format`, if it is a voter. Returns the list that it must persist.
     /// Fails if the list cannot be persisted here, except that an existing member may attach while the disk is full.
     pub(crate) fn join(&self, hello: &Hello, format: u32) -> Result<WithFormats<List>, FileError> {
         let member = Member {
@@ -145,7 +176,9 @@ impl Members {
     /// Records that `node` has persisted `revision`. Returns whether more members now count toward the commit quorum.
     pub(crate) fn acknowledge(&self, node: Uuid, revision: u64) -> bool {
         let all_may_count = |inner: &Inner| {
-            inner.list.nodes.iter().any(|member| !member.counts) && inner.lacking(self.needed).0 == 0
+            inner.list.nodes.iter().any(|member| !member.counts)
+                && inner.lacking(self.needed).0 == 0
+                && self.protects_earlier_writes(&inner.list)
         };
         {
             let mut inner = self.inner.lock();
@@ -171,6 +204,13 @@ impl Members {
         })
     }
 
+    /// F21. Once the members count after a change of *k*, promotions use the new quorum. So the writes of the previous
+    /// mode must first meet the new one.
+    fn protects_earlier_writes(&self, list: &List) -> bool {
+        counted(list, self.dir.node()).next().is_some()
+            || self.recovered.is_none_or(|(word, end)| self.replicas.have_reached(self.needed, word, end))
+    }
+
     /// Completes when a member may lack the latest revision.
     pub(crate) async fn needs_distribution(&self) {
         self.needs_distribution.notified().await;
@@ -185,24 +225,32 @@ impl Members {
         outdated.into_iter().filter(|member| self.replicas.has(member.node)).collect()
     }
 
-    /// The detached members whose address now belongs to a later member, as after the loss of a disk.
+    /// The detached members whose address now belongs to a later member, as after the loss of a disk, and those
+    /// that have returned as non-voters (F20).
     pub(crate) fn replaced(&self) -> Vec<Member> {
         let List { nodes, .. } = self.list();
         let is_here = |member: &Member| member.node == self.dir.node() || self.replicas.has(member.node);
         let is_replaced = |(at, member): &(usize, &Member)| {
             let takes_its_place = |later: &Member| later.address == member.address && is_here(later);
-            !is_here(member) && nodes[at + 1..].iter().any(takes_its_place)
+            self.replicas.has_non_voter(member.node)
+                || (!is_here(member) && nodes[at + 1..].iter().any(takes_its_place))
         };
         nodes.iter().enumerate().filter(is_replaced).map(|(_, member)| member.clone()).collect()
     }
 
     /// Why `node` does not count toward the commit quorum, for the status; empty if it does.
     pub(crate) fn uncounted(&self, node: Uuid) -> String {
+        if self.replicas.has_non_voter(node) {
+            return "not a member: it keeps no log, or has `voter` off".into();
+        }
         let inner = self.inner.lock();
         if counted(&inner.list, self.dir.node()).any(|counted| counted == node) {
             return String::new();
         }
         match inner.list.nodes.iter().find(|member| member.node == node) {
+            Some(_) if !self.protects_earlier_writes(&inner.list) && inner.lacking(self.needed).0 == 0 => {
+                "the ROs must first catch up".into()
+            }
             Some(_) => {
                 let (more, lack) = inner.lacking(self.needed);
                 let lack: Vec<_> =
@@ -210,7 +258,7 @@ impl Members {
                 format!("{more} of these members must first receive the new member list: {}", lack.join(", "))
             }
             None => {
-                format!("not a member: it keeps no log, or the cluster already has {MEMBERS_MAX} members")
+                format!("not a member: the cluster already has {MEMBERS_MAX} members")
             }
         }
     }
@@ -252,18 +300,25 @@ impl Members {
                 reported.filter(|(reporter, _)| *reporter == node).unwrap_or((node, inner.formats.of(node)))
             };
             let formats = nodes.iter().map(format).collect();
-            WithFormats::new(List { epoch, revision: revision + 1, nodes }, formats)
+            let mut stored = inner.stored();
+            (stored.value, stored.formats) = (List { epoch, revision: revision + 1, nodes }, formats);
+            stored
         };
+        self.persist(stored).map(|()| true)
+    }
+
+    /// Stores and distributes a new revision. The caller holds `changing`.
+    fn persist(&self, stored: WithFormats<List>) -> Result<(), FileError> {
         self.dir.set_members_with_formats(&stored)?;
-        let WithFormats { value: list, formats, .. } = stored;
+        let WithFormats { value: list, formats, annotations, .. } = stored;
         self.gate
             .set_members(list.nodes.iter().map(|member| (member.clone(), formats.of(member.node))).collect());
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
         self.replicas.set_counted(counted(&list, self.dir.node()).collect());
-        (inner.list, inner.formats) = (list, formats);
+        (inner.list, inner.formats, inner.annotations) = (list, formats, annotations);
         self.needs_distribution.notify_one();
-        Ok(true)
+        Ok(())
     }
 }
 

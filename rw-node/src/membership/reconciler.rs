@@ -11,7 +11,6 @@ use headwater_client::{ClientError, Connection};
 use headwater_failover::NodeView;
 use headwater_failover::serving::{Reconcile, reconcile};
 use headwater_node::Stop;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::replication::Member;
 use headwater_protocol::request::Request;
@@ -45,9 +44,9 @@ async fn distribute_member_list(rw: &Arc<Rw>) {
             _ = every.tick() => {}
             () = rw.attacher.members.needs_distribution() => {}
         }
-        let WithFormats { value: list, formats, .. } = rw.attacher.members.list_with_formats();
-        let (revision, outdated) = (list.revision, rw.attacher.members.outdated());
-        let order = WithFormats::new(Order::Members(list), formats);
+        let list = rw.attacher.members.list_with_formats();
+        let (revision, outdated) = (list.value.revision, rw.attacher.members.outdated());
+        let order = list.with(Order::Members(list.value.clone()));
         let send = async |member: &Member| {
             let connection = Connection::open_as(&rw.identity, &member.address, REQUEST_TIMEOUT).await?;
             let json = serde_json::to_vec(&order).unwrap_or_default();

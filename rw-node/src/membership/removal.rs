@@ -48,12 +48,14 @@ impl Rw {
             return refused(format!("{} is the RW; run `headwater switchover` first", member.name));
         }
         self.remove_member(member, deadline).await?;
-        while !members.outdated().is_empty() {
+        self.await_distribution(&format!("{} was removed", member.name), deadline).await
+    }
+
+    /// Waits until all attached members have the list that records the `change`.
+    pub(crate) async fn await_distribution(&self, change: &str, deadline: Instant) -> Result<(), Error> {
+        while !self.attacher.members.outdated().is_empty() {
             if Instant::now() >= deadline || self.stop.is_stopped() {
-                let why = format!(
-                    "{} was removed, but not all attached ROs have the new member list yet",
-                    member.name
-                );
+                let why = format!("{change}, but not all attached ROs have the new member list yet");
                 return Err(Error::Unknown(why));
             }
             tokio::time::sleep(POLL_INTERVAL).await;

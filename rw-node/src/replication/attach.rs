@@ -237,10 +237,10 @@ impl Attacher {
         }
         let mut welcome = self.welcome.clone();
         let list = self.members.join(&hello, format).map_err(io::Error::other)?;
-        welcome.members = list.value;
+        welcome.members = list.value.clone();
         let handshake_revision = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), list.formats))?;
+        send(&mut stream, &list.with(ToRo::Welcome(Box::new(welcome))))?;
         let attach = match next_request(&mut stream, u64::MAX)? {
             Some(ToRw::Attach(attach)) => attach,
             Some(ToRw::Probe { transport }) => return self.probe(stream, transport),
@@ -276,8 +276,10 @@ impl Attacher {
         let keeps = match self.check_history(&hello, &attach.stand)? {
             Ok(keeps) => keeps,
             Err((refusal, message)) => {
-                self.refused_history
-                    .fetch_or(refusal == Refusal::Diverged && !is_embedded, Ordering::Relaxed);
+                if refusal == Refusal::Diverged && !is_embedded {
+                    self.refused_history.store(true, Ordering::Relaxed);
+                    self.record_loss(&attach.stand.applied);
+                }
                 return self.refuse(&mut stream, refusal, message);
             }
         };

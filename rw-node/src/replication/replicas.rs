@@ -25,7 +25,7 @@ pub(crate) struct Replica {
     pub(crate) node: Uuid,
     pub(crate) name: String,
     pub(crate) address: String,
-    /// Whether it can be promoted.
+    /// Whether it is a voter. Otherwise it counts toward no quorum, even while it is still listed as a member (F20).
     pub(crate) keeps_log: bool,
     /// The member list revision sent in the handshake. The RO persists it before its first progress report.
     pub(crate) handshake_revision: u64,
@@ -50,6 +50,10 @@ impl Replica {
     /// The RO's reported positions, in the order of the progress words.
     pub(crate) fn positions(&self) -> [Lsn; progress::POSITIONS] {
         std::array::from_fn(|at| Lsn::new(self.word(progress::RECEIVED + at)))
+    }
+
+    fn counts(&self, counted: &HashSet<Uuid>) -> bool {
+        self.keeps_log && counted.contains(&self.node)
     }
 
     fn is_rival(&self, node: Uuid, name: &str, address: &str) -> bool {
@@ -79,6 +83,8 @@ impl Replica {
 const RETAIN_MAX: Duration = Duration::from_secs(600);
 /// How long a graceful shutdown waits for the ROs to apply the rest of the log and detach.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// The same for non-voters, if there is a voter: the next RW must not wait for a frozen one (F20).
+const NON_VOTER_GRACE: Duration = Duration::from_millis(100);
 
 /// The attached ROs. Each has a shipper thread that ends when its link closes.
 ///
@@ -96,6 +102,8 @@ pub(crate) struct Replicas {
     shippers: Mutex<Vec<JoinHandle<()>>>,
     /// For each RO that fetches a checkpoint: from which LSN the log is retained, and until when.
     retained: Mutex<Vec<(Uuid, Lsn, Instant)>>,
+    /// No detached voter has been sent a later LSN in this epoch.
+    detached_end: AtomicU64,
 }
 
 impl Replicas {
@@ -107,6 +115,7 @@ impl Replicas {
     pub(crate) fn retain_log(&self, node: Uuid, from: Lsn) {
         let mut retained = self.retained.lock();
         retained.retain(|(other, ..)| *other != node);
+        self.detached_end.fetch_max(from.get(), Ordering::Relaxed);
         retained.push((node, from, Instant::now() + RETAIN_MAX));
     }
 
@@ -114,15 +123,36 @@ impl Replicas {
     pub(crate) fn needed_from(&self) -> Option<Lsn> {
         let now = Instant::now();
         let mut retained = self.retained.lock();
-        retained.retain(|(node, _, until)| *until > now && !self.has(*node));
+        retained.retain(|(node, _, until)| *until > now && !self.has(*node) && !self.has_non_voter(*node));
         let attached = self.attached.lock().clone();
         let taken = attached.iter().map(|replica| Lsn::new(replica.word(progress::RECEIVED)));
         taken.chain(retained.iter().map(|(_, from, _)| *from)).chain(self.embedded.needed_from()).min()
     }
 
-    /// Whether `node` is attached.
+    /// Whether `node` is attached as a voter.
     pub(crate) fn has(&self, node: Uuid) -> bool {
-        self.attached.lock().iter().any(|replica| replica.node == node)
+        self.attached.lock().iter().any(|replica| replica.node == node && replica.keeps_log)
+    }
+
+    pub(crate) fn has_non_voter(&self, node: Uuid) -> bool {
+        self.attached.lock().iter().any(|replica| replica.node == node && !replica.keeps_log)
+    }
+
+    /// Whether `node` is attached as a voter, and has reported within `silence_max`.
+    pub(crate) fn responds(&self, node: Uuid, silence_max: Duration) -> bool {
+        let attached = self.attached.lock();
+        let voter = attached.iter().find(|replica| replica.node == node && replica.keeps_log);
+        voter.is_some_and(|voter| voter.last_seen.lock().elapsed() < silence_max)
+    }
+
+    /// Bounds for the end of each attached voter's log, and one pair for all detached voters (F22).
+    pub(crate) fn log_bounds(&self) -> Vec<(Lsn, Lsn)> {
+        let attached = self.attached.lock();
+        let voters = attached.iter().filter(|replica| replica.keeps_log);
+        let bounds =
+            voters.map(|voter| (voter.word(progress::PERSISTED), voter.shipped.load(Ordering::Relaxed)));
+        let detached = (0, self.detached_end.load(Ordering::Relaxed));
+        bounds.chain([detached]).map(|(least, most)| (Lsn::new(least), Lsn::new(most))).collect()
     }
 
     /// The attached RO with the id `node`, if it has another name or address (F3).
@@ -134,7 +164,7 @@ impl Replicas {
         *self.counted.lock() = nodes;
     }
 
-    /// Whether `needed` ROs that keep a log have reached `lsn` in the progress word `word`, whether or not they count.
+    /// Whether `needed` voters have reached `lsn` in the progress word `word`, whether or not they count.
     pub(crate) fn have_reached(&self, needed: usize, word: usize, lsn: Lsn) -> bool {
         let attached = self.attached.lock();
         let has = |replica: &&Arc<Replica>| replica.keeps_log && replica.word(word) >= lsn.get();
@@ -155,14 +185,14 @@ impl Replicas {
     /// The positions of the ROs that count toward the commit quorum.
     pub(crate) fn positions(&self) -> ReplicaPositions {
         let (attached, counted) = (self.attached.lock(), self.counted.lock());
-        let counts = |replica: &&Arc<Replica>| counted.contains(&replica.node);
+        let counts = |replica: &&Arc<Replica>| replica.counts(&counted);
         ReplicaPositions(attached.iter().filter(counts).map(|replica| replica.positions()).collect())
     }
 
     /// The number of ROs that count toward the commit quorum and have an open link.
     pub(crate) fn attached(&self) -> u32 {
         let (attached, counted) = (self.attached.lock(), self.counted.lock());
-        let is_there = |replica: &&Arc<Replica>| counted.contains(&replica.node) && !replica.link.closed();
+        let is_there = |replica: &&Arc<Replica>| replica.counts(&counted) && !replica.link.closed();
         let count = attached.iter().filter(is_there).count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
@@ -173,7 +203,7 @@ impl Replicas {
         let (attached, counted) = (self.attached.lock(), self.counted.lock());
         let mut clocks: Vec<u64> = attached
             .iter()
-            .filter(|replica| counted.contains(&replica.node) && replica.word(word) >= from.get())
+            .filter(|replica| replica.counts(&counted) && replica.word(word) >= from.get())
             .map(|replica| replica.word(progress::CLOCK_ECHO))
             .collect();
         clocks.sort_unstable_by(|a, b| b.cmp(a));
@@ -244,6 +274,9 @@ impl Replicas {
     }
 
     pub(crate) fn remove(&self, replica: &Arc<Replica>) {
+        if replica.keeps_log {
+            self.detached_end.fetch_max(replica.shipped.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
         Arc::make_mut(&mut *self.attached.lock()).retain(|other| !Arc::ptr_eq(other, replica));
         self.detached.notify_all();
     }
@@ -252,10 +285,16 @@ impl Replicas {
     /// the remaining links and joins the shippers.
     pub(crate) fn shut_down(&self) {
         self.embedded.close();
-        let until = Instant::now() + SHUTDOWN_GRACE;
+        let began = Instant::now();
         let mut attached = self.attached.lock();
         self.is_closed.store(true, Ordering::Relaxed);
-        while !attached.is_empty() && !self.detached.wait_until(&mut attached, until).timed_out() {}
+        let has_voters = attached.iter().any(|replica| replica.keeps_log);
+        let grace = |replica: &Arc<Replica>| {
+            if has_voters && !replica.keeps_log { NON_VOTER_GRACE } else { SHUTDOWN_GRACE }
+        };
+        while let Some(grace) = attached.iter().map(grace).max()
+            && !self.detached.wait_until(&mut attached, began + grace).timed_out()
+        {}
         for replica in attached.iter() {
             tracing::warn!(
                 target: LOG_TARGET, ro = %replica.name,

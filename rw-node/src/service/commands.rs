@@ -7,6 +7,7 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use headwater_failover::serving::may_step_down;
 use headwater_node::{Handled, Reply};
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::order::{AdminCommand, Obeyed, Order, Pledge};
 use headwater_protocol::{Epoch, Error, LastRecord, formats};
 use headwater_wal::{DataDir, FileError, HEADER_BYTES};
@@ -27,6 +28,13 @@ impl Rw {
                 self.clone().upgrade_format(format, deadline).boxed()
             }
             (_, Ok(AdminCommand::ConfirmClock)) => self.clone().confirm_clock().boxed(),
+            (_, Ok(AdminCommand::SetCommitMode { mode })) => {
+                self.clone().set_commit_mode(mode, deadline).boxed()
+            }
+            (_, Ok(AdminCommand::AcknowledgeLoss { epoch })) => {
+                info!(%epoch, "an operator acknowledged the lost writes");
+                self.clone().annotate(move |it| it.losses.retain(|loss| loss.epoch > epoch), deadline).boxed()
+            }
             (Err(error), _) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
@@ -86,6 +94,19 @@ impl Rw {
     async fn confirm_clock(self: Arc<Self>) -> Result<LastRecord, Error> {
         info!("an operator confirmed the clock");
         timekeeper::confirm(&self).await;
+        Ok(self.committer.last())
+    }
+
+    /// Changes the annotations here and on the attached members.
+    pub(super) async fn annotate(
+        self: Arc<Self>,
+        change: impl FnOnce(&mut Annotations) + Send + 'static,
+        deadline: Instant,
+    ) -> Result<LastRecord, Error> {
+        let members = self.attacher.members.clone();
+        let persisted = self.persist(move |_| members.annotate(change)).await;
+        persisted.map_err(|error| Error::Unknown(format!("cannot persist the member list: {error}")))?;
+        self.await_distribution("the RW has stored the change", deadline).await?;
         Ok(self.committer.last())
     }
 

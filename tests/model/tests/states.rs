@@ -209,6 +209,7 @@ fn one_log_survives_restarts_and_promotions() {
         "successor-committed",
     );
     holds_and_reaches("--batched --promotions forced,forced", "tie-broken");
+    holds_and_reaches("--batched --joins --promotions forced,failover", "failed-over");
     holds_and_reaches(
         "--batched --nodes 4 --replicas 2 --promotions failover,failover",
         "successor-committed",

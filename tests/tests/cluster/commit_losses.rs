@@ -119,6 +119,13 @@ async fn left_after_a_promotion(cluster: &Cluster) -> Vec<String> {
     left(cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap()).await
 }
 
+/// The same with only one running RO. The previous RW then returns, because the commit mode needs a second node.
+async fn left_after_a_lone_promotion(cluster: &mut Cluster) -> Vec<String> {
+    let promoted = promote(&cluster.client().await, &Promotion::default()).await;
+    cluster.rw.start().await;
+    left(cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap()).await
+}
+
 /// Runs `headwater promote`, which must report a possible loss exactly if `expected` has one.
 async fn assert_promotion_leaves(cluster: &Cluster, expected: &[&str], mode: &str) {
     let mut command = Command::new(program("headwater"));
@@ -293,7 +300,7 @@ async fn an_ro_that_missed_a_join_is_promoted_without_loss() {
     cluster.rw.kill();
     cluster.ros[1].kill();
     cluster.ros[0].start().await;
-    assert_eq!(left_after_a_promotion(&cluster).await, LOST, "it was not acknowledged");
+    assert_eq!(left_after_a_lone_promotion(&mut cluster).await, LOST, "it was not acknowledged");
 }
 
 /// From then on, it is missed by whoever was away, too.
@@ -345,5 +352,5 @@ async fn a_lost_member_is_removed_only_once_another_ro_has_the_log() {
     cluster.ros[1].attached().await;
     assert_eq!(left(&cluster.rw).await, KEPT, "and it is not remembered after a restart");
     cluster.rw.kill();
-    assert_eq!(left_after_a_promotion(&cluster).await, KEPT, "nobody is missed");
+    assert_eq!(left_after_a_lone_promotion(&mut cluster).await, KEPT, "nobody is missed");
 }

@@ -72,6 +72,7 @@ mod programs;
 mod promotion;
 mod rdma;
 mod read_leases;
+mod reconfiguration;
 mod reordering;
 mod retention;
 mod retention_cli;

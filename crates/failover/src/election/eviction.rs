@@ -45,7 +45,7 @@ pub enum Fault {
     /// It has not responded for a TTL.
     #[error("it is unreachable")]
     Unreachable,
-    /// One of its flushes has taken a TTL.
+    /// One of its flushes has taken a TTL, and its version is too old to give up the role by itself (F16).
     #[error("its disk hangs")]
     DiskHung,
     /// The ROs have promised a later epoch to an attempt that never completed.
@@ -110,7 +110,9 @@ impl Watchdog {
         let is_holder = |node: &NodeView| node.role == NodeRole::Rw && node.id == self.id;
         let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
         let fault = match probe {
-            Probe::Responded(rw) if is_holder(rw) && rw.disk_wait >= self.ttl => {
+            Probe::Responded(rw)
+                if is_holder(rw) && rw.disk_wait >= self.ttl && rw.disk_latency.is_none() =>
+            {
                 return Some(Fault::DiskHung);
             }
             Probe::Responded(rw) if is_holder(rw) && own.promised > rw.epoch => Some(Fault::Superseded),

@@ -7,6 +7,7 @@ use headwater_protocol::replication::Member;
 use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
 
+use super::outdated::Evidence;
 use super::{
     Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, doubt, term,
 };
@@ -46,6 +47,7 @@ pub struct Attempt {
     /// Where quorums can be disjoint: the member that owns the term, and must promise it (F5).
     term_owner: Option<Member>,
     unfit: Vec<String>,
+    etcd: Option<Evidence>,
 }
 
 impl Attempt {
@@ -66,7 +68,8 @@ impl Attempt {
             (None, None) => Previous::Absent(survey.silent_rw().map(str::to_owned)),
         };
         let (pledge, unfit) = (Pledge { epoch: request.after, by: id }, request.unfit.clone());
-        let mut attempt = Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit };
+        let etcd = request.floor.map(|floor| Evidence { floor, latest: request.after });
+        let mut attempt = Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit, etcd };
         attempt.advance_term();
         attempt.check_feasible()?;
         Ok(attempt)
@@ -200,7 +203,7 @@ impl Attempt {
         let promised = promised.chain(self.cooperating_rw().filter(|_| lossless));
         let all_promised = promises.iter().map(|promise| &promise.node);
         let doubts = doubt::check(&self.survey, &quorum, all_promised, candidate.last.epoch);
-        if self.mode != Mode::Forced {
+        let check_rules = || {
             // A quorum has the RW's commits, unless one of its disks was rolled back (F6).
             let lacks_commits = |rw: &NodeView| quorum.fences() && candidate.node.lacks_commits_of(rw);
             if !lossless && (self.needs_whole_log() || self.survey.rw().is_some_and(lacks_commits)) {
@@ -218,18 +221,34 @@ impl Attempt {
             {
                 return Err(Refusal::Contested(owner.name.clone()));
             }
-        }
+            Ok(())
+        };
+        // A promotion that waives a rule cannot exclude another RW, and so guarantees nothing.
+        let is_waived = match check_rules() {
+            Err(refusal) if self.mode != Mode::Forced => return Err(refusal),
+            checked => checked.is_err(),
+        };
+        let is_outdated = self.etcd.map_or(Ok(false), |etcd| etcd.check(candidate, &quorum, promises))?;
+        let is_sound = has_all_commits && !is_waived && !is_outdated;
+        let rw_is_in_doubt = matches!(&self.previous, Previous::Former(rw) if rw.is_in_doubt(rw.epoch));
+        let lossless = lossless && is_sound && !rw_is_in_doubt;
+        let is_complete = |etcd: Evidence| {
+            etcd.proves_complete(candidate, self.has_whole_log(candidate, promises) && !rw_is_in_doubt)
+        };
+        let is_complete = lossless || (is_sound && self.etcd.is_some_and(is_complete));
         let handed_out = match &self.previous {
             Previous::SteppedDown(_, end) if lossless && candidate.last.epoch == end.epoch => end.lsn,
             Previous::SteppedDown(_, end) => end.lsn.max(candidate.last.lsn).advance(UNSEEN_MAX),
             _ => candidate.last.lsn.advance(UNSEEN_MAX),
         };
         let trusted = promised.filter(|node| self.survey.trusts(node));
-        let fenced = has_all_commits && quorum.fences() && quorum.is_met_by(trusted.clone());
+        // F21. While the mode changes, the earlier writes may not meet it yet.
+        let is_established = quorum.members.nodes.iter().any(|member| member.counts);
+        let fenced = is_sound && is_established && quorum.fences() && quorum.is_met_by(trusted.clone());
         let is_intact = fenced
             && doubts.is_ok()
             && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
-        let (candidate, may_lose_writes) = (candidate.clone(), !lossless && !is_intact);
+        let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
         let (members, skipped) = (quorum.members, Vec::new());
         Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped })
     }
@@ -347,6 +366,9 @@ impl Attempt {
         quorum: &Quorum,
         promised: impl Iterator<Item = &'a NodeView> + Clone,
     ) -> Result<(), Refusal> {
+        if self.mode == Mode::Forced {
+            return Ok(());
+        }
         let is_recent =
             |node: &&NodeView| quorum.may_have_lost_records(node) && node.since_recovery() < RESTART_GRACE;
         let trusted = promised.filter(|node| self.survey.trusts(node));

@@ -1,6 +1,6 @@
 //! Why an attempt promotes no node.
 
-use headwater_protocol::{CommitMode, Lsn};
+use headwater_protocol::{CommitMode, Epoch, Lsn};
 use thiserror::Error;
 
 /// Why an attempt promotes no node. Nodes are given by name.
@@ -95,4 +95,17 @@ pub enum Refusal {
          Choose the history to keep with `headwater promote --force --to NODE`; the others are quarantined"
     )]
     Forked(String, String),
+    /// The most up-to-date node is below the floor in etcd (F22).
+    #[error(
+        "{node} is outdated: it lacks writes that were acknowledged up to LSN {lsn} of epoch {epoch}. \
+         Start the absent members, or accept the loss with `headwater promote`"
+    )]
+    Outdated {
+        /// That node.
+        node: String,
+        /// The floor's epoch.
+        epoch: Epoch,
+        /// The floor's LSN.
+        lsn: Lsn,
+    },
 }

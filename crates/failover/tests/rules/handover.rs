@@ -1,4 +1,4 @@
-//! An RW with a full disk passes its role on (F16).
+//! An RW whose disk stalls its commits passes its role on (F16).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use headwater_failover::election::{Departure, Handover, NoHandover, Position};
 use headwater_failover::promotion::Mode;
 use headwater_protocol::Lsn;
 
-use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, log};
+use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, log, set_log};
 
 const TTL: Duration = Duration::from_secs(5);
 
@@ -72,8 +72,7 @@ fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
     assert_eq!(plan(&nodes[..2]), Err(NoHandover::TooFewRos), "one RO is down");
     assert_eq!(plan(&cluster(3, 1)), Err(NoHandover::HasSpace));
     type Change = fn(&mut NodeView);
-    let changes: [(usize, Change, NoHandover); 4] = [
-        (0, |rw| rw.etcd_failing = true, NoHandover::NoEtcd),
+    let changes: [(usize, Change, NoHandover); 3] = [
         (1, |ro| ro.disk_full = true, NoHandover::TooFewRos),
         (1, |ro| ro.attached = false, NoHandover::TooFewRos),
         (1, |ro| ro.keeps_log = false, NoHandover::TooFewRos),
@@ -129,4 +128,56 @@ fn f16_an_rw_that_cannot_connect_to_its_ros_resigns_unless_that_could_lose_write
         nodes[0].followers = followers;
         assert_eq!(Handover::default().plan(&nodes[..1], &published(&nodes)), expected, "{k} {followers}");
     }
+}
+
+#[test]
+fn f16_an_rw_without_etcd_resigns_unless_the_ros_lack_it_too() {
+    let mut nodes = with_full_rw(3, 1);
+    nodes[0].etcd_failing = true;
+    assert_eq!(Handover::default().plan(&nodes, &[]), Ok(Departure::Resign));
+    nodes.iter_mut().for_each(|node| node.etcd_failing = true);
+    assert_eq!(plan(&nodes), Err(NoHandover::NoEtcd));
+}
+
+#[test]
+fn f16_slow_flushes_add_up_while_commits_wait_for_them() {
+    // A flush of `takes` ms starts every `period` ms.
+    let due_at = |takes: u64, period: u64, end| {
+        let (mut rw, mut handover) = (cluster(3, 1).remove(0), Handover::default());
+        set_log(&mut rw, 100, end);
+        (0..60_000).step_by(500).find(|now| {
+            rw.disk_wait = Duration::from_millis(if now % period < takes { now % period } else { 0 });
+            handover.is_due(&rw, TTL, Duration::from_millis(*now))
+        })
+    };
+    assert_eq!(due_at(u64::MAX, u64::MAX, 200), Some(5000));
+    assert_eq!(due_at(4000, 4000, 200), Some(5500));
+    assert_eq!(due_at(4000, 5000, 200), Some(6500), "with fast flushes in between");
+    assert_eq!(due_at(4000, 20_000, 200), None);
+    assert_eq!(due_at(900, 900, 200), None);
+    assert_eq!(due_at(u64::MAX, u64::MAX, 100), None, "no write waits");
+}
+
+#[test]
+fn f16_a_slow_rw_resigns_only_for_a_quorum_with_faster_disks() {
+    let with_flushes = |k, ms: &[u64]| {
+        let mut nodes = cluster(ms.len(), k);
+        nodes.iter_mut().zip(ms).for_each(|(node, ms)| node.disk_latency = Some(Duration::from_millis(*ms)));
+        nodes
+    };
+    for (k, ms, resigns) in [
+        (1, [4000, 5, 5], true),
+        (1, [4000, 5, 1600], true),
+        (1, [4000, 5, 4000], false),
+        (1, [4000, 4000, 4000], false),
+        (1, [1500, 700, 700], false),
+        (2, [4000, 5, 5], false),
+        (0, [4000, 5, 5], false),
+    ] {
+        assert_eq!(plan(&with_flushes(k, &ms)).ok(), resigns.then_some(Departure::Resign), "{k} {ms:?}");
+    }
+    let mut nodes = with_flushes(1, &[4000, 5, 5, 5]);
+    assert!(plan(&nodes[..3]).is_err(), "no promotion quorum");
+    log(&mut nodes[3]).catching_up = true;
+    assert!(plan(&nodes).is_err(), "an RO has restarted");
 }

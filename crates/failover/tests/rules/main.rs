@@ -3,11 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
 mod candidate;
+mod commit_mode;
 mod eviction;
 mod fixtures;
 mod follower;
 mod handover;
 mod log_summary;
+mod losses;
 mod membership;
 mod nomination;
 mod one_winner;

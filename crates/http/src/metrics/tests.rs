@@ -31,6 +31,7 @@ fn report(role: Role) -> NodeReport {
     };
     let more = match role {
         Role::Rw => json!({
+            "tolerance": { "writes": 1, "failover": 1 },
             "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
             "timings": { "write": timing, "flush": timing },
             "archive": {

@@ -9,6 +9,7 @@ use super::{
     ReadLeaseState, Role, UpstreamStatus,
 };
 use crate::CommitMode;
+use crate::replication::Member;
 
 const LAG_MAX_MS: u64 = 1_000;
 const DISK_WAIT_MAX_MS: u64 = 5_000;
@@ -28,6 +29,7 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
     let mut problems = Vec::new();
     if reports().next().is_some() && rws().next().is_none() {
         problems.push(Problem { kind: NoRw, address: None, detail: "no reachable node is the RW".into() });
+        problems.extend(missing_quorum(&Vec::from_iter(reports())));
     }
     for (address, report) in nodes {
         let mut found = Findings { address, problems: &mut problems };
@@ -50,6 +52,28 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
     }
     problems.sort_by_key(|problem| problem.kind);
     problems
+}
+
+/// Without an RW: whether the responding nodes are too few to promote one.
+fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
+    let latest = reports.iter().max_by_key(|report| report.members.version())?;
+    let needed = latest.failover.as_ref()?.promotion_quorum?;
+    let responds =
+        |member: &&Member| reports.iter().any(|report| report.node == member.node && report.keeps_log);
+    let (present, absent): (Vec<_>, Vec<_>) = latest.members.nodes.iter().partition(responds);
+    (present.len() < needed).then(|| {
+        let detail = format!(
+            "a promotion needs {needed} members, and reaches {}; if the others are gone for good, run \
+             `headwater promote --force`, which loses any write that only they have, and then {}",
+            present.len(),
+            forget_commands(absent.iter().map(|member| &member.address))
+        );
+        Problem { kind: FailoverImpossible, address: None, detail }
+    })
+}
+
+fn forget_commands<'a>(addresses: impl Iterator<Item = &'a String>) -> String {
+    Vec::from_iter(addresses.map(|address| format!("`headwater forget {address}`"))).join(", ")
 }
 
 impl NodeReport {
@@ -105,6 +129,7 @@ impl Findings<'_> {
         if report.role == Role::Rw {
             self.quorum(report);
             self.members(report);
+            report.write_losses.iter().for_each(|loss| self.add(WritesLost, loss));
         }
         match report.failover.as_ref().and_then(|failover| failover.doubt) {
             Some(crate::Epoch::MAX) => {
@@ -187,6 +212,15 @@ impl Findings<'_> {
             self.add(TooFewReplicas, format!("{needed} required, {counted} attached and counted"));
         } else if rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired) {
             self.add(TooFewReplicas, "the quorum lease has expired");
+        }
+        if let Some(tolerance) = rw.tolerance.as_ref().filter(|it| it.failover == 0 && !it.absent.is_empty())
+        {
+            let first = if counted < needed { "add an RO and " } else { "" };
+            let commands = forget_commands(tolerance.absent.iter());
+            self.add(
+                FailoverImpossible,
+                format!("no RO could replace this RW; start the absent members, or {first}run {commands}"),
+            );
         }
     }
 

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Epoch, EpochStart, History, Lsn};
+use crate::annotations::Annotations;
+use crate::{CommitMode, Epoch, EpochStart, History, Lsn};
 
 /// How many of a log's latest epochs a status lists.
 const EPOCHS_MAX: usize = 16;
@@ -31,6 +32,42 @@ pub struct FailoverStatus {
     pub epochs: Vec<LogPosition>,
     /// The end of the last record that the node knows to be committed.
     pub committed: Option<LogPosition>,
+    /// On an RO: the number of members whose promises a promotion needs.
+    pub promotion_quorum: Option<usize>,
+    /// On an RO: its setting `commit`, if it has one.
+    pub commit_setting: Option<CommitMode>,
+    /// On an RO: the annotations of its member list.
+    pub annotations: Annotations,
+}
+
+/// How many more members can fail.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Tolerance {
+    /// With this many fewer, enough remain to commit.
+    pub writes: usize,
+    /// With this many fewer, including the RW, enough remain for a promotion.
+    pub failover: usize,
+    /// The addresses of the members that are detached or silent.
+    pub absent: Vec<String>,
+}
+
+/// The part of a `local` RW's log that a node needs in order to be elected (F22).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ElectionFloor {
+    /// A position that the RW has committed.
+    pub position: LogPosition,
+    /// The RW has given up its role, and acknowledged nothing later.
+    pub is_final: bool,
+}
+
+impl ElectionFloor {
+    /// A floor with these fields.
+    pub const fn new(position: LogPosition, is_final: bool) -> ElectionFloor {
+        ElectionFloor { position, is_final }
+    }
 }
 
 /// A position in the log of one epoch.

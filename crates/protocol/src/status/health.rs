@@ -47,6 +47,8 @@ pub struct HealthStatus {
     pub clock_jump: Option<ClockJump>,
     /// The node's wall clock, in Unix ms; `None` from a version that does not report it.
     pub wall_ms: Option<u64>,
+    /// The longer of the last two WAL writes, or 0 if they are old; `None` from a version that does not report it.
+    pub disk_latency_ms: Option<u64>,
 }
 
 /// A step of a wall clock by more than 2 s.

@@ -67,6 +67,8 @@ problem_kinds! {
         "Restart the node with `fsync` on.";
     Unreachable = 10, "unreachable", Warning, "The node is unreachable",
         "Check that it runs and listens at this address, and check firewalls and credentials.";
+    WritesLost = 38, "writes-lost", Warning, "A promotion may have lost acknowledged writes",
+        "Check the applications' latest writes, then run `headwater acknowledge-loss`.";
     LogInDoubt = 37, "log-in-doubt", Warning, "A log may have lost acknowledged records",
         "Start the absent members; a failover that depends on this node waits for them.";
     RetentionClock = 35, "retention-clock", Warning, "Age limits wait, because the RW's clock is in doubt",
@@ -99,6 +101,8 @@ problem_kinds! {
         "Check this RO's network, disk and CPU.";
     MemberMissing = 21, "member-missing", Warning, "A member is missing",
         "Start it. If it is lost, remove it with `headwater forget`.";
+    FailoverImpossible = 39, "failover-impossible", Warning, "Too few members for a failover",
+        "Start the absent members. Remove those that are gone for good with `headwater forget`.";
     ReplicaUncounted = 22, "replica-uncounted", Warning, "An RO does not count toward the commit quorum",
         "Start the absent members, or remove them with `headwater forget`.";
     ReadLeaseMissing = 23, "read-lease-missing", Warning, "No read lease",

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus,
-    RetentionStatus,
+    RetentionStatus, Tolerance,
 };
+use crate::annotations::WriteLoss;
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -49,6 +50,12 @@ pub struct NodeReport {
     /// The format of the log that it has applied.
     #[serde(default)]
     pub log_format: Option<u32>,
+    /// On the RW: how many more members can fail.
+    #[serde(default)]
+    pub tolerance: Option<Tolerance>,
+    /// On the RW: the promotions that lost writes or may have, until an operator acknowledges them.
+    #[serde(default)]
+    pub write_losses: Vec<WriteLoss>,
 }
 
 // These are not generic, so the large derived code is compiled once, and not again in each crate that calls them.
@@ -80,6 +87,8 @@ impl From<NodeStatus> for NodeReport {
             embedded: None,
             retention: None,
             log_format: None,
+            tolerance: None,
+            write_losses: Vec::new(),
         }
     }
 }

@@ -40,7 +40,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("name cluster etcd_user", &["Off => Off"], &[]),
     (
-        "fsync read_lease direct_io embedded_read_leases http_api",
+        "voter fsync read_lease direct_io embedded_read_leases http_api",
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),

@@ -1,10 +1,10 @@
-//! Gives up the role when this node is an RW whose disk stays full (F16).
+//! Gives up the role when this node is an RW whose disk stalls its commits (F16).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_client::{ControlPlane, run_promotion};
-use headwater_failover::election::{Departure, Handover, NoHandover};
+use headwater_failover::election::{Departure, Handover};
 use headwater_protocol::Epoch;
 use tokio::time::sleep;
 use tracing::warn;
@@ -17,21 +17,24 @@ const STEP_DOWN_MAX: Duration = Duration::from_secs(10);
 
 impl Coordination {
     /// Runs in both roles, because the switchover continues after this node has stepped down.
-    pub(crate) async fn hand_over_when_full(self: Arc<Self>) {
+    pub(crate) async fn hand_over_when_stalled(self: Arc<Self>) {
         let (started, ttl, mut handover) = (Instant::now(), self.coordinator.ttl(), Handover::default());
         let mut reason = LastReason::default();
         loop {
             sleep(ttl / 10).await;
             let own = self.peers.own().await.unwrap_or_default();
             if !handover.is_due(&own, ttl, started.elapsed()) {
-                reason = LastReason::default();
+                if !own.disk_slow {
+                    reason = LastReason::default();
+                }
                 continue;
             }
-            let plan = match self.coordinator.members().await {
-                Ok(members) => handover.plan(&self.peers.survey().await, &positions(&members)),
-                Err(_) => Err(NoHandover::NoEtcd),
-            };
-            match plan {
+            let members = self.coordinator.members().await;
+            let mut nodes = self.peers.survey().await;
+            if let Some(own) = nodes.first_mut() {
+                own.etcd_failing |= members.is_err();
+            }
+            match handover.plan(&nodes, &positions(&members.unwrap_or_default())) {
                 Ok(Departure::Switchover(request)) => {
                     warn!(to = request.target.as_deref(), "disk full; handing the RW role over");
                     tokio::select! {
@@ -41,18 +44,24 @@ impl Coordination {
                         },
                         () = self.until_stalled(own.epoch) => {
                             warn!("the handover has stalled; releasing the leader key");
-                            self.resign().await;
+                            self.abandon(own.epoch).await;
                         }
                     }
                 }
                 Ok(Departure::Resign) => {
-                    warn!("disk full, and cannot connect to the ROs; releasing the leader key");
-                    self.resign().await;
+                    warn!(full = own.log_cannot_grow, waited = ?own.disk_wait, "the disk stalls commits; releasing the leader key");
+                    self.abandon(own.epoch).await;
                 }
                 Err(why) if reason.changes_to(&why) => warn!(%why, "cannot hand the RW role over"),
                 _ => {}
             }
         }
+    }
+
+    /// Releases the key for good, so that the RW of `epoch` steps down.
+    async fn abandon(&self, epoch: Epoch) {
+        self.abandoned.send_replace(epoch);
+        self.resign().await;
     }
 
     /// Completes if this node must stop waiting for its switchover from `epoch`.

@@ -1,10 +1,11 @@
 //! The election loop of an RO.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use headwater_client::{ControlPlane, PromotionError, run_promotion};
-use headwater_coordination::{Announcement, Holder, Holding, Member, NotAcquired};
+use headwater_coordination::{Announcement, Holder, Holding, Leadership, Member, NotAcquired};
 use headwater_failover::election::{Action, Elector, Fault, Ineligible, RANK_DELAY};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
@@ -102,8 +103,10 @@ impl Standby<'_> {
 
     /// Returns the holder's fault if this node may campaign against it. Otherwise waits for one poll interval.
     async fn watch(&mut self, own: Option<&NodeView>, holder: Option<&Holder>) -> Option<Fault> {
-        let mut poll = RETRY;
-        if let (Some(own), Some(holder)) = (own.filter(|own| own.role == NodeRole::Ro), holder) {
+        let mut poll = if own.is_some_and(|own| !own.keeps_log) { IDLE_POLL } else { RETRY };
+        if let (Some(own), Some(holder)) =
+            (own.filter(|own| own.role == NodeRole::Ro && own.keeps_log), holder)
+        {
             self.monitor.take_if(|monitor| monitor.holder != *holder);
             let monitor =
                 self.monitor.get_or_insert_with(|| Monitor::new(holder.clone(), self.node.coordinator.ttl()));
@@ -180,7 +183,8 @@ impl Standby<'_> {
 
     /// Takes the key, which is vacant or has a `failed` holder, and attempts one promotion.
     async fn campaign(&mut self, failed: Option<(&Holder, Fault)>) -> Result<(), Blocked> {
-        let members = self.node.coordinator.members().await.map_err(NotAcquired::Etcd)?;
+        let (members, floor) = self.node.coordinator.electorate().await.map_err(NotAcquired::Etcd)?;
+        self.elector.floor = floor;
         let published = positions(&members);
         if !self.elector.may_attempt(&published, self.started.elapsed()) {
             return Ok(());
@@ -212,9 +216,13 @@ impl Standby<'_> {
         self.awaits_slow_nodes = false;
 
         sleep(RANK_DELAY * nomination.rank).await;
-        let Some(after) = self.take_key(failed).await? else { return Ok(()) };
+        let Some(lease) = self.take_key(failed).await? else { return Ok(()) };
         let mut request = nomination.request;
-        request.after = after;
+        (request.after, request.floor) =
+            (lease.predecessor().map_or(Epoch::NONE, |last| last.epoch), lease.floor());
+        drop(lease);
+        let peers =
+            peers.with_silent(own.upstream.clone().filter(|rw| nodes.iter().all(|node| !node.is_at(rw))));
         self.elector.attempts(&request);
         let promoted = run_promotion(&peers, &request).await;
         if request.on_behalf {
@@ -224,9 +232,11 @@ impl Standby<'_> {
         Ok(())
     }
 
-    /// Returns the highest epoch that etcd has recorded, or `None` if this node no longer needs the key or lost the
-    /// race.
-    async fn take_key(&mut self, failed: Option<(&Holder, Fault)>) -> Result<Option<Epoch>, Blocked> {
+    /// Returns `None` if this node no longer needs the key, or has lost the race.
+    async fn take_key(
+        &mut self,
+        failed: Option<(&Holder, Fault)>,
+    ) -> Result<Option<Arc<Leadership>>, Blocked> {
         let Some((view, action)) = self.decide(failed.map(|(holder, _)| holder)).await else {
             return Ok(None);
         };
@@ -243,7 +253,7 @@ impl Standby<'_> {
         };
         match self.node.key.acquire(view.epoch.next(), evicted).await {
             Err(NotAcquired::Held(_)) => Ok(None),
-            lease => Ok(Some(lease?.predecessor().map_or(Epoch::NONE, |last| last.epoch))),
+            lease => Ok(Some(lease?)),
         }
     }
 

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use headwater_attach::{AttachError, Attached, Peer, attach_with_tos, describe_rw};
+use headwater_attach::{AttachError, Attached, Peer, describe_rw, open_link};
 use headwater_failover::follower::{LocalLog, Verdict};
 use headwater_node::EXIT_DISK_FAILED;
-use headwater_protocol::formats::{Formats, WithFormats};
-use headwater_protocol::replication::ReplicationPosition;
+use headwater_protocol::formats::WithFormats;
+use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::{FileError, LogCopy, OpenError};
 use tracing::{error, info, warn};
@@ -21,7 +21,7 @@ use crate::replication::storage::{identity_of, report_full_disk};
 
 const LOGGED_FAILURES_MAX: usize = 64;
 
-type Handshake = Result<(Attached, Formats), AttachError>;
+type Handshake = Result<WithFormats<Attached>, AttachError>;
 
 impl Driver {
     pub(super) fn attach(&mut self, machine: &mut Machine) -> Result<Event, FollowError> {
@@ -52,10 +52,11 @@ impl Driver {
         let offer = self.held.prefix(state.control.offer(self.held.position().received.lsn));
         match self.handshake(&peer, offer) {
             None => Ok(Event::Interrupted),
-            Some(Ok((attached, formats))) => {
+            Some(Ok(attached)) => {
                 // The RW has responded. Any further delay is due to the local disk, and is no reason for a failover.
                 state.attach_failing.store(false, Ordering::Relaxed);
-                self.execute_verdict(peer, attached, formats)
+                let members = attached.with(attached.value.welcome.members.clone());
+                self.execute_verdict(peer, attached.value, members)
             }
             Some(Err(error)) => Ok(Event::Rejected(Box::new(peer), error)),
         }
@@ -94,7 +95,7 @@ impl Driver {
         let follower = std::thread::current();
         let run = move || {
             // Without a receiver, this drops the link, which closes it.
-            let _ = sender.send(attach_with_tos(&theirs, offer, transport, tos));
+            let _ = sender.send(open_link(&theirs, offer, transport, tos));
             follower.unpark();
         };
         if let Err(source) = std::thread::Builder::new().name("handshake".into()).spawn(run) {
@@ -114,7 +115,7 @@ impl Driver {
         &mut self,
         peer: Peer,
         attached: Attached,
-        formats: Formats,
+        members: WithFormats<Members>,
     ) -> Result<Event, FollowError> {
         let state = self.task.state.clone();
         let history = state.identity.lock().as_ref().map(|own| own.history.clone()).unwrap_or_default();
@@ -123,7 +124,7 @@ impl Driver {
         let log = LocalLog::new(&history, applied.lsn, received.lsn, consistency_point);
         let event = match state.control.handshake(log, &attached.welcome.history, attached.keeps) {
             Verdict::Follow(keep) => {
-                match keep_alive::during(&attached, || self.adopt(&attached, formats, keep)) {
+                match keep_alive::during(&attached, || self.adopt(&attached, members, keep)) {
                     Ok(copy) => {
                         let rw = peer.rw.clone();
                         return Ok(Event::Attached { rw, link: Box::new(Link { peer, attached, copy }) });
@@ -152,13 +153,12 @@ impl Driver {
     fn adopt(
         &mut self,
         attached: &Attached,
-        formats: Formats,
+        members: WithFormats<Members>,
         keep: Lsn,
     ) -> Result<Option<LogCopy>, FileError> {
         let (state, welcome) = (&self.task.state, &attached.welcome);
         state.link_info.lock().rw_address.clone_from(&welcome.address);
-        state.learn_commit(welcome.commit)?;
-        state.learn_members(WithFormats::new(welcome.members.clone(), formats))?;
+        state.learn_quorum(welcome.commit, members)?;
 
         // Nothing can fail between these changes, so the history always describes the log.
         let records = self.held.truncate(keep);

@@ -3,13 +3,14 @@
 use std::io;
 
 use headwater_failover::membership::Claim;
+use headwater_failover::serving::proven_loss;
 use headwater_node::lease_clock_us;
 use headwater_protocol::regions::progress;
 use headwater_protocol::replication::{Hello, Refusal, ReplicationPosition};
 use headwater_protocol::text::Name;
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::ReadError;
-use tracing::info;
+use headwater_wal::{HEADER_BYTES, ReadError};
+use tracing::{info, warn};
 
 use super::{Attacher, LOG_TARGET};
 
@@ -94,6 +95,18 @@ impl Attacher {
             return Ok(Err(self.needs_checkpoint(start, start)));
         }
         Ok(Ok(keeps))
+    }
+
+    /// F23. An RO has `committed` a record that this log lacks.
+    pub(super) fn record_loss(&self, committed: &LastRecord) {
+        // A close record has no body, and is no write.
+        let is_close = committed.lsn.since(committed.start) == HEADER_BYTES as u64;
+        if let Some(loss) = proven_loss(self.wal.history(), committed)
+            && !(is_close && committed.start == loss.after)
+            && let Err(error) = self.members.annotate(|annotations| annotations.add_loss(loss))
+        {
+            warn!(target: LOG_TARGET, %loss, %error, "cannot record lost writes");
+        }
     }
 
     /// The refusal of an RO for which the log between `from` and `to` cannot be read.

@@ -83,6 +83,10 @@ impl ShipState {
         }
         let positions = replica.positions();
         let has_moved = std::mem::replace(&mut self.positions, positions) != positions;
+        // F21. After a change of the mode, the members count only once enough of them have caught up.
+        if has_moved && !committer.is_confirmed() && replica.keeps_log && self.clock != 0 {
+            members.acknowledge(replica.node, replica.handshake_revision);
+        }
         if shipper.grants_read_leases() && self.read_lease.needs_update(replica, committer, has_moved) {
             committer.advance();
         } else if has_moved && !shipper.is_embedded {

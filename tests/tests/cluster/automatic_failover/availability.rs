@@ -163,6 +163,34 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
     one_takes_over(&Vec::from_iter(cluster.nodes())).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn f16_a_slow_rw_is_replaced_only_by_faster_ros() {
+    let (etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut cluster = Cluster { rw: Node::rw(dir.path(), "rw"), ros: Vec::new(), dir };
+    cluster.ros = ["ro0", "ro1"].map(|name| cluster.ro(name, cluster.rw.address(), "tcp")).into();
+    let mut hosts = Vec::new();
+    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
+        hosts.push(FaultyHost::of(node, cluster.dir.path()));
+        for (flag, value) in flags(etcd.endpoint(), SHORT_TTL) {
+            node.set(flag, value);
+        }
+        node.start().await;
+    }
+    prepare(&cluster).await;
+    hosts.iter().for_each(|host| host.set_flush_delay_s(3));
+    let mut load = cluster.load(1);
+    load.writer_of(&Vec::from_iter(cluster.nodes()), 60).await;
+    cluster.rw.logged("cannot hand the RW role over").await;
+    load.writes(2).await;
+    assert_eq!(cluster.settled(FIRST).await, 0);
+
+    hosts[1..].iter().for_each(|host| host.set_flush_delay_s(0));
+    an_ro_takes_over(&cluster).await;
+    hosts[0].set_flush_delay_s(0);
+    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    load.stop().await.assert_linearizable();
+}
+
 /// What else is wrong with an RW whose disk is full.
 enum Also {
     Nothing,
@@ -227,7 +255,7 @@ async fn f16_a_full_rw_whose_disk_hangs_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f14_a_full_rw_without_the_key_steps_down() {
-    replace_full_rw(Also::CutFromEtcd, "the disk is full or hangs").await;
+    replace_full_rw(Also::CutFromEtcd, "the disk stalls commits").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

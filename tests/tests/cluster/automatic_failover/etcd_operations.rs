@@ -19,6 +19,8 @@ async fn a_healthy_cluster_makes_no_revisions() {
         eventually("the RO is announced", async || keys.get(&*key, None).await.unwrap().take_kvs().pop())
             .await;
     }
+    let floor = async || keys.get("/headwater/headwater/floor", None).await.unwrap().take_kvs().pop();
+    eventually("the epoch's first floor is recorded", floor).await;
     let revision = etcd.revision().await;
     append(&client, "advances every position").await;
     // Two keep-alives of each RO.

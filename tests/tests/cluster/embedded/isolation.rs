@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
-use headwater_attach::{Attached, attach_with_tos};
+use headwater_attach::{Attached, open_link};
 use headwater_client::{ClientError, CommitMode};
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
@@ -19,7 +19,7 @@ use super::*;
 use crate::read_leases::grants;
 
 fn attach(peer: &Peer, transport: Choice) -> Attached {
-    attach_with_tos(peer, ReplicationPosition::default(), transport, None).unwrap().0
+    open_link(peer, ReplicationPosition::default(), transport, None).unwrap().value
 }
 
 /// Starts a handshake, and returns the RW's first message.
@@ -88,7 +88,7 @@ async fn m1_absurd_positions_do_not_affect_the_rw() {
             time_ms: 0,
         };
         let error =
-            attach_with_tos(&peer, ReplicationPosition { applied: last, received: last }, Choice::Tcp, None)
+            open_link(&peer, ReplicationPosition { applied: last, received: last }, Choice::Tcp, None)
                 .err()
                 .unwrap();
         assert!(error.is_divergence() || error.is_too_far_back(), "{last:?}: {error}");

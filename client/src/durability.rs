@@ -1,0 +1,78 @@
+//! Changes the cluster's commit mode, and acknowledges lost writes.
+
+use std::time::Duration;
+
+use headwater_protocol::annotations::WriteLoss;
+use headwater_protocol::order::AdminCommand;
+use headwater_protocol::replication::Member;
+use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::{CommitMode, Error};
+use tokio::time::{Instant, sleep};
+
+use crate::{Client, ClientError, operation};
+
+/// How long the next epoch may take to start, unless the client's deadline is longer. It waits for 1.25 leases of up to 60 s.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Client {
+    /// The cluster's default commit mode.
+    pub async fn cluster_commit_mode(&self) -> Result<CommitMode, ClientError> {
+        Ok(self.rw_report().await?.1.commit.unwrap_or_default())
+    }
+
+    /// Changes the cluster's default commit mode, and returns the previous one. From then on, the nodes' `commit` settings
+    /// do not apply. It needs the role `admin`, and is safe to repeat.
+    ///
+    /// Writes and strong reads pause for about 1.25 leases. Any mode but `local` is refused while a member is absent.
+    pub async fn set_cluster_commit_mode(&self, mode: CommitMode) -> Result<CommitMode, ClientError> {
+        let mode = mode.checked().map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
+        let (address, before) = self.rw_report().await?;
+        if before.tolerance.is_none() {
+            let why = format!("the RW at {address} cannot change its commit mode; upgrade it");
+            return Err(ClientError::InvalidArgument(why));
+        }
+        self.administer(&address, &AdminCommand::SetCommitMode { mode }).await?;
+        let unknown =
+            |why: &str| Error::Unknown(format!("{why}; check `headwater status`, and repeat the command"));
+        let expires = self.expiry().max(Instant::now() + CHANGE_TIMEOUT);
+        while Instant::now() < expires {
+            let nodes =
+                Vec::from_iter(self.reports().await.into_iter().filter_map(|(_, report)| report.ok()));
+            match nodes.iter().filter(|node| node.role == Role::Rw).max_by_key(|rw| rw.epoch) {
+                Some(rw) if rw.commit == Some(mode) && is_established(rw, &nodes) => {
+                    return Ok(before.commit.unwrap_or_default());
+                }
+                Some(rw) if rw.commit != Some(mode) && rw.epoch > before.epoch => {
+                    return Err(unknown("a failover or a restart interrupted the change").into());
+                }
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+        Err(unknown("not all members have the new commit mode yet").into())
+    }
+
+    /// Ends the problem `writes-lost`, and returns the losses that it reported. It needs the role `admin`.
+    pub async fn acknowledge_loss(&self) -> Result<Vec<WriteLoss>, ClientError> {
+        let (address, rw) = self.rw_report().await?;
+        if let Some(latest) = rw.write_losses.last() {
+            self.administer(&address, &AdminCommand::AcknowledgeLoss { epoch: latest.epoch }).await?;
+        }
+        Ok(rw.write_losses)
+    }
+
+    async fn administer(&self, address: &str, command: &AdminCommand) -> Result<(), ClientError> {
+        let expires = self.expiry();
+        let left = || expires.saturating_duration_since(Instant::now());
+        self.open_checked(address, left()).await?.0.perform(operation::order(command), left()).await.map(drop)
+    }
+}
+
+/// Whether `rw` commits in its mode, and each member among the responding `nodes` would continue with it.
+fn is_established(rw: &NodeReport, nodes: &[NodeReport]) -> bool {
+    let is_local = rw.commit == Some(CommitMode::Local);
+    let knows_mode =
+        |member: &Member| nodes.iter().all(|node| node.node != member.node || node.commit == rw.commit);
+    let committed = rw.failover.as_ref().and_then(|log| log.committed);
+    (is_local || committed.is_some_and(|at| at.epoch == rw.epoch)) && rw.members.nodes.iter().all(knows_mode)
+}

@@ -1,0 +1,69 @@
+//! Facts about the cluster that are stored and distributed with the member list. Versions before 0.1.2 drop them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Epoch, Lsn};
+
+/// Keeps a node's state within one block.
+const LOSSES_MAX: usize = 8;
+
+/// What each RW passes on to the next.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Annotations {
+    /// The nodes' `commit` settings no longer change the commit mode (F21).
+    pub commit_pinned: bool,
+    /// The losses that no operator has acknowledged, oldest first (F23).
+    pub losses: Vec<WriteLoss>,
+}
+
+/// A promotion that lost acknowledged writes, or may have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WriteLoss {
+    /// The epoch that it started.
+    pub epoch: Epoch,
+    /// The log up to this LSN was kept.
+    pub after: Lsn,
+    /// A node has returned with committed records that the log lacks.
+    pub proven: bool,
+}
+
+impl WriteLoss {
+    /// A loss with these fields.
+    pub const fn new(epoch: Epoch, after: Lsn, proven: bool) -> WriteLoss {
+        WriteLoss { epoch, after, proven }
+    }
+}
+
+impl std::fmt::Display for WriteLoss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let lost = if self.proven { "lost" } else { "may have lost" };
+        write!(f, "the promotion to epoch {} {lost} writes after LSN {}", self.epoch, self.after)
+    }
+}
+
+impl Annotations {
+    /// Whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        *self == Annotations::default()
+    }
+
+    /// Adds what `other` knows.
+    pub fn merge(&mut self, other: &Annotations) {
+        self.commit_pinned |= other.commit_pinned;
+        other.losses.iter().for_each(|loss| self.add_loss(*loss));
+    }
+
+    /// Records `loss`, once for each epoch. Of too many, the first and the latest ones stay.
+    pub fn add_loss(&mut self, loss: WriteLoss) {
+        match self.losses.binary_search_by_key(&loss.epoch, |known| known.epoch) {
+            Ok(at) => self.losses[at].proven |= loss.proven,
+            Err(at) => self.losses.insert(at, loss),
+        }
+        if self.losses.len() > LOSSES_MAX {
+            self.losses.remove(1);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Finds the default commit mode with which this node starts an epoch (F21).
+
+use headwater_failover::commit_mode::{EpochMode, implied_setting};
+use headwater_node::Host;
+use headwater_protocol::CommitMode;
+use headwater_wal::{DataDir, LogState, OpenError};
+use tracing::warn;
+
+use crate::config::Config;
+use crate::peers::Peers;
+
+/// The mode that this node's files and settings give.
+pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
+    let list = dir.members_with_formats()?;
+    Ok(EpochMode::of(
+        dir.commit()?,
+        list.annotations.commit_pinned,
+        config.ro.commit_setting.or(implied_setting(&list)),
+    ))
+}
+
+/// The mode of the epoch that continues `log`. A promoted node asks the members before it weakens the cluster's.
+pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Result<EpochMode, OpenError> {
+    let (dir, own) = (&log.dir, own(config, &log.dir)?);
+    let previous = log.identity.history.current().map(|start| start.node).filter(|rw| *rw != dir.node());
+    let (Some(previous), Some(stored)) = (previous, dir.commit()?.filter(|stored| own.weakens(*stored)))
+    else {
+        return Ok(own);
+    };
+    let members = dir.members()?;
+    let others = members.others(dir.node(), &host.address).filter(|member| member.node != previous);
+    let addresses = Vec::from_iter(others.map(|member| member.address.clone()));
+    let mut views = host.control().block_on(Peers::of(host).views(&addresses));
+    // A silent member does not agree. But a directory of an earlier release opens alone as it did.
+    if implied_setting(&dir.members_with_formats()?).is_none() {
+        views.resize_with(addresses.len(), Default::default);
+    }
+    Ok(own.after_promotion(stored, &views))
+}
+
+/// Logs what may surprise the operator about `mode`.
+pub(crate) fn warn_about(config: &Config, mode: CommitMode) {
+    if let Some(setting) = config.ro.commit_setting.filter(|setting| *setting != mode) {
+        warn!(%setting, %mode, "the cluster's commit mode overrides the setting; use `headwater commit-mode`");
+    }
+    if mode == CommitMode::Local && config.etcd_endpoints().next().is_some() {
+        warn!(
+            "with the commit mode local, a failover can lose writes; run `headwater commit-mode flushed:1`"
+        );
+    }
+}

@@ -1,0 +1,38 @@
+//! Records a `local` RW's [floor](headwater_failover::floor) in etcd (F22).
+
+use std::sync::Arc;
+
+use headwater_failover::floor::{INTERVAL, must_raise};
+use headwater_protocol::Lsn;
+use headwater_protocol::status::{ElectionFloor, LogPosition};
+use headwater_wal::Wal;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::LeaderKey;
+use crate::write::commit::Committer;
+
+/// Runs until it is aborted.
+pub(crate) async fn maintain(key: Arc<dyn LeaderKey>, committer: Arc<Committer>) {
+    let mut recorded = None;
+    loop {
+        let due = committer.visible().get();
+        sleep(INTERVAL).await;
+        if must_raise(recorded, due, &committer.replicas.log_bounds())
+            && key.set_floor(floor_at(&committer.wal, due, false)).await
+        {
+            recorded = Some(due);
+        }
+    }
+}
+
+/// Records the `end` of the acknowledged writes. `is_final` is false if this node continues as the RW.
+pub(crate) async fn record(key: &dyn LeaderKey, wal: &Wal, end: Lsn, is_final: bool) {
+    if timeout(key.ttl() / 2, key.set_floor(floor_at(wal, end, is_final))).await != Ok(true) {
+        warn!(%end, "cannot record the last write in etcd; the next RW may lack it");
+    }
+}
+
+fn floor_at(wal: &Wal, lsn: Lsn, is_final: bool) -> ElectionFloor {
+    ElectionFloor::new(LogPosition::new(wal.epoch(), wal.dir().node(), lsn), is_final)
+}

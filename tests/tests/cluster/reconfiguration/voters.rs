@@ -1,0 +1,127 @@
+//! Non-voters (F20), and the failures that a cluster tolerates.
+
+use std::time::Duration;
+
+use headwater_protocol::status::ReadLeaseState;
+use headwater_protocol::{Consistency, ErrorKind};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::etcd::Etcd;
+
+use super::{fail, next_rw, problem, start, stop, succeed, until_all_count};
+use crate::automatic_failover::append;
+use crate::support::{assert_equal, shard};
+
+async fn non_voter(cluster: &Cluster, name: &str, flags: &[(&'static str, &str)]) -> Node {
+    let mut node = cluster.ro(name, cluster.rw.address(), "tcp");
+    for (flag, value) in flags {
+        node.set(flag, value);
+    }
+    node.set("voter", "off").start().await;
+    node.attached().await;
+    node
+}
+
+async fn until_tolerates(rw: &Node, writes: usize, failover: usize) {
+    rw.until_report("it reports that tolerance", |report| {
+        report.tolerance.as_ref().is_some_and(|it| (it.writes, it.failover) == (writes, failover))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f20_dead_and_frozen_non_voters_do_not_block_an_election() {
+    let etcd = Etcd::start().await;
+    let flags = [("etcd", etcd.endpoint()), ("commit", "flushed 1")];
+    let mut cluster = start(&flags, 2).await;
+    let mut dead = non_voter(&cluster, "dead", &flags).await;
+    let frozen = non_voter(&cluster, "frozen", &flags).await;
+    let leased = non_voter(&cluster, "leased", &[flags[0], ("read-lease", "on")]).await;
+    assert_eq!(succeed(&cluster.ros[0], "status").await["nodes"].as_array().unwrap().len(), 6);
+    append(&cluster.client().await, "before").await;
+    dead.kill();
+    assert_eq!(problem(&cluster.rw, "member-missing").await, None);
+    until_tolerates(&cluster.rw, 1, 1).await;
+
+    frozen.pause();
+    stop(&mut cluster.rw).await;
+    let rw = next_rw(cluster.ros.iter().chain([&leased])).await;
+    append(&rw.client(PATIENCE).await, "after").await;
+    leased.until_read_lease(ReadLeaseState::Held).await;
+    frozen.resume();
+    dead.start().await;
+    cluster.rw.start().await;
+    cluster.ros.extend([dead, frozen, leased]);
+    assert_eq!(next_rw(cluster.nodes()).await.status().await.members.nodes.len(), 3);
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f20_a_non_voter_keeps_its_log_but_neither_commits_nor_is_promoted() {
+    let mut cluster = start(&[("commit", "flushed 1")], 1).await;
+    append(&cluster.client().await, "before").await;
+    append(&cluster.client().await, "persists the first commit").await;
+    // It stays on the list, because no other RO has the log.
+    stop(&mut cluster.ros[0]).await;
+    cluster.ros[0].set("voter", "off").start().await;
+    cluster
+        .rw
+        .until("the RO is attached", |rw| rw.replicas.iter().any(|ro| ro.uncounted.contains("voter")))
+        .await;
+    let client = cluster.rw.client(Duration::from_secs(2)).await;
+    let written = client.compare_and_set(&shard("other"), None, "x".into()).await;
+    assert_eq!(written.unwrap_err().kind(), ErrorKind::Indeterminate);
+
+    cluster.rw.kill();
+    let ro = &mut cluster.ros[0];
+    stop(ro).await;
+    ro.start().await;
+    let head = ro.connect().await.head(&shard("s"), Consistency::Eventual, PATIENCE).await;
+    assert!(head.unwrap().entry.is_some());
+    fail(ro, "promote --force --to ro0", "only a voter").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f20_a_member_becomes_a_non_voter_and_back_by_restarting() {
+    let mut cluster = start(&[("commit", "flushed 1")], 2).await;
+    let mut ro = cluster.ros.pop().unwrap();
+    stop(&mut ro).await;
+    ro.set("voter", "off").start().await;
+    until_all_count(&cluster).await;
+    ro.attached().await;
+    stop(&mut ro).await;
+    ro.unset("voter").start().await;
+    cluster.ros.push(ro);
+    until_all_count(&cluster).await;
+
+    stop(&mut cluster.rw).await;
+    cluster.rw.set("voter", "off").spawn();
+    assert_eq!(cluster.rw.exited().await.code(), Some(1));
+    assert!(cluster.rw.log().contains("start ro-node instead"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_warns_of_a_lost_quorum_and_its_commands_restore_one() {
+    let etcd = Etcd::start().await;
+    let mut cluster = start(&[("etcd", etcd.endpoint()), ("commit", "flushed 1")], 4).await;
+    until_tolerates(&cluster.rw, 3, 1).await;
+    assert_eq!(problem(&cluster.rw, "failover-impossible").await, None);
+    let mut gone = cluster.ros.split_off(2);
+    gone.iter_mut().for_each(Node::kill);
+    until_tolerates(&cluster.rw, 1, 0).await;
+    let warning = problem(&cluster.rw, "failover-impossible").await.unwrap();
+    assert!(
+        gone.iter().all(|ro| warning.contains(&format!("`headwater forget {}`", ro.address()))),
+        "{warning}"
+    );
+    append(&cluster.client().await, "before").await;
+
+    stop(&mut cluster.rw).await;
+    cluster.rw.start().await;
+    let advice = problem(&cluster.rw, "failover-impossible").await.unwrap();
+    for command in advice.split('`').filter_map(|text| text.strip_prefix("headwater ")) {
+        succeed(&cluster.rw, command).await;
+    }
+    let rw = next_rw(cluster.nodes()).await;
+    until_tolerates(rw, 1, 1).await;
+    assert_eq!(succeed(rw, "append s after").await["seqno"], 1);
+}
