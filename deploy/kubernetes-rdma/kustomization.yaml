@@ -11,7 +11,8 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../kubernetes]
 patches:
-  - patch: |
+  - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/name=headwater}
+    patch: |
       apiVersion: apps/v1
       kind: StatefulSet
       metadata:

@@ -1,8 +1,9 @@
-# Three nodes, and three etcd members for automatic failover. First create the cluster secret and the users (docs/security.md):
+# Three voters, and three etcd members for automatic failover. First create the cluster secret and the users (docs/security.md):
 #
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
 #   kubectl apply -f deploy/kubernetes/headwater.yaml
 #
+# For more read capacity, raise `replicas` of headwater-reader, not of headwater.
 # For RDMA, apply ../kubernetes-rdma instead. For Prometheus, see ../kubernetes-monitoring.
 # The first pod bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
 # PostgreSQL clients find it with: port=7700 target_session_attrs=read-write
@@ -59,6 +60,8 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: headwater}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [reader]}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -121,6 +124,84 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           # The memory quota follows the limit. Keep the request equal to it: pods above their request are evicted first.
+          resources:
+            requests: {cpu: "1", memory: 8Gi}
+            limits: {memory: 8Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/headwater}
+            - {name: config, mountPath: /etc/headwater}
+            - {name: secret, mountPath: /run/headwater, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: headwater}
+        - name: secret
+          secret: {secretName: headwater, defaultMode: 0440}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}
+---
+# Read replicas that count toward no quorum. Scale this set freely, and keep its pods like those above.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: headwater-reader
+  labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: reader}
+spec:
+  serviceName: headwater
+  replicas: 0
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: reader}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: reader}
+    spec:
+      terminationGracePeriodSeconds: 60
+      enableServiceLinks: false
+      securityContext: {runAsUser: 7600, runAsGroup: 7600, fsGroup: 7600, runAsNonRoot: true}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: headwater}
+      containers:
+        - name: node
+          image: headwater:0.1.2
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+          command:
+            - /bin/sh
+            - -c
+            - |
+              suffix=headwater.$POD_NAMESPACE.svc:7600
+              exec ro-node --voter off --config /etc/headwater/node.toml --name "$HOSTNAME" \
+                --advertise "$HOSTNAME.headwater.$POD_NAMESPACE.svc:7600" \
+                --peers "headwater-0.$suffix,headwater-1.$suffix,headwater-2.$suffix"
+          ports:
+            - {name: native, containerPort: 7600}
+            - {name: postgres, containerPort: 7700}
+            - {name: http, containerPort: 7800}
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            failureThreshold: 2
           resources:
             requests: {cpu: "1", memory: 8Gi}
             limits: {memory: 8Gi}

@@ -14,7 +14,11 @@ use crate::automatic_failover::{append, settled};
 #[tokio::test(flavor = "multi_thread")]
 async fn kubernetes_bootstraps_once_fails_over_and_renames_its_nodes() {
     let (mut cluster, mut etcd) = shipped::kubernetes();
+    let mut reader = cluster.ros.pop().unwrap();
+    reader.spawn();
     bootstraps_once_and_fails_over(&mut cluster, &mut etcd).await;
+    reader.attached().await;
+    reader.kill();
     kubernetes::roll_out_new_names(&mut cluster).await;
     warns_only_about_an_affected_etcd(&cluster, &etcd).await;
 }

@@ -12,8 +12,8 @@ const POD_MONITOR: &str = include_str!("../../../../deploy/kubernetes-monitoring
 
 #[test]
 fn no_pod_can_exceed_its_memory_request() {
-    let [_, nodes, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
-    for set in [nodes, etcd] {
+    let [_, nodes, readers, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
+    for set in [nodes, readers, etcd] {
         let memory = |key| value(set, key).split_once("memory: ").unwrap().1;
         assert_eq!(memory("requests"), memory("limits"));
     }

@@ -14,20 +14,22 @@ pub(super) const UNITS: [&str; 2] = [
 ];
 const COMPOSE: &str = include_str!("../../../../deploy/compose/compose.yaml");
 
+/// The last RO is a pod of `headwater-reader`.
 pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
-    let [_, nodes, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
+    let [_, nodes, readers, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
     // The name and the host name of each pod.
     let pods = |set: &'static str| {
-        let names =
-            (0..value(set, "replicas").parse().unwrap()).map(|i: u8| format!("{}-{i}", value(set, "name")));
+        let names = (0..value(set, "replicas").parse::<u8>().unwrap().max(1))
+            .map(|i| format!("{}-{i}", value(set, "name")));
         names.map(|pod| (pod.clone(), format!("{pod}.{}", value(set, "serviceName"))))
     };
     // Only names that resolve in other namespaces lead to a node.
-    let node_pods = || pods(nodes).map(|(pod, host)| (pod, format!("{host}.db.svc")));
+    let node_pods = || pods(nodes).chain(pods(readers)).map(|(pod, host)| (pod, format!("{host}.db.svc")));
     let network = Network::of(node_pods().chain(pods(etcd)).map(|(_, host)| host));
-    let (script, env) = (block(nodes, "- |").replace("exec ", "echo "), block(nodes, "env:"));
-    assert_eq!(value(&env, "fieldRef"), "{fieldPath: metadata.namespace}");
     let commands = node_pods().map(|(pod, host)| {
+        let set = if pod.starts_with(value(readers, "name")) { readers } else { nodes };
+        let (script, env) = (block(set, "- |").replace("exec ", "echo "), block(set, "env:"));
+        assert_eq!(value(&env, "fieldRef"), "{fieldPath: metadata.namespace}");
         let variables = [("HOSTNAME", &*pod), (value(&env, "- name"), "db"), ("PATH", "")];
         let output = Command::new("/bin/sh").args(["-c", &script]).envs(variables).output();
         (host, String::from_utf8(output.unwrap().stdout).unwrap())
