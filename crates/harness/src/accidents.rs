@@ -7,6 +7,7 @@
 mod clones;
 mod disks;
 mod promotions;
+mod reconfiguration;
 mod testbed;
 
 use std::time::{Duration, Instant};
@@ -41,6 +42,10 @@ pub enum Accident {
     ConcurrentPromotions,
     /// A switchover command dies after the RW has stepped down.
     InterruptedSwitchover,
+    /// A non-voter joins, perhaps fails, and is removed without `forget`. Meanwhile the RW changes.
+    NonVoter,
+    /// The commit mode is changed, perhaps while a node fails, and is changed back after a change of the RW.
+    CommitModeChange,
 }
 
 impl Accident {
@@ -55,6 +60,8 @@ impl Accident {
         (Accident::WipedFirstNode, "wiped-first-node"),
         (Accident::ConcurrentPromotions, "concurrent-promotions"),
         (Accident::InterruptedSwitchover, "interrupted-switchover"),
+        (Accident::NonVoter, "non-voter"),
+        (Accident::CommitModeChange, "commit-mode-change"),
     ];
 
     /// Injects the accident into a healthy cluster whose RW is node `rw`, and waits for recovery.
@@ -72,6 +79,8 @@ impl Accident {
             Accident::WipedFirstNode => run.replace_disk(0, Disk::Empty).await,
             Accident::ConcurrentPromotions => run.promote_concurrently().await,
             Accident::InterruptedSwitchover => run.interrupt_switchover().await,
+            Accident::NonVoter => run.add_non_voter().await,
+            Accident::CommitModeChange => run.change_commit_mode().await,
         }
     }
 }

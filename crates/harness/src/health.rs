@@ -35,7 +35,7 @@ pub async fn report(node: &Node) -> Result<NodeReport, ClientError> {
     node.open(TIMEOUT).await?.report(TIMEOUT).await
 }
 
-/// Returns the index of the RW if exactly these nodes are members, and all ROs are attached and caught up.
+/// Returns the index of the RW if exactly the voters among these nodes are members, and all ROs are attached and caught up.
 pub async fn check(nodes: &[Node]) -> Result<usize, Unhealthy> {
     let statuses = try_join_all(nodes.iter().map(async |node| {
         status(node)
@@ -78,7 +78,9 @@ fn check_members(statuses: &[NodeStatus], rw: &NodeStatus) -> Result<(), String>
             return Err(format!("{} does not follow {}: {why}", ro.name, rw.name));
         }
     }
-    for NodeStatus { name, members, .. } in statuses {
+    let voters = statuses.iter().filter(|status| status.keeps_log);
+    let ids: BTreeSet<_> = voters.clone().map(|status| status.node).collect();
+    for NodeStatus { name, members, .. } in voters {
         let counted = members.nodes.iter().filter(|member| member.counts && ids.contains(&member.node));
         let (counted, listed, nodes) = (counted.count(), members.nodes.len(), ids.len());
         if counted != nodes || listed != nodes {

@@ -9,6 +9,9 @@ use headwater_harness::accidents::Accident;
 use headwater_harness::cluster::report_skipped;
 use tempfile::NamedTempFile;
 
+/// The accidents that only seeds from 6000 on inject.
+const RECONFIGURATIONS: [&str; 2] = ["non-voter", "commit-mode-change"];
+
 /// Runs `simulate`; gives whether all was right, and what it printed.
 fn simulate(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
@@ -26,7 +29,7 @@ fn clusters_keep_their_promises() {
     let count = |field: &str| report[field].as_u64().unwrap();
     assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases: {said}");
     assert!(count("seeds_with_cold_reads") * 4 >= count("seeds"), "too few seeds read history files: {said}");
-    for (_, accident) in Accident::ALL {
+    for (_, accident) in Accident::ALL.iter().filter(|(_, name)| !RECONFIGURATIONS.contains(name)) {
         assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
     }
     assert!(count("liveness_checks") >= count("seeds") / 2, "too few turns checked liveness: {said}");
@@ -103,6 +106,20 @@ fn damaged_nodes_and_archives_cost_no_write() {
     let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
     for fault in ["damaged-nodes-2", "damaged-archive", "rolled-back-file", "restored-directory"] {
         assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+    }
+}
+
+/// One seed of each pair uses etcd.
+#[test]
+fn non_voters_and_mode_changes_cost_no_write() {
+    for first in ["6004", "6015"] {
+        let (is_right, said) =
+            simulate(&["--first", first, "--seeds", "2", "--turns", "1", "--accidents", "1"]);
+        assert!(is_right, "{said}");
+        let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+        for accident in RECONFIGURATIONS {
+            assert_eq!(report["faults"][accident], 1, "{accident}: {said}");
+        }
     }
 }
 

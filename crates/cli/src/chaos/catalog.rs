@@ -68,6 +68,10 @@ pub(super) enum Fault {
     ConcurrentPromotions,
     /// A switchover command dies after the RW has stepped down
     InterruptedSwitchover,
+    /// A fifth node joins with --voter off, perhaps fails, and leaves; meanwhile the RW changes
+    NonVoter,
+    /// The commit mode is changed, perhaps while a node is killed, and changed back after a failover
+    CommitModeChange,
     /// The RW is killed and left down
     DeadRw,
     /// The RW is paused and left so

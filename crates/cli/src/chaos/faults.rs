@@ -45,6 +45,8 @@ impl Chaos {
             Fault::WipedFirstNode => self.accident(fault, Accident::WipedFirstNode, rw).await?,
             Fault::ConcurrentPromotions => self.accident(fault, Accident::ConcurrentPromotions, rw).await?,
             Fault::InterruptedSwitchover => self.accident(fault, Accident::InterruptedSwitchover, rw).await?,
+            Fault::NonVoter => self.accident(fault, Accident::NonVoter, rw).await?,
+            Fault::CommitModeChange => self.accident(fault, Accident::CommitModeChange, rw).await?,
             Fault::DeadRw => self.dead_rw(fault, rw).await?,
             Fault::FrozenRw => self.frozen_rw(fault, rw).await?,
             Fault::IsolatedRw => self.partition(fault, rw, &others).await?,

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use headwater_harness::accidents::Recovery;
 use headwater_harness::health::{self, Unhealthy};
+use headwater_protocol::Epoch;
 
 use super::{Chaos, PATIENCE};
 
@@ -52,7 +53,8 @@ impl Chaos {
         let earlier = report.failover.iter().flat_map(|log| &log.epochs).map(|end| end.epoch);
         for epoch in earlier.chain([report.epoch]) {
             let is_first = self.epochs.is_empty();
-            self.report.elections += u64::from(self.epochs.insert(epoch) && !is_first);
+            self.report.elections +=
+                u64::from(self.epochs.insert(epoch) && !is_first && epoch.get().is_multiple_of(Epoch::TERM));
         }
     }
 

@@ -82,6 +82,10 @@ impl Testbed for Chaos {
         self.cluster.add(if self.rng.bool() { "shm" } else { "tcp" }).await
     }
 
+    fn make_spare_non_voter(&mut self) -> bool {
+        self.cluster.nodes.last_mut().map(|spare| spare.set("voter", "off")).is_some()
+    }
+
     fn remove_spare(&mut self) {
         self.cluster.remove_last();
     }

@@ -73,6 +73,10 @@ pub trait Testbed {
     fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()>;
     /// Adds a node with its own name and address, and returns its index. It is not started.
     fn add_spare(&mut self) -> impl Future<Output = usize>;
+    /// Sets `voter = off` on that node. Returns false if this testbed cannot.
+    fn make_spare_non_voter(&mut self) -> bool {
+        false
+    }
     /// Drops that node after it was killed.
     fn remove_spare(&mut self);
     /// Resumes and restarts all nodes, waits until the cluster is [healthy](crate::health::check), and returns

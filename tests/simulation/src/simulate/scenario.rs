@@ -113,6 +113,7 @@ struct Cluster {
     lease_reads: LeaseReadTally,
     application: Option<Application>,
     has_retention: bool,
+    spare_is_voter: bool,
     /// The archive's directories of a branch that was rolled back.
     abandoned: Vec<PathBuf>,
     /// Their present processes.
@@ -212,6 +213,7 @@ impl Cluster {
             lease_reads: LeaseReadTally::default(),
             application: None,
             has_retention: false,
+            spare_is_voter: true,
             abandoned: Vec::new(),
             processes: vec![0; NODES_MAX],
             errors: vec![Arc::default(); NODES_MAX],
@@ -356,6 +358,9 @@ impl Cluster {
             set("rw", address((node + 1) % NODES));
         } else {
             set("peers", (1..NODES).map(address).collect::<Vec<_>>().join(","));
+        }
+        if node == NODES && !self.spare_is_voter {
+            set("voter", "off".into());
         }
         // A clone has the settings of node 0.
         let like = node % NODES;

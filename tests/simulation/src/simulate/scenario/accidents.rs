@@ -18,6 +18,8 @@ use crate::kernel;
 
 /// Holds a snapshot until it becomes a host's disk.
 const SNAPSHOT: &str = "snapshot";
+/// Lower seeds have no non-voters or mode changes, the last two kinds. The mutants rely on their accidents.
+const RECONFIGURATION_SEED: u64 = 6000;
 
 impl Cluster {
     /// Injects an accident. Consecutive seeds start with consecutive kinds, so a short campaign covers them all.
@@ -25,7 +27,8 @@ impl Cluster {
         self.end_promotions().await;
         let rw = self.heal().await?;
         let kind = if is_first { self.outcome.seed as usize } else { self.chance.usize(..) };
-        let (accident, name) = Accident::ALL[kind % Accident::ALL.len()];
+        let kinds = Accident::ALL.len() - if self.outcome.seed < RECONFIGURATION_SEED { 2 } else { 0 };
+        let (accident, name) = Accident::ALL[kind % kinds];
         info!(name, rw, "injecting an accident");
         *self.outcome.faults.entry(name.into()).or_default() += 1;
         accident.inject(self, load, rw).await.map_err(|why| format!("{name}: {why}"))
@@ -97,7 +100,13 @@ impl Testbed for Cluster {
         NODES
     }
 
+    fn make_spare_non_voter(&mut self) -> bool {
+        self.spare_is_voter = false;
+        true
+    }
+
     fn remove_spare(&mut self) {
+        self.spare_is_voter = true;
         self.nodes.truncate(NODES);
     }
 

@@ -306,8 +306,8 @@ impl Cluster {
         for node in 0..NODES {
             self.set_disk_faults(node, Faults::default());
             kernel::kill_at_file_operation(host(node), None);
-            kernel::set_paused(self.processes[node], false);
         }
+        self.processes[..self.nodes.len()].iter().for_each(|process| kernel::set_paused(*process, false));
         kernel::repair_links();
         self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, false));
     }
