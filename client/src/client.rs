@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::status::{NodeReport, NodeStatus};
-use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -33,6 +33,8 @@ const RW_POLL_MAX: Duration = Duration::from_millis(150);
 ///   never lowered. Retries use jittered exponential backoff.
 /// - A write is retried only if it certainly did not commit. An indeterminate error is returned to the caller.
 ///   A full disk, too few replicas and an exhausted memory quota are returned at once: they need an operator.
+/// - A request stops waiting for a silent RW once its successor responds. A write that was sent then fails with an
+///   indeterminate [`ClientError::ConnectionLost`].
 /// - A session has monotonic reads and reads its own writes, even with [`Consistency::Eventual`].
 /// - The client pins one cluster id and checks it on every connection, including reconnects, redirects and
 ///   resumed watches. It sends no read or write to a node that has not joined yet, or has another id; the
@@ -46,6 +48,8 @@ pub struct Client {
     nodes: Arc<Nodes>,
     session: Arc<Session>,
     commit: Option<CommitMode>,
+    /// The only epoch whose RW may receive writes.
+    epoch: Option<Epoch>,
     deadline: Duration,
 }
 
@@ -107,6 +111,7 @@ impl Client {
             nodes,
             session: Arc::default(),
             commit: None,
+            epoch: None,
         }
     }
 
@@ -114,11 +119,25 @@ impl Client {
     /// without first waiting for the other nodes, and still follows a failover.
     #[doc(hidden)]
     pub fn of_rw(address: &str, cluster_id: Uuid, identity: Identity) -> Client {
-        let nodes = vec![address.to_owned()];
+        Client::of_known(vec![address.to_owned()], cluster_id, identity)
+    }
+
+    /// Like [`Client::of_rw`] for the first of `nodes`. It asks the others for that RW's successor.
+    #[doc(hidden)]
+    pub fn of_known(nodes: Vec<String>, cluster_id: Uuid, identity: Identity) -> Client {
         let client = Client::of(Options { nodes, identity, read_from: ReadFrom::Rw, ..Options::default() });
         client.nodes.pin().set(cluster_id);
-        client.nodes.follow_hint(&client.options.nodes[0]);
+        if let Some(rw) = client.options.nodes.first() {
+            client.nodes.follow_hint(rw);
+        }
         client
+    }
+
+    /// A clone that writes only to the RW of `epoch`. Once it reaches another, a write fails with
+    /// [`Error::NotWritable`].
+    #[doc(hidden)]
+    pub fn in_epoch(&self, epoch: Epoch) -> Client {
+        Client { epoch: Some(epoch), ..self.clone() }
     }
 
     /// A client with a new session and the same connections.
@@ -333,14 +352,15 @@ impl Client {
                 }
                 let is_last = at + 1 == readers.len();
                 let attempt_expires = Instant::now() + if is_last { left } else { ATTEMPT_MAX.min(left / 2) };
-                let mut result = node.perform(operation(consistency), attempt_expires).await;
+                let mut result =
+                    node.perform(&self.nodes, operation(consistency), None, attempt_expires).await;
                 if let Ok((_, lsn)) = &result
                     && matches!(consistency, Consistency::Bounded(_))
                     && *lsn < Some(self.position())
                 {
                     // The result meets the staleness bound, but would break the session's monotonic reads.
                     consistency = Consistency::Strong;
-                    result = node.perform(operation(consistency), attempt_expires).await;
+                    result = node.perform(&self.nodes, operation(consistency), None, attempt_expires).await;
                 }
                 match result {
                     Ok((value, lsn)) => {
@@ -387,7 +407,7 @@ impl Client {
         loop {
             let began = Instant::now();
             let result = match self.nodes.rw() {
-                Some(rw) => rw.perform(operation(), expires).await,
+                Some(rw) => rw.perform(&self.nodes, operation(), self.epoch, expires).await,
                 None => Err(self.no_node()),
             };
             let error = match result {
@@ -403,6 +423,7 @@ impl Client {
                 Err(error) => error,
             };
             match &error {
+                ClientError::Refused(Error::NotWritable { .. }) if self.epoch.is_some() => return Err(error),
                 ClientError::Refused(Error::NotWritable { rw }) if !rw.is_empty() && !hint_followed => {
                     hint_followed = true;
                     self.nodes.follow_hint(rw);

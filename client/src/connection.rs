@@ -19,14 +19,14 @@ use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use self::shared::{Call, LostOnDrop, Shared, drive};
 use crate::ClientError;
 use crate::operation::message::Message;
 use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
 use crate::socket::{self, Frames, Opened, Progress};
-use crate::timing::expiry;
+use crate::timing::{Interrupted, Successor, expiry_from};
 
 /// The limit on the total size of a connection's requests in flight. The largest request fits.
 const IN_FLIGHT_BYTES_MAX: usize = FRAME_BYTES_MAX;
@@ -129,27 +129,38 @@ impl Connection {
     /// A refusal is [`ClientError::Refused`]. Once a write was sent, [`ClientError::ConnectionLost`],
     /// [`ClientError::Timeout`] and [`ClientError::Malformed`] are indeterminate.
     pub async fn call(&self, request: Request, deadline: Duration) -> Result<Response, ClientError> {
-        self.exchange(request, deadline).await
+        self.exchange(request, deadline, Successor::NONE).await
     }
 
-    async fn exchange<R: Message>(&self, request: R, deadline: Duration) -> Result<R::Response, ClientError> {
+    async fn exchange<R: Message>(
+        &self,
+        request: R,
+        deadline: Duration,
+        successor: Successor<'_>,
+    ) -> Result<R::Response, ClientError> {
         request.check()?;
         let shared = &*self.0.shared;
         // An older node would close the connection, and fail every request in flight.
         if R::VERSION > shared.version {
             return Err(ClientError::old_protocol(&shared.address, shared.version));
         }
-        let expires = expiry(deadline);
+        let began = Instant::now();
+        let expires = expiry_from(began, deadline);
         let is_write = request.is_write();
         let address = || shared.address.clone();
         let timeout =
             |in_flight_write| ClientError::Timeout { address: address(), after: deadline, in_flight_write };
+        let interrupted = |why, in_flight_write| match why {
+            Interrupted::Deadline => timeout(in_flight_write),
+            Interrupted::Superseded => ClientError::superseded(&shared.address, in_flight_write),
+        };
 
         let units = request.bytes().clamp(REQUEST_BYTES_MIN, IN_FLIGHT_BYTES_MAX) / PERMIT_BYTES;
         let units = u32::try_from(units).expect("a request is bounded by FRAME_BYTES_MAX");
-        let _permit = timeout_at(expires, shared.in_flight.acquire_many(units))
+        let _permit = successor
+            .race(shared.in_flight.acquire_many(units), began, expires)
             .await
-            .map_err(|_| timeout(false))?
+            .map_err(|why| interrupted(why, false))?
             .expect("the semaphore is never closed");
         if Instant::now() >= expires {
             // Sending a write now would turn a determinate timeout into an unknown outcome.
@@ -162,7 +173,7 @@ impl Connection {
         request.encode(shared.version, call.id, node_deadline_ms(expires), &mut frame);
         shared.send(frame, call.in_burst).map_err(unreachable)?;
 
-        match timeout_at(expires, &mut call.response).await {
+        match successor.race(&mut call.response, began, expires).await {
             Ok(Ok(Ok(AnyResponse::V1(Response::Error(error))))) => Err(ClientError::Refused(error)),
             Ok(Ok(Ok(response))) => R::response(response).ok_or_else(|| self.mismatched(is_write)),
             Ok(Ok(Err(malformed))) => Err(self.malformed(malformed.to_string(), is_write)),
@@ -170,7 +181,7 @@ impl Connection {
                 let why = shared.calls.lock().lost.clone().unwrap_or_default();
                 Err(ClientError::ConnectionLost { address: address(), why, in_flight_write: is_write })
             }
-            Err(_) => Err(timeout(is_write)),
+            Err(why) => Err(interrupted(why, is_write)),
         }
     }
 
@@ -183,13 +194,23 @@ impl Connection {
     }
 
     /// Executes one operation. Returns its result, and the LSN that the result reflects, if any.
-    pub(crate) async fn perform<T, R: Message>(
+    pub(crate) fn perform<T, R: Message>(
         &self,
         operation: Operation<T, R>,
         deadline: Duration,
+    ) -> impl Future<Output = Result<(T, Option<Lsn>), ClientError>> {
+        self.perform_until(operation, deadline, Successor::NONE)
+    }
+
+    /// Like [`Connection::perform`], but stops waiting once the node has a successor.
+    pub(crate) async fn perform_until<T, R: Message>(
+        &self,
+        operation: Operation<T, R>,
+        deadline: Duration,
+        successor: Successor<'_>,
     ) -> Result<(T, Option<Lsn>), ClientError> {
         let is_write = operation.request.is_write();
-        let response = self.exchange(operation.request, deadline).await?;
+        let response = self.exchange(operation.request, deadline, successor).await?;
         let lsn = R::reflected(&response);
         let result = (operation.parse)(response).ok_or_else(|| self.mismatched(is_write))?;
         Ok((result, lsn))

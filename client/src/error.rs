@@ -144,6 +144,11 @@ impl ClientError {
         matches!(self, ClientError::Refused(error) if error.is_memory_quota())
     }
 
+    pub(crate) fn superseded(address: &str, in_flight_write: bool) -> ClientError {
+        let why = "it has not responded, and there is a new RW".into();
+        ClientError::ConnectionLost { address: address.into(), why, in_flight_write }
+    }
+
     pub(crate) fn prefix_history_changed(address: &str, shard: &ShardName) -> ClientError {
         let why = format!(
             "{HISTORY_CHANGED}: a change to shard {} was lost or replaced in a failover or rollback. Start again with a new cursor",

@@ -1,10 +1,12 @@
 //! The client's view of the cluster: the known nodes, their roles and which of them respond.
 //!
-//! A *survey* updates it by requesting the status of every known node, and of every node that those mention.
+//! A *survey* updates it by requesting the status of every known node, and of every node that those mention. A
+//! [`search`] finds a new RW sooner.
 
 mod link;
 mod node;
 mod pin;
+mod search;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
 use crate::ClientError;
@@ -26,11 +28,15 @@ use crate::options::ReadFrom;
 use crate::timing::{STATUS_TIMEOUT, expiry};
 use node::Node;
 use pin::{ClusterPin, Responder, mentioned_by};
+use search::{Search, Sighting};
 
 /// The age of the topology at which a request starts a background survey, to find new and recovered nodes.
 const TOPOLOGY_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The result of the last survey.
+/// How long a request waits for all nodes, even if an RW responds sooner: another may have superseded it.
+const SURVEY_WAIT_MIN: Duration = Duration::from_millis(100);
+
+/// The result of the last survey, and what single nodes have reported since.
 struct Topology {
     /// Every node once, the seeds first.
     nodes: Vec<Arc<Node>>,
@@ -40,6 +46,32 @@ struct Topology {
     rw_epoch: Epoch,
     /// When the survey started.
     surveyed_at: Instant,
+    /// The latest epoch that any node of the cluster has reported.
+    latest_epoch: Epoch,
+    sighting: Option<Sighting>,
+}
+
+impl Topology {
+    fn find(&self, address: &str) -> Option<Arc<Node>> {
+        self.nodes.iter().find(|node| node.address == address).cloned()
+    }
+
+    fn set_rw(&mut self, rw: Option<Arc<Node>>, epoch: Epoch) {
+        let address = |rw: &Option<Arc<Node>>| rw.as_ref().map(|node| node.address.clone());
+        if address(&self.rw) != address(&rw) {
+            info!(before = address(&self.rw), now = address(&rw), "RW changed");
+        }
+        (self.rw, self.rw_epoch) = (rw, epoch);
+    }
+
+    /// Makes `rw` the RW, whatever the last survey found it to be.
+    fn adopt(&mut self, rw: &Arc<Node>, epoch: Epoch) {
+        self.ros.retain(|ro| ro.address != rw.address);
+        if self.find(&rw.address).is_none() {
+            self.nodes.push(rw.clone());
+        }
+        self.set_rw(Some(rw.clone()), epoch);
+    }
 }
 
 /// The seed nodes and the discovered ones.
@@ -50,6 +82,7 @@ pub(crate) struct Nodes {
     pin: Arc<ClusterPin>,
     /// Held during a survey, so that concurrent requests share one.
     survey_lock: Arc<tokio::sync::Mutex<()>>,
+    search: Search,
     rotation: AtomicUsize,
 }
 
@@ -71,6 +104,8 @@ impl Nodes {
             ros: Vec::new(),
             rw_epoch: Epoch::NONE,
             surveyed_at: Instant::now(),
+            latest_epoch: Epoch::NONE,
+            sighting: None,
         };
         Nodes {
             identity: identity.clone(),
@@ -78,6 +113,7 @@ impl Nodes {
             topology: Mutex::new(topology),
             pin,
             survey_lock: Default::default(),
+            search: Search::default(),
             rotation: AtomicUsize::new(0),
         }
     }
@@ -87,7 +123,7 @@ impl Nodes {
         &self.pin
     }
 
-    /// The latest epoch of an RW that responded to the last survey.
+    /// The latest epoch of an RW that responded to the last survey, or since.
     pub(crate) fn rw_epoch(&self) -> Epoch {
         self.topology.lock().rw_epoch
     }
@@ -124,22 +160,38 @@ impl Nodes {
     /// Treats `rw` as the RW until the next survey, without checking it.
     pub(crate) fn follow_hint(&self, rw: &str) {
         let mut topology = self.topology.lock();
-        let node = topology.nodes.iter().find(|node| node.address == rw).cloned();
-        let node = node.unwrap_or_else(|| Node::new(rw, &self.identity, &self.pin));
-        if !topology.nodes.iter().any(|other| Arc::ptr_eq(other, &node)) {
-            topology.nodes.push(node.clone());
-        }
-        topology.rw = Some(node);
+        topology.rw = Some(self.find_or_add(&mut topology, rw));
     }
 
-    /// Surveys the nodes, unless a survey that started after `since` has done so. Waits until `expires` at most.
-    pub(crate) async fn survey_since(self: &Arc<Self>, since: Instant, expires: Instant) {
-        let Ok(guard) = timeout_at(expires, self.survey_lock.clone().lock_owned()).await else { return };
-        if self.topology.lock().surveyed_at > since {
-            return;
-        }
-        // All operations share the topology, so this caller's deadline must not cancel the survey.
-        let _ = timeout_at(expires, self.spawn_survey(guard)).await;
+    fn find_or_add(&self, topology: &mut Topology, address: &str) -> Arc<Node> {
+        topology.find(address).unwrap_or_else(|| {
+            let node = Node::new(address, &self.identity, &self.pin);
+            topology.nodes.push(node.clone());
+            node
+        })
+    }
+
+    /// Surveys the nodes, unless a survey that started after `since` has done so. Waits until `expires` at most, and
+    /// not for silent nodes once an RW has responded.
+    pub(crate) fn survey_since(self: &Arc<Self>, since: Instant, expires: Instant) -> BoxFuture<'_, ()> {
+        let surveyed = async move {
+            let guard = self.survey_lock.clone().lock_owned().await;
+            if self.topology.lock().surveyed_at <= since {
+                // All operations share the topology, so this caller must not cancel the survey.
+                let _ = self.spawn_survey(guard).await;
+            }
+        };
+        let found = async move {
+            sleep(SURVEY_WAIT_MIN).await;
+            self.rw_seen_since(since).await;
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = timeout_at(expires, surveyed) => {}
+                () = found => {}
+            }
+        })
     }
 
     /// Starts a survey in the background if the topology is stale.
@@ -187,6 +239,9 @@ impl Nodes {
             visited.extend(pending.iter().map(|node| node.address.clone()));
             let requests = pending.into_iter().map(|node| async {
                 let status = node.report(expires).await;
+                if let Ok(report) = &status {
+                    self.learn(&node, report);
+                }
                 (node, status)
             });
             for (node, status) in join_all(requests).await {
@@ -195,7 +250,11 @@ impl Nodes {
                 }
             }
             let mentioned = new_addresses(&reports).into_iter().filter(|address| !visited.contains(address));
-            pending = mentioned.map(|address| Node::new(&address, &self.identity, &self.pin)).collect();
+            let topology = self.topology.lock();
+            let node = |address: String| {
+                topology.find(&address).unwrap_or_else(|| Node::new(&address, &self.identity, &self.pin))
+            };
+            pending = mentioned.map(node).collect();
         }
         self.keep_one_cluster(&mut reports);
         self.update_topology(&mut reports, began);
@@ -214,6 +273,7 @@ impl Nodes {
         // A superseded RW may still report its role, so the latest epoch wins.
         let rw = of_role(Role::Rw).max_by_key(|(_, status)| status.epoch).map(|(node, _)| node.clone());
         let rw_epoch = of_role(Role::Rw).map(|(_, status)| status.epoch).max().unwrap_or_default();
+        let latest_epoch = statuses().map(|(_, status)| status.epoch).max().unwrap_or_default();
         // If no RW responded, use the upstream address of the RO with the latest epoch.
         let upstream = of_role(Role::Ro).max_by_key(|(_, status)| status.epoch).and_then(|(_, status)| {
             let upstream = status.upstream.as_ref()?;
@@ -243,11 +303,15 @@ impl Nodes {
             // A later survey has finished first.
             return;
         }
-        let address = |rw: &Option<Arc<Node>>| rw.as_ref().map(|node| node.address.clone());
-        if address(&topology.rw) != address(&rw) {
-            info!(before = address(&topology.rw), now = address(&rw), "RW changed");
+        (topology.nodes, topology.ros, topology.surveyed_at) = (nodes, ros, began);
+        topology.latest_epoch = topology.latest_epoch.max(latest_epoch);
+        // A node may have become the RW after its response to this survey.
+        let later = topology.sighting.as_ref().filter(|seen| seen.at > began && seen.epoch > rw_epoch);
+        match later.map(|seen| (seen.node.clone(), seen.epoch)) {
+            Some((rw, epoch)) => topology.adopt(&rw, epoch),
+            None => topology.set_rw(rw, rw_epoch),
         }
-        *topology = Topology { nodes, rw, ros, rw_epoch, surveyed_at: began };
+        self.search.changed.notify_waiters();
     }
 
     /// Pins a cluster if none is pinned yet, and replaces the statuses of all others with errors.

@@ -6,7 +6,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::Epoch;
+use headwater_protocol::status::{NodeReport, Role};
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -23,6 +24,8 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Link {
     pub(super) connection: Connection,
     cluster: OnceLock<Uuid>,
+    /// Set before `cluster`. It cannot change, because a node closes its connections when its role ends.
+    rw_epoch: OnceLock<Epoch>,
     /// Makes concurrent requests share the status request for `cluster`.
     identifying: tokio::sync::Mutex<()>,
     /// The estimated round trip: the set-up's slowest step or the fastest status request since, whichever is shorter.
@@ -35,6 +38,11 @@ impl Link {
         self.cluster.get().copied()
     }
 
+    /// The node's epoch, if it has reported that it is the RW.
+    pub(super) fn rw_epoch(&self) -> Option<Epoch> {
+        self.rw_epoch.get().copied()
+    }
+
     /// Requests the status. Waits for `silence`, or for two round trips if those take longer, but not beyond `expires`.
     pub(super) async fn report(
         &self,
@@ -45,6 +53,9 @@ impl Link {
         let timeout = silence.max(2 * round_trip).min(expires.saturating_duration_since(began));
         let report = self.connection.report(timeout).await?;
         *self.round_trip.lock() = round_trip.min(began.elapsed());
+        if report.role == Role::Rw {
+            self.rw_epoch.get_or_init(|| report.epoch);
+        }
         if let Some(cluster) = report.cluster_id {
             self.cluster.get_or_init(|| cluster);
         }
@@ -141,6 +152,7 @@ impl Connector {
                 Arc::new(Link {
                     connection,
                     cluster: OnceLock::new(),
+                    rw_epoch: OnceLock::new(),
                     identifying: Default::default(),
                     round_trip: Mutex::new(round_trip),
                 })

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_protocol::status::NodeReport;
-use headwater_protocol::{Error, Lsn};
+use headwater_protocol::{Epoch, Error, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::Nodes;
 use super::link::{Connector, Link, STEP_TIMEOUT};
 use super::pin::ClusterPin;
 use crate::ClientError;
 use crate::operation::Operation;
 use crate::operation::message::Message;
-use crate::timing::STATUS_TIMEOUT;
+use crate::timing::{STATUS_TIMEOUT, Successor, expiry};
 
 /// How long a failed node is tried last. It doubles with each further failure, because each one delays a request.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -30,6 +31,8 @@ pub(crate) struct Node {
     pin: Arc<ClusterPin>,
     connector: Connector,
     failed: Mutex<Option<Failure>>,
+    /// Held during a probe.
+    probing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Copy)]
@@ -48,19 +51,28 @@ impl Node {
             pin: pin.clone(),
             connector: Connector::new(address, identity),
             failed: Default::default(),
+            probing: Default::default(),
         })
     }
 
-    /// Executes one operation. Nothing is sent on a connection until its cluster id has been checked.
+    /// Executes one operation. Nothing is sent on a connection until its cluster id has been checked, and with
+    /// `epoch`, nothing except to that epoch's RW. It stops waiting for an RW once `nodes` has a later one.
     pub(crate) async fn perform<T, R: Message>(
         &self,
+        nodes: &Arc<Nodes>,
         operation: Operation<T, R>,
+        epoch: Option<Epoch>,
         expires: Instant,
     ) -> Result<(T, Option<Lsn>), ClientError> {
         let began = Instant::now();
         let result = async {
-            let link = self.checked_link(expires).await?;
-            link.connection.perform(operation, left(expires)).await
+            let link = nodes.unless_replaced(&self.address, self.checked_link(expires)).await?;
+            if epoch.is_some() && epoch != link.rw_epoch() {
+                return Err(Error::NotWritable { rw: String::new() }.into());
+            }
+            let search = link.rw_epoch().map(|epoch| move || nodes.superseded(epoch));
+            let successor = search.as_ref().map_or(Successor::NONE, Successor::found_by);
+            link.connection.perform_until(operation, left(expires), successor).await
         };
         let result = result.await;
         match &result {
@@ -80,6 +92,12 @@ impl Node {
             self.pin.reject_foreign(&self.address, report.cluster_id).map(|()| report)
         };
         result.await.inspect_err(|error| self.record_failure(error, began, expires))
+    }
+
+    /// The node's status, unless it fails or another probe is waiting for it. A failure is not recorded.
+    pub(super) async fn probe(&self) -> Option<NodeReport> {
+        let (_probing, expires) = (self.probing.try_lock().ok()?, expiry(Duration::MAX));
+        self.link(STATUS_TIMEOUT, expires).await.ok()?.report(STATUS_TIMEOUT, expires).await.ok()
     }
 
     fn record_failure(&self, error: &ClientError, began: Instant, expires: Instant) {

@@ -36,6 +36,11 @@ impl ClusterPin {
         self.id.get_or_init(|| id);
     }
 
+    /// Whether a cluster is pinned, and has this id.
+    pub(super) fn is(&self, id: Option<Uuid>) -> bool {
+        id.is_some() && self.id.get() == id.as_ref()
+    }
+
     /// Pins the cluster that a survey shows, unless one is pinned. `responders` must start with the seeds, in order.
     pub(super) fn decide(&self, responders: &[Responder<'_>]) -> Result<(), ClientError> {
         if self.id.get().is_some() {

@@ -71,7 +71,8 @@ impl Failover {
     ///
     /// History checks must use this connection, which a node closes before it discards any of its log.
     pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Role), ClientError> {
-        let mut subscription = Subscription::open(self.client.identity(), address, self.with_meta).await?;
+        let opened = Box::pin(Subscription::open(self.client.identity(), address, self.with_meta));
+        let mut subscription = self.client.nodes().unless_replaced(address, opened).await?;
         let report = subscription.report().await?;
         self.check(address, &report)?;
         Ok((subscription, report.role))

@@ -15,7 +15,12 @@ use crate::memory::Account;
 use crate::operation::Kind;
 use crate::pace::outside_slice;
 use crate::service::{busy_log, traced};
-use crate::{Counters, Handled, Operation, Origin, Reply, Service, WriteTarget};
+use crate::{Counters, Handled, Operation, Origin, Reply, Service, Stop, WriteTarget};
+
+/// How often a request checks for the next role. It adds to the duration of a failover.
+const ROLE_POLL: Duration = Duration::from_millis(20);
+/// How long a new role may reject reads before they fail. A new RW does so until an RO has confirmed its log.
+const ROLE_START_MAX: Duration = Duration::from_secs(1);
 
 /// A [`Service`] of any type.
 trait Role: Send + Sync {
@@ -25,41 +30,60 @@ trait Role: Send + Sync {
     fn epoch_ids_since(&self) -> Option<Lsn>;
     fn counters(&self) -> &Arc<Counters>;
     fn shard_log(&self) -> Option<&Arc<ShardLog>>;
+    fn stop(&self) -> &Stop;
 }
 
-impl<S: Service> Role for Arc<S> {
+/// A service, and the signal that ends its role.
+struct Running<S>(Arc<S>, Stop);
+
+impl<S: Service> Role for Running<S> {
     fn handle(&self, operation: Operation, origin: Origin<'_>) -> Handled {
-        S::handle(self, operation, origin)
+        S::handle(&self.0, operation, origin)
     }
 
     fn settle(&self) {
-        S::settle(self, true);
+        S::settle(&self.0, true);
     }
 
     fn write_target(&self) -> Option<WriteTarget> {
-        S::write_target(self)
+        S::write_target(&self.0)
     }
 
     fn epoch_ids_since(&self) -> Option<Lsn> {
-        S::epoch_ids_since(self)
+        S::epoch_ids_since(&self.0)
     }
 
     fn counters(&self) -> &Arc<Counters> {
-        S::counters(self)
+        S::counters(&self.0)
     }
 
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
-        S::shard_log(self)
+        S::shard_log(&self.0)
+    }
+
+    fn stop(&self) -> &Stop {
+        &self.1
     }
 }
 
 /// Returns why requests to etcd fail, if they do.
 pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
+/// How many roles a node has begun.
+#[derive(Clone, Copy, Default)]
+enum Roles {
+    #[default]
+    None,
+    One,
+    /// When the latest began.
+    Several(Instant),
+}
+
 /// A handle to the node's current role, for listeners that stay open across role changes.
 #[derive(Clone, Default)]
 pub struct Current {
     role: Arc<ShardedLock<Option<Arc<dyn Role>>>>,
+    roles: Arc<RwLock<Roles>>,
     etcd: Arc<RwLock<Option<EtcdProbe>>>,
     /// Signals the end of a role. Each [`Current::during_role`] holds a receiver.
     ended: watch::Sender<()>,
@@ -79,7 +103,8 @@ impl Current {
         self.etcd.read().clone()
     }
 
-    /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`].
+    /// Executes and counts an authorized request. Between two roles, it fails with [`Error::Stopping`]. So does a
+    /// read that is waiting when its role stops.
     pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
         let kind = operation.kind();
         let busy = self.role().as_ref().and_then(|role| busy_log(role.shard_log(), &operation));
@@ -102,12 +127,52 @@ impl Current {
             // The role lock is released by now, so a slow flush in `settle` cannot block `end`.
             outside_slice(|| role.settle());
         }
-        let counters = role.counters().clone();
+        let (counters, stop) = (role.counters().clone(), (kind == Kind::Read).then(|| role.stop().clone()));
         // A reference to the role keeps its log open, so do not hold one while waiting: the role may end meanwhile.
         drop(role);
-        let reply = handled.reply().await;
+        let reply = match stop {
+            Some(stop) => tokio::select! {
+                biased;
+                reply = handled.reply() => reply,
+                () = stop.stopped() => Error::Stopping.into(),
+            },
+            None => handled.reply().await,
+        };
         counters.record_outcome(kind, origin.arrival, reply.error());
         reply
+    }
+
+    /// Like [`Current::call`], for a request that writes nothing. If the role changes, the next one executes it, unless
+    /// the deadline or `stop` comes first.
+    pub async fn call_across_roles(
+        &self,
+        operation: impl Fn() -> Operation,
+        origin: Origin<'_>,
+        stop: &Stop,
+    ) -> Reply {
+        loop {
+            let reply = self.call(operation(), origin).await;
+            if !reply.error().is_some_and(|error| self.is_role_change(error))
+                || stop.is_stopped()
+                || Instant::now() + ROLE_POLL >= origin.deadline
+            {
+                return reply;
+            }
+            tokio::time::sleep(ROLE_POLL).await;
+        }
+    }
+
+    fn is_role_change(&self, error: &Error) -> bool {
+        match (error, *self.roles.read()) {
+            (Error::Stopping, Roles::One | Roles::Several(_)) => true,
+            (Error::ReplicaBehind { .. }, Roles::Several(began)) => began.elapsed() < ROLE_START_MAX,
+            _ => false,
+        }
+    }
+
+    /// The signal that ends the current role. Process shutdown triggers it too.
+    pub fn role_stop(&self) -> Option<Stop> {
+        self.role().as_ref().map(|role| role.stop().clone())
     }
 
     /// Runs `work`, but drops it and returns [`Error::Stopping`] when the role ends. All its requests thus see one
@@ -212,8 +277,10 @@ impl Current {
         self.role().is_some()
     }
 
-    pub(crate) fn begin<S: Service>(&self, service: Arc<S>) {
-        *self.role.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(service));
+    pub(crate) fn begin<S: Service>(&self, service: Arc<S>, stop: Stop) {
+        let is_first = matches!(*self.roles.read(), Roles::None);
+        *self.roles.write() = if is_first { Roles::One } else { Roles::Several(Instant::now()) };
+        *self.role.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(Running(service, stop)));
     }
 
     /// Clears the role, and waits until every [`Current::during_role`] has dropped its work.

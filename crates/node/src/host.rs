@@ -291,7 +291,7 @@ impl Host {
             let listener = self.listen(server, ended).await?;
             // Invariant: no listener rejects a client that has seen a readiness signal. The PostgreSQL and HTTP listeners
             // need the role for that. Native connections wait in the backlog.
-            self.current.begin(service.clone());
+            self.current.begin(service.clone(), ended.clone());
             if let Err(error) = self.signal_readiness() {
                 self.current.end().await;
                 return Err(error);

@@ -44,7 +44,7 @@ pub enum Operation {
 /// A read. Limits above the protocol's are lowered to those.
 ///
 /// `with_meta` requests a [`Reply::WithMeta`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Read {

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
 use headwater_node::memory::Account;
-use headwater_node::{Current, Operation, Origin, Reply, Stop};
+use headwater_node::{Current, Operation, Origin, Read, Reply, Stop, Write};
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::text::Name;
-use headwater_protocol::{Error, Lsn};
+use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 use headwater_security::{Identity, Principal, Role};
 use parking_lot::Mutex;
 
@@ -138,11 +138,37 @@ impl Node {
         .into())
     }
 
-    /// Executes a request. The reply is never an error.
-    pub(crate) async fn ask(&mut self, operation: Operation) -> Result<Reply, SqlError> {
-        let (is_write, arrival) = (matches!(operation, Operation::Write(..)), Instant::now());
-        let origin = Origin::new(arrival, self.deadline(arrival), &self.account);
-        match self.wait(self.shared.current.call(operation, origin), is_write).await? {
+    fn origin(&self) -> Origin<'_> {
+        let arrival = Instant::now();
+        Origin::new(arrival, self.deadline(arrival), &self.account)
+    }
+
+    /// Executes a read. The reply is never an error.
+    async fn read(&mut self, read: impl Fn() -> Read, level: Consistency) -> Result<Reply, SqlError> {
+        self.ask(|| Operation::Read(read(), level)).await
+    }
+
+    /// Executes a request that writes nothing, if necessary in the node's next role.
+    async fn ask(&mut self, operation: impl Fn() -> Operation) -> Result<Reply, SqlError> {
+        let reply = self.shared.current.call_across_roles(operation, self.origin(), &self.shared.stop);
+        match self.wait(reply, false).await? {
+            Reply::Error(Error::Stopping) if self.shared.stop.is_stopped() => Err(stopping()),
+            reply => self.accept(reply).await,
+        }
+    }
+
+    /// Executes a write. The reply is never an error.
+    pub(crate) async fn write(&mut self, write: Write, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
+        let reply = self.write_here(write, mode).await?;
+        self.accept(reply).await
+    }
+
+    async fn write_here(&self, write: Write, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
+        self.wait(self.shared.current.call(Operation::Write(write, mode), self.origin()), true).await
+    }
+
+    async fn accept(&mut self, reply: Reply) -> Result<Reply, SqlError> {
+        match reply {
             Reply::Error(error) => Err(self.failure(error).await),
             reply => {
                 self.lsn = self.lsn.max(reply.lsn().unwrap_or_default());
@@ -174,7 +200,7 @@ impl Node {
     }
 
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
-        match self.ask(Operation::Status).await? {
+        match self.ask(|| Operation::Status).await? {
             Reply::Status(json) => {
                 NodeReport::from_json(&json).map(|report| report.status).map_err(|error| {
                     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
@@ -249,12 +275,9 @@ mod tests {
             String::new(),
         );
         node.cancel.request();
-        let write = Operation::Write(
-            headwater_node::Write::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO },
-            None,
-        );
+        let write = Write::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO };
         // The node has no role.
-        node.ask(write).await.unwrap_err();
+        node.write(write, None).await.unwrap_err();
         node.cancel.check().unwrap();
     }
 }

@@ -73,9 +73,11 @@ impl Call {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Reply, Metas), Error> {
-        Metas::split(
-            self.api.current.call(self.authorize(Operation::Read(read, consistency))?, self.origin()).await,
-        )
+        let Operation::Read(read, _) = self.authorize(Operation::Read(read, consistency))? else {
+            unreachable!("authorization only narrows a read");
+        };
+        let operation = || Operation::Read(read.clone(), consistency);
+        Metas::split(self.api.current.call_across_roles(operation, self.origin(), &self.api.stop).await)
     }
 
     pub(super) async fn commit(&self, commit: &Commit) -> Result<Outcome, ClientError> {

@@ -57,8 +57,10 @@ impl Forwarder {
         current.take_if(|link| link.target != target);
         let open = || {
             let address = target.upstream.as_ref().map_or(&self.own_address, |(address, _)| address);
+            // A write that is under way when the RW changes learns of the successor from this node.
+            let nodes = vec![address.clone(), self.own_address.clone()];
             // From this host, an advertised address can lead to another cluster.
-            let client = Client::of_rw(address, target.cluster_id, self.identity.clone());
+            let client = Client::of_known(nodes, target.cluster_id, self.identity.clone());
             Arc::new(Link { target, client, abandoned: self.memory.reserved_account().charge().into() })
         };
         current.get_or_insert_with(open).clone()

@@ -82,7 +82,7 @@ fn paused_commit(log: Arc<ShardLog>) -> mpsc::Sender<()> {
 #[tokio::test]
 async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     let (service, current) = (Arc::new(Reader::default()), Current::default());
-    current.begin(service.clone());
+    current.begin(service.clone(), crate::Stop::default());
     service.0.install(shard(300), Seqno::ZERO, Lsn::new(1), [Bytes::new()].into());
     let resume = paused_commit(service.0.clone());
     let read = |read| Operation::Read(read, Consistency::Strong);

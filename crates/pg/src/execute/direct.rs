@@ -139,11 +139,8 @@ impl Direct<'_> {
         // `RETURNING` can fail, so it is evaluated before the write.
         let inserted = written("INSERT 0", rows, returning, self.arguments, &self.node.account).await?;
         let (data, commit) = (self.table.shape.data(&row), self.node.commit_mode().await?);
-        let request = headwater_node::Operation::Write(
-            Write::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data },
-            commit,
-        );
-        let (head, lsn) = match unless_unfit(self.node.ask(request).await)? {
+        let write = Write::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data };
+        let (head, lsn) = match unless_unfit(self.node.write(write, commit).await)? {
             Some(Reply::Committed { .. }) => return Ok(Some(inserted)),
             Some(Reply::Mismatch { head: Some(head), lsn }) => (number_of(head), lsn),
             _ => return Ok(None),

@@ -1,7 +1,7 @@
 //! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
 
 use headwater_node::reserved::CATALOG;
-use headwater_node::{Operation, Read, Reply, Write, pace};
+use headwater_node::{Read, Reply, Write, pace};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::{
@@ -80,8 +80,8 @@ impl Node {
         with_meta: bool,
         consistency: Consistency,
     ) -> Result<(Option<Entry>, Option<PackedMeta>), SqlError> {
-        let read = Read::Head { shard: shard.clone(), with_meta };
-        match self.ask(Operation::Read(read, consistency)).await?.split_meta() {
+        let read = || Read::Head { shard: shard.clone(), with_meta };
+        match self.read(read, consistency).await?.split_meta() {
             (Reply::Head { entry, reflects }, mut metas) => {
                 self.is_rw = reflects.served == Served::Rw;
                 Ok((entry, with_meta.then(|| metas.pop().unwrap_or_default())))
@@ -101,10 +101,10 @@ impl Node {
         with_meta: bool,
         consistency: Consistency,
     ) -> Result<(Vec<Entry>, Vec<PackedMeta>, bool), SqlError> {
-        let (shard, from, limit) = (shard.clone(), seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
+        let (from, limit) = (seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
         let bytes_max = bytes_max.min(SCAN_BYTES_MAX as usize) as u32;
-        let read = Read::Scan { shard, from, limit, bytes_max, with_meta };
-        match self.ask(Operation::Read(read, consistency)).await?.split_meta() {
+        let read = || Read::Scan { shard: shard.clone(), from, limit, bytes_max, with_meta };
+        match self.read(read, consistency).await?.split_meta() {
             (Reply::Scan { entries, more, .. }, mut metas) => {
                 if with_meta {
                     metas.resize(entries.len(), PackedMeta::NONE);
@@ -125,9 +125,8 @@ impl Node {
         loop {
             let batch;
             (batch, shards) = shards.split_at(shards.len().min(STATES_MAX));
-            let request =
-                Operation::Read(Read::Heads { shards: batch.to_vec(), with_data: false }, consistency);
-            let Reply::Heads { shards: found, reflects } = self.ask(request).await? else {
+            let read = || Read::Heads { shards: batch.to_vec(), with_data: false };
+            let Reply::Heads { shards: found, reflects } = self.read(read, consistency).await? else {
                 unreachable!("unexpected response to a read of heads");
             };
             states.extend(found.iter().map(|info| info.as_ref().map_or(State::Unwritten, State::of)));
@@ -147,11 +146,8 @@ impl Node {
         limit: u32,
         consistency: Consistency,
     ) -> Result<(Vec<ShardInfo>, bool, Lsn), SqlError> {
-        let request = Operation::Read(
-            Read::List { prefix: prefix.into(), after, limit, with_deleted: true },
-            consistency,
-        );
-        match self.ask(request).await? {
+        let read = || Read::List { prefix: prefix.into(), after: after.clone(), limit, with_deleted: true };
+        match self.read(read, consistency).await? {
             Reply::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
             other => unreachable!("unexpected response to a listing: {other:?}"),
         }
@@ -160,7 +156,7 @@ impl Node {
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
         let mode = if commit.operations.is_empty() { None } else { self.commit_mode().await? };
         let on_catalog = commit.conditions.iter().rposition(|condition| condition.name() == CATALOG);
-        match self.ask(Operation::Write(Write::Commit(commit), mode)).await? {
+        match self.write(Write::Commit(commit), mode).await? {
             // An earlier release let native clients delete the catalog. No condition on it can hold then.
             Reply::Commit(Outcome::Conflict { condition, deleted: true, .. })
                 if on_catalog == Some(condition as usize) =>

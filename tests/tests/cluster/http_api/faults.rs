@@ -121,3 +121,32 @@ async fn no_write_is_forwarded_to_another_cluster_at_the_advertised_address() {
         assert_eq!((response.status, other.rw.status().await.shards), (503, 0));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_requests_follow_a_failover() {
+    let cluster = cluster(&[("deadline", "10m")], 2).await;
+    let (client, mut waiting) = (cluster.client().await, Vec::new());
+    for ro in &cluster.ros {
+        let (mut read, write, once) = (Http::to(ro).await, Http::to(ro).await, Http::to(ro).await);
+        let lsn = read.call("POST /shards/a?commit=flushed:2", "").await.ok()["lsn"].as_u64().unwrap();
+        // Only the next epoch reaches this LSN.
+        read.send(&format!("GET /shards/a?consistency=at-least:{}", lsn + 10_000), "").await;
+        waiting.push((ro.name(), read, write, once));
+    }
+    // There is no third RO, so the RW holds these writes.
+    for (_, _, write, _) in &mut waiting {
+        let before = cluster.rw.status().await.positions.flushed;
+        write.send("POST /shards/b?commit=flushed:3", "x").await;
+        cluster.rw.until("it has the write", |status| status.positions.flushed > before).await;
+    }
+    cluster.rw.pause();
+    for (name, _, _, once) in &mut waiting {
+        once.send(&format!("POST /shards/c?producer={name}&sequence=0"), "x").await;
+    }
+    promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    for (_, read, write, once) in &mut waiting {
+        once.receive().await.ok();
+        write.receive().await.error(504, "unknown");
+        read.receive().await.ok();
+    }
+}
