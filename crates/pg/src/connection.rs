@@ -12,13 +12,12 @@ mod row;
 use std::io;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_node::pace;
+use headwater_node::{Stop, pace};
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
-use crate::node::stopping;
 use crate::parse::{Parsed, Script};
 use crate::rows::RESULT_BYTES;
 use crate::session::{Run, Session};
@@ -62,7 +61,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Serves an authenticated client until it leaves or the node stops. An open transaction is then discarded.
+/// Serves an authenticated client until it leaves, the node stops, or the role ends on which the session depends. An
+/// open transaction is then discarded.
 pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     let portals = Store::new(wire.message_bytes_max + RESULT_BYTES);
     let mut connection =
@@ -103,9 +103,10 @@ fn idle_timeout(session: &Session) -> impl Future<Output = SqlError> + use<> {
 impl Connection {
     /// Processes messages. Returns the fatal error to send, unless the client has left.
     async fn serve(&mut self) -> io::Result<Option<SqlError>> {
-        let stop = self.session.node.shared.stop.clone();
-        // In a set of its own, it is polled only once it is ready. Each poll would take a lock that all sessions share.
-        let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
+        // In a set of its own, a signal is polled only once it is ready. Each poll would take a lock that all sessions share.
+        let signal = |stop: Stop| async move { stop.stopped().await };
+        let mut stopped = FuturesUnordered::from_iter([signal(self.session.node.shared.stop.clone())]);
+        let mut awaits_role = false;
         loop {
             while let Some(incoming) = self.wire.take().await {
                 self.is_idle = false;
@@ -121,15 +122,19 @@ impl Connection {
                     return Ok(self.ends.take());
                 }
                 // Pipelined messages are not started.
-                if stop.is_stopped() && !self.owes_ready {
-                    return Ok(Some(stopping()));
+                if self.session.node.stop().is_stopped() && !self.owes_ready {
+                    return Ok(Some(self.session.node.stopping()));
                 }
                 self.pause().await?;
             }
             self.wire.flush().await?;
+            if !awaits_role && let Some(role) = &self.session.node.rw_role {
+                stopped.push(signal(role.clone()));
+                awaits_role = true;
+            }
             let goes_on = tokio::select! {
                 biased;
-                _ = stopped.next() => return Ok(Some(stopping())),
+                _ = stopped.next() => return Ok(Some(self.session.node.stopping())),
                 read = self.wire.read() => read?,
                 why = idle_timeout(&self.session), if self.is_idle => return Ok(Some(why)),
             };

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use headwater_client::Connection;
 use headwater_node::memory::Account;
 use headwater_node::{Current, Operation, Origin, Read, Reply, Stop, Write};
-use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::status::{NodeReport, NodeStatus, Role as NodeRole};
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 use headwater_security::{Identity, Principal, Role};
@@ -71,6 +71,9 @@ pub(crate) struct Node {
     pub(crate) lsn: Lsn,
     /// Whether the node was the RW when last seen.
     pub(crate) is_rw: bool,
+    /// Ends the RW role in which the client learned that it can write here. The session ends with that role, since a
+    /// connection pool would otherwise keep using it instead of finding the new RW.
+    pub(crate) rw_role: Option<Stop>,
     /// When `statement_timeout` ends the current statement.
     expires: Option<Instant>,
     synchronous_commit: SynchronousCommit,
@@ -92,9 +95,38 @@ impl Node {
             catalog: CatalogCache::new(database),
             lsn: Lsn::ZERO,
             is_rw: false,
+            rw_role: None,
             expires: None,
             synchronous_commit: SynchronousCommit::On,
         }
+    }
+
+    /// The signal that ends the session.
+    pub(crate) fn stop(&self) -> &Stop {
+        self.rw_role.as_ref().unwrap_or(&self.shared.stop)
+    }
+
+    /// The error for [`Node::stop`].
+    pub(crate) fn stopping(&self) -> SqlError {
+        if self.shared.stop.is_stopped() {
+            return SqlError::new(sqlstate::STOPPING, "terminating connection due to administrator command");
+        }
+        SqlError::new(
+            sqlstate::STOPPING,
+            "terminating connection because the node is no longer the primary (RW)",
+        )
+        .hint("Reconnect to find the new RW.")
+    }
+
+    /// Whether the node rejects writes, for the client's information. If not, the session now depends on the role.
+    pub(crate) async fn is_read_only(&mut self) -> Result<bool, SqlError> {
+        // Taken first, so that it is never that of a later role than the status.
+        let role = self.shared.current.role_stop();
+        self.is_rw = self.status().await?.role == NodeRole::Rw;
+        if self.is_rw && self.rw_role.is_none() {
+            self.rw_role = role.or_else(|| self.shared.current.role_stop());
+        }
+        Ok(!self.is_rw)
     }
 
     /// Applies the session's settings to the requests of a statement that starts now.
@@ -150,9 +182,9 @@ impl Node {
 
     /// Executes a request that writes nothing, if necessary in the node's next role.
     async fn ask(&mut self, operation: impl Fn() -> Operation) -> Result<Reply, SqlError> {
-        let reply = self.shared.current.call_across_roles(operation, self.origin(), &self.shared.stop);
+        let reply = self.shared.current.call_across_roles(operation, self.origin(), self.stop());
         match self.wait(reply, false).await? {
-            Reply::Error(Error::Stopping) if self.shared.stop.is_stopped() => Err(stopping()),
+            Reply::Error(Error::Stopping) if self.stop().is_stopped() => Err(self.stopping()),
             reply => self.accept(reply).await,
         }
     }
@@ -195,7 +227,7 @@ impl Node {
             biased;
             response = response => Ok(response),
             () = self.cancel.requested() => Err(cancelled()),
-            () = self.shared.stop.stopped() => Err(stopping()),
+            () = self.stop().stopped() => Err(self.stopping()),
         }
     }
 
@@ -242,10 +274,6 @@ async fn look_up(rw: &str, identity: &Identity) -> Option<String> {
 
 pub(crate) fn timed_out() -> SqlError {
     SqlError::new(sqlstate::CANCELLED, "canceling statement due to statement timeout")
-}
-
-pub(crate) fn stopping() -> SqlError {
-    SqlError::new(sqlstate::STOPPING, "terminating connection due to administrator command")
 }
 
 #[cfg(test)]

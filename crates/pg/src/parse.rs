@@ -20,7 +20,7 @@ use crate::cancel::cancelled;
 use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, offload_if};
 use crate::error::{SqlError, sqlstate};
 use crate::introspection::Introspection;
-use crate::node::{Node, stopping};
+use crate::node::Node;
 use crate::scalar::Scalar;
 use scan::Extent;
 use tokens::Tokens;
@@ -50,7 +50,7 @@ async fn large_tree_permit(node: &Node) -> Result<Option<SemaphorePermit<'static
         biased;
         permit = LARGE_TREES.acquire() => Ok(permit.ok()),
         () = node.cancel.requested() => Err(cancelled()),
-        () = node.shared.stop.stopped() => Err(stopping()),
+        () = node.stop().stopped() => Err(node.stopping()),
         () = tokio::time::sleep(node.shared.deadline) => {
             Err(Error::Overloaded("timed out behind other large statements".into()).into())
         }
@@ -133,8 +133,8 @@ impl<'a> Script<'a> {
             if self.characters > 0 {
                 pace().await;
                 node.cancel.check()?;
-                if node.shared.stop.is_stopped() {
-                    return Err(stopping());
+                if node.stop().is_stopped() {
+                    return Err(node.stopping());
                 }
             }
             let text = self.rest.as_bytes();

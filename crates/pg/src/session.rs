@@ -50,8 +50,6 @@ pub(crate) struct Session {
     block: Block,
     /// Whether the statements are those of a simple query that has several.
     pub(crate) is_in_batch: bool,
-    /// Whether the node was the RW when the session began.
-    pub(crate) began_writable: bool,
 }
 
 /// One execution of a prepared statement.
@@ -90,7 +88,6 @@ impl Session {
             asides: Vec::new(),
             status: TransactionStatus::Idle,
             is_in_batch: false,
-            began_writable: false,
         }
     }
 
@@ -146,10 +143,9 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the node has stepped down since the session began. The session then ends, since a connection
-    /// pool would otherwise keep using it instead of finding the new RW.
+    /// Whether the error shows that the role on which the session depends is ending.
     pub(crate) fn is_misplaced(&self, error: &SqlError) -> bool {
-        error.cause == Cause::NotRw && self.began_writable
+        error.cause == Cause::NotRw && self.node.rw_role.is_some()
     }
 
     /// Sends a `WARNING` if its code is one, otherwise a `NOTICE`.

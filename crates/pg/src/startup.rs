@@ -60,7 +60,7 @@ pub(crate) async fn welcome(
     };
     wire.has_started();
     // `pg_isready` takes any authentication message to mean that the node is ready.
-    if !context.shared.current.is_serving() {
+    if !has_role(context) {
         return Ok(Err(Error::Stopping.into()));
     }
     if let Some(refusal) = refusal {
@@ -99,15 +99,17 @@ pub(crate) async fn welcome(
         database,
     );
     let mut session = Session::new(node, settings, user, Store::new(context.message_bytes_max));
-    let is_read_only = match session.is_read_only().await {
+    // The role may have ended during authentication. libpq tries its next host only after an error before `Ok`.
+    if !has_role(context) {
+        return Ok(Err(Error::Stopping.into()));
+    }
+    let is_read_only = match session.node.is_read_only().await {
         Ok(is_read_only) => is_read_only,
         Err(error) => return Ok(Err(error)),
     };
-    // The role may have ended during authentication. libpq tries its next host only after an error before this message.
     wire.put(PgWireBackendMessage::Authentication(Authentication::Ok));
     wire.message_bytes_max = context.message_bytes_max;
-    (session.began_writable, session.node.is_rw) = (!is_read_only, !is_read_only);
-    if !is_read_only {
+    if session.node.is_rw {
         // This selects the database. After a failure, and on an RO, the first statement on a table does.
         let _ = session.node.load_catalog(Consistency::Eventual).await;
     }
@@ -131,6 +133,10 @@ pub(crate) async fn welcome(
     wire.put(PgWireBackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret))));
     wire.put(PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(TransactionStatus::Idle)));
     Ok(Ok(Arrival::Session(Box::new(session), cancellable)))
+}
+
+fn has_role(context: &StartupContext) -> bool {
+    context.shared.current.role_stop().is_some_and(|role| !role.is_stopped())
 }
 
 /// Says so if the client wants more of the protocol than there is.

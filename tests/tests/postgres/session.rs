@@ -19,11 +19,15 @@ fn code(error: &Error) -> &SqlState {
     error.code().unwrap_or_else(|| panic!("{error:?}"))
 }
 
-/// The RW becomes an RO and the RO the RW, and the sessions of both go on; who writes at the wrong one is told the right one, and sent there if he
-/// could write before.
+/// Makes the node with this name the RW.
+pub(crate) async fn switch_over(cluster: &Cluster, to: &str) {
+    let promotion = Promotion { to: Some(to.into()), in_order: true, ..Promotion::default() };
+    cluster.settled(cluster.client().await.promote(&promotion).await.unwrap().epoch).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_outlives_its_nodes_role() {
-    let cluster = cluster(1).await;
+async fn a_session_ends_with_the_role_on_which_it_depends() {
+    let cluster = Cluster::start_of_equals(&[PG_LISTEN, ("deadline", "5m")], &["shm"]).await;
     cluster.history().waive("the entries are written by an unrecorded client");
     let addresses = [pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await];
     let (before, after) = (Persist::connect(&addresses[0]).await, Persist::connect(&addresses[1]).await);
@@ -37,17 +41,24 @@ async fn a_session_outlives_its_nodes_role() {
     };
     told(&after.client, &addresses[0]).await;
 
-    let promotion = Promotion { to: Some("ro0".into()), in_order: true, ..Promotion::default() };
-    let promoted = cluster.client().await.promote(&promotion).await.unwrap();
-    cluster.settled(promoted.epoch).await;
-    assert_eq!(after.compare_and_set("a", Some(0), b"two").await, Wrote::Committed);
-    assert_eq!(before.head("a").await.unwrap().data, "two");
-    for (client, is_read_only) in [(&before.client, "on"), (&after.client, "off")] {
-        let shown = client.query_one("SHOW transaction_read_only", &[]).await.unwrap();
-        assert_eq!(shown.get::<_, &str>(0), is_read_only);
+    let asks = connect(&addresses[1]).await;
+    let (mut open, mut reading) =
+        (Raw::connect(&addresses[0]).await.unwrap(), Raw::connect(&addresses[0]).await.unwrap());
+    open.query("BEGIN; INSERT INTO consensus VALUES ('b', 0, '')").await;
+    reading.query("SET headwater.consistency = 'at-least:1000000000000'").await;
+    let read = reading.until_closed(Some("SELECT * FROM consensus WHERE shard = 'a'"));
+    let (read, ()) = tokio::join!(read, switch_over(&cluster, "ro0"));
+    for messages in [read, open.until_closed(None).await] {
+        assert_eq!(messages.last().unwrap(), "error 57P01", "{messages:?}");
     }
-    told(&before.client, &addresses[1]).await;
-    eventually("the session ends", async || before.client.is_closed().then_some(())).await;
+    eventually("the idle session ends", async || before.client.is_closed().then_some(())).await;
+    assert_eq!(after.compare_and_set("a", Some(0), b"two").await, Wrote::Committed);
+    assert_eq!(asks.query_one("SHOW transaction_read_only", &[]).await.unwrap().get::<_, &str>(0), "off");
+
+    switch_over(&cluster, "rw").await;
+    eventually("the session that asked ends", async || asks.is_closed().then_some(())).await;
+    assert_eq!(after.head("a").await.unwrap().data, "two");
+    told(&after.client, &addresses[0]).await;
 }
 
 /// Whoever waits is told so, and whoever is idle.
@@ -241,16 +252,19 @@ async fn a_delete_with_a_null_lower_bound_removes_nothing() {
 /// E3: from when an RW has stood down another may write, whoever still has a session with it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stepped_down_rejects_strong_reads() {
-    let cluster = cluster(0).await;
+    let cluster = cluster(1).await;
     cluster.history().waive("the entry is written by an unrecorded client");
-    let mut raw = Raw::connect(&pg_address(&cluster.rw).await).await.unwrap();
+    // A session that begins on an RO outlives the RW role.
+    let mut raw = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    switch_over(&cluster, "ro0").await;
     raw.query("INSERT INTO consensus VALUES ('a', 0, '')").await;
-    let leaves = cluster.rw.stands_down_slowly().await;
+    raw.query("SET statement_timeout = '200ms'").await;
+    let leaves = cluster.ros[0].stands_down_slowly().await;
+    // A rejected write reveals nothing about the shard either.
+    let answers = raw.query("INSERT INTO consensus VALUES ('a', 5, '')").await;
+    assert_eq!(answers, ["error 25006", "ready Idle"]);
     let answers = raw.query("SELECT * FROM consensus WHERE shard = 'a'").await;
     assert_eq!(answers[1..], ["error 57P03", "ready Idle"], "{answers:?}");
-    // Nor what a write rests on that is not made.
-    let answers = raw.until_closed(Some("INSERT INTO consensus VALUES ('a', 5, '')")).await;
-    assert_eq!(answers, ["error 25006"]);
     leaves.await.unwrap();
 }
 

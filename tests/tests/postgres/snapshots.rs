@@ -1,6 +1,5 @@
 //! What a transaction's snapshot outlasts (R8), and what ends it.
 
-use headwater_client::Promotion;
 use headwater_tests::cluster::Cluster;
 use headwater_tests::proxy::Mode;
 use tokio_postgres::error::SqlState;
@@ -9,6 +8,7 @@ use crate::persist::connect;
 use crate::raw::Raw;
 use crate::reads::{load, roomy};
 use crate::script::{COLUMNS, play, sessions, unrecorded};
+use crate::session::switch_over;
 use crate::{PG_LISTEN, pg_address};
 
 /// There are more shards than a transaction remembers.
@@ -160,18 +160,18 @@ async fn a_snapshot_outlasts_a_promotion_but_not_a_step_down() {
     let cluster = roomy(1).await;
     let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
     load(&rw, "consensus", 0..300, |n| format!("a\t{n}\t")).await;
-    let mut sessions = Vec::new();
-    for address in [&rw, &ro, &ro] {
-        sessions.push(Raw::connect(address).await.unwrap());
+    // Only sessions that began on an RO outlive a step-down.
+    let (mut sessions, mut client) = (vec![Raw::connect(&ro).await.unwrap()], connect(&ro).await);
+    switch_over(&cluster, "ro0").await;
+    for _ in 0..2 {
+        sessions.push(Raw::connect(&rw).await.unwrap());
     }
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
     play(&mut sessions, &format!("0: {begin}\n1: {begin}")).await;
-    let mut client = connect(&rw).await;
     let transaction = client.transaction().await.unwrap();
     let portal = transaction.bind("SELECT data FROM consensus", &[]).await.unwrap();
 
-    let promotion = Promotion { to: Some("ro0".into()), in_order: true, ..Promotion::default() };
-    cluster.settled(cluster.client().await.promote(&promotion).await.unwrap().epoch).await;
+    switch_over(&cluster, "rw").await;
     let script = "
         2: INSERT INTO consensus VALUES ('a', 300, '')
         0: SELECT count(*) FROM consensus WHERE shard = 'b' => 40001

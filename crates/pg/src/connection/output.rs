@@ -7,7 +7,6 @@ use pgwire::messages::response::CommandComplete;
 
 use super::row::Message;
 use super::{Connection, Failure};
-use crate::node::stopping;
 use crate::rows::Rows;
 use crate::value::Format;
 use crate::wire::OUT_BYTES;
@@ -40,8 +39,8 @@ impl Connection {
             self.wire.flush().await?;
             if can_fail {
                 self.session.node.check_interrupts()?;
-                if self.session.node.shared.stop.is_stopped() {
-                    return Err(stopping().into());
+                if self.session.node.stop().is_stopped() {
+                    return Err(self.session.node.stopping().into());
                 }
             }
         }

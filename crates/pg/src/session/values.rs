@@ -1,7 +1,5 @@
 //! Answers queries on the session and the node: `SHOW`, `SELECT` without a table, and the system views.
 
-use headwater_protocol::status::Role;
-
 use super::{Run, SERVER_VERSION, Session};
 use crate::catalog::{Database, SHARED};
 use crate::error::SqlError;
@@ -19,10 +17,6 @@ impl Session {
         let catalog =
             self.block.transaction.catalog(self.node.load_catalog(self.settings.consistency).await?).await?;
         catalog.database(self.node.catalog.database()).cloned()
-    }
-
-    pub(crate) async fn is_read_only(&mut self) -> Result<bool, SqlError> {
-        Ok(self.node.status().await?.role == Role::Ro)
     }
 
     pub(super) async fn show(&mut self, name: &str) -> Result<Outcome, SqlError> {
@@ -73,7 +67,7 @@ impl Session {
         Ok(match constant {
             Constant::Scalar(scalar) => scalar.evaluate(arguments, &[])?,
             Constant::Setting(name) => text(self.setting(name).await?),
-            Constant::IsReadOnly => Some(Value::Bool(self.is_read_only().await?)),
+            Constant::IsReadOnly => Some(Value::Bool(self.node.is_read_only().await?)),
             Constant::SetConfig { name, value, is_local } => {
                 self.set(name, value, *is_local)?;
                 text(self.setting(name).await?)
@@ -117,10 +111,10 @@ impl Session {
             "current_schema" => self.settings.search_path.first().cloned().unwrap_or_default(),
             "transaction_isolation" => self.block.state.isolation.into(),
             "transaction_read_only" => {
-                on_off(self.block.state.reads_only || self.is_read_only().await?).into()
+                on_off(self.block.state.reads_only || self.node.is_read_only().await?).into()
             }
             "transaction_deferrable" => on_off(self.block.state.is_deferrable).into(),
-            "in_hot_standby" => on_off(self.is_read_only().await?).into(),
+            "in_hot_standby" => on_off(self.node.is_read_only().await?).into(),
             name => self.settings.get(name).ok_or_else(|| settings::unknown(name))?.1.into(),
         })
     }
