@@ -92,7 +92,7 @@ pub enum Read {
 }
 
 /// A write.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Write {

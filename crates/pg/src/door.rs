@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use headwater_forward::Forwarder;
 use headwater_node::{Admission, Host, accept_or_refuse};
 use headwater_security::is_of_this_host;
 use parking_lot::Mutex;
@@ -33,14 +34,28 @@ struct Endpoint {
     acceptor: Option<TlsAcceptor>,
 }
 
+/// The settings of the endpoint.
+#[non_exhaustive]
+pub struct Options {
+    /// The largest entry size, from which the message size limit is derived.
+    pub entry_bytes_max: usize,
+    /// Whether an RO forwards writes to the RW, instead of rejecting them.
+    pub forwards_writes: bool,
+}
+
+impl Options {
+    /// The settings of an endpoint that forwards nothing.
+    pub fn new(entry_bytes_max: usize) -> Options {
+        Options { entry_bytes_max, forwards_writes: false }
+    }
+}
+
 /// Serves PostgreSQL clients, across role changes, until the process shuts down. Each session then ends after
 /// its current message.
-///
-/// `entry_bytes_max` is the largest entry size, from which the message size limit is derived.
-pub fn serve(
+pub fn listen(
     listener: TcpListener,
     host: &Host,
-    entry_bytes_max: usize,
+    Options { entry_bytes_max, forwards_writes }: Options,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (stop, places, memory) = (host.stop.clone(), host.places.clone(), host.memory().clone());
     let shared = Arc::new(Shared {
@@ -50,6 +65,7 @@ pub fn serve(
         deadline: host.common.deadline,
         entry_bytes_max,
         rw: Mutex::default(),
+        forwarder: forwards_writes.then(|| Arc::new(Forwarder::new(host))),
         updates: UpdateQueues::default(),
         catalog: SharedCatalog::new(host.memory().clone()),
     });

@@ -24,7 +24,7 @@
 //! - `E'\0'` fails with 42601, not 22021.
 //! - `SHOW` returns a duration, a zone or a date style as it was set. Settings for intervals, floats, XML, functions,
 //!   JIT, row security and locks are stored, but no supported statement uses them.
-//! - For up to a second after `DROP TABLE public.consensus`, a session on an RO can still read new native
+//! - For up to a second after `DROP TABLE public.consensus`, a session on another node can still read new native
 //!   shards there.
 //! - A first query that fails before it runs takes no snapshot; after `ROLLBACK TO`, the next one does.
 //! - Preparing a statement, or binding a write, does not take the transaction's snapshot.
@@ -84,5 +84,8 @@ mod cancel;
 mod startup;
 mod connection;
 mod door;
+mod compat;
 
-pub use door::serve;
+#[allow(deprecated)]
+pub use compat::serve;
+pub use door::{Options, listen};

@@ -1,6 +1,7 @@
 //! A session's access to the node: authorization, timeouts and cancellation.
 
 mod catalog;
+mod forward;
 mod history;
 mod requests;
 mod search;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_client::Connection;
+use headwater_forward::Forwarder;
 use headwater_node::memory::Account;
 use headwater_node::{Current, Operation, Origin, Read, Reply, Stop, Write};
 use headwater_protocol::status::{NodeReport, NodeStatus, Role as NodeRole};
@@ -26,6 +28,7 @@ use crate::cancel::{Cancel, cancelled};
 use crate::catalog::SharedCatalog;
 use crate::error::{Cause, SqlError, sqlstate};
 use crate::settings::{Settings, SynchronousCommit};
+use forward::Forwarding;
 
 /// How long the RW may take to report its PostgreSQL address.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
@@ -42,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) entry_bytes_max: usize,
     /// The RW's native and PostgreSQL addresses, as last seen.
     pub(crate) rw: Mutex<Option<(String, String)>>,
+    /// `None` if an RO rejects writes.
+    pub(crate) forwarder: Option<Arc<Forwarder>>,
     pub(crate) updates: UpdateQueues,
     pub(crate) catalog: SharedCatalog,
 }
@@ -77,6 +82,7 @@ pub(crate) struct Node {
     /// When `statement_timeout` ends the current statement.
     expires: Option<Instant>,
     synchronous_commit: SynchronousCommit,
+    forwarding: Forwarding,
 }
 
 impl Node {
@@ -98,6 +104,7 @@ impl Node {
             rw_role: None,
             expires: None,
             synchronous_commit: SynchronousCommit::On,
+            forwarding: Forwarding::default(),
         }
     }
 
@@ -118,11 +125,15 @@ impl Node {
         .hint("Reconnect to find the new RW.")
     }
 
-    /// Whether the node rejects writes, for the client's information. If not, the session now depends on the role.
+    /// Whether the node rejects writes, for the client's information. If it accepts them only because it is the RW, the
+    /// session now depends on that role.
     pub(crate) async fn is_read_only(&mut self) -> Result<bool, SqlError> {
         // Taken first, so that it is never that of a later role than the status.
         let role = self.shared.current.role_stop();
         self.is_rw = self.status().await?.role == NodeRole::Rw;
+        if self.forwards() {
+            return Ok(false);
+        }
         if self.is_rw && self.rw_role.is_none() {
             self.rw_role = role.or_else(|| self.shared.current.role_stop());
         }
@@ -177,6 +188,11 @@ impl Node {
 
     /// Executes a read. The reply is never an error.
     async fn read(&mut self, read: impl Fn() -> Read, level: Consistency) -> Result<Reply, SqlError> {
+        if let Some(lsn) = self.forwarding.unapplied
+            && level != Consistency::Strong
+        {
+            Box::pin(self.apply_forwarded(lsn)).await?;
+        }
         self.ask(|| Operation::Read(read(), level)).await
     }
 
@@ -191,7 +207,10 @@ impl Node {
 
     /// Executes a write. The reply is never an error.
     pub(crate) async fn write(&mut self, write: Write, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
-        let reply = self.write_here(write, mode).await?;
+        let reply = match self.shared.forwarder.clone() {
+            Some(forwarder) => Box::pin(self.forward(&forwarder, write, mode)).await?,
+            None => self.write_here(write, mode).await?,
+        };
         self.accept(reply).await
     }
 
@@ -292,6 +311,7 @@ mod tests {
             deadline: Duration::from_secs(10),
             entry_bytes_max: 0,
             rw: Mutex::default(),
+            forwarder: None,
             updates: UpdateQueues::default(),
             catalog: SharedCatalog::default(),
         };

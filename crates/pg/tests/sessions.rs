@@ -88,7 +88,11 @@ fn start(role: Role, log: ShardLog) -> Config {
         let common = Common { http_listen: "off".into(), ..Common::new("node", "127.0.0.1:0") };
         let (host, server, doors) = Host::start(common).unwrap();
         let (door, current) = (doors.pg.unwrap(), host.current.clone());
-        host.runtime.spawn(headwater_pg::serve(door.listener, &host, ENTRY_BYTES_MAX));
+        host.runtime.spawn(headwater_pg::listen(
+            door.listener,
+            &host,
+            headwater_pg::Options::new(ENTRY_BYTES_MAX),
+        ));
         host.runtime.spawn(async move {
             while !current.is_serving() {
                 tokio::task::yield_now().await;

@@ -46,6 +46,8 @@ pub(crate) struct Config {
     #[serde(deserialize_with = "de::keyword")]
     pub(crate) direct_io: Switch,
     #[serde(deserialize_with = "de::keyword")]
+    pub(crate) pg_forward_writes: Switch,
+    #[serde(deserialize_with = "de::keyword")]
     http_api: Switch,
     #[serde(deserialize_with = "host_names")]
     http_hosts: String,
@@ -142,7 +144,13 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 16] = [
+    const SETTINGS: [Setting; 17] = [
+        Setting(
+            "pg_forward_writes",
+            "on|off",
+            "Whether an RO accepts SQL writes and forwards their commits to the RW\n\n\
+             Set it on every node. Clients can then use any node, and their sessions outlive a failover.",
+        ),
         Setting(
             "http_api",
             "on|off",
@@ -294,6 +302,7 @@ impl Config {
             session_threads: None,
             rdma_tos: None,
             direct_io: Switch::On,
+            pg_forward_writes: Switch::Off,
             http_api: Switch::Off,
             http_hosts: String::new(),
             etcd: String::new(),
@@ -351,6 +360,9 @@ impl Config {
         }
         if let Some(every) = self.scrub_every.filter(|every| !SCRUB_EVERY.contains(every)) {
             return Err(ConfigError(format!("scrub_every: must be 10ms to 30 days, or off, not {every:?}")));
+        }
+        if self.pg_forward_writes == Switch::On && self.common.pg_listen == "off" {
+            return Err(ConfigError("pg_forward_writes: needs `pg_listen`".into()));
         }
         if self.http_api == Switch::On && self.common.http_listen == "off" {
             return Err(ConfigError("http_api: needs `http_listen`".into()));

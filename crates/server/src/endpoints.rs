@@ -4,7 +4,7 @@ use headwater_node::{Endpoints, Host};
 use tokio::task::JoinSet;
 use tracing::info;
 
-use crate::config::Config;
+use crate::config::{Config, Switch};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_server::doors";
@@ -18,10 +18,9 @@ impl Listeners {
         let mut tasks = JoinSet::new();
         if let Some(pg) = endpoints.pg {
             info!(target: LOG_TARGET, address = pg.address, "listening for PostgreSQL clients");
-            tasks.spawn_on(
-                headwater_pg::serve(pg.listener, host, config.rw.entry_bytes_max()),
-                host.runtime.handle(),
-            );
+            let mut options = headwater_pg::Options::new(config.rw.entry_bytes_max());
+            options.forwards_writes = config.pg_forward_writes == Switch::On;
+            tasks.spawn_on(headwater_pg::listen(pg.listener, host, options), host.runtime.handle());
         }
         if let Some(http) = endpoints.http {
             info!(target: LOG_TARGET, address = http.address, "listening for HTTP clients");

@@ -25,6 +25,7 @@ mod settings;
 mod copy;
 mod batches;
 mod materialize;
+mod forwarding;
 
 use headwater_tests::cluster::{Cluster, Node};
 

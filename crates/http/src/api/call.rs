@@ -5,14 +5,12 @@ use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use headwater_client::{Client, ClientError, Commit, Outcome};
+use headwater_forward::Forwarder;
 use headwater_node::{Operation, Origin, Read, Reply, Sliced, Write, WriteTarget, reserved};
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{CommitMode, Consistency, EntryMeta, Error, PackedMeta, ShardName};
 
 use super::{Api, Caller};
-
-/// How often a waiting write checks for an RW. It adds to the duration of a failover.
-const RW_POLL: Duration = Duration::from_millis(50);
 
 /// A request that has arrived completely.
 pub(super) struct Call {
@@ -99,12 +97,13 @@ impl Call {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
+        let deadline = self.origin().deadline;
         loop {
             let operation = self.authorize(Operation::Write(write(), self.mode))?;
-            match (self.target().await?, local) {
+            match (self.api.forwarder.target(deadline).await?, local) {
                 (WriteTarget { upstream: None, .. }, Some(local)) => match self.write_here(operation).await {
                     // The RW is stepping down, and has written nothing.
-                    Err(Error::NotWritable { .. } | Error::Stopping) => self.pause().await?,
+                    Err(Error::NotWritable { .. } | Error::Stopping) => Forwarder::pause(deadline).await?,
                     result => return Ok(local(result?)),
                 },
                 (target, _) => {
@@ -119,25 +118,6 @@ impl Call {
                 }
             }
         }
-    }
-
-    async fn target(&self) -> Result<WriteTarget, ClientError> {
-        while !self.api.stop.is_stopped() {
-            match self.api.current.write_target() {
-                Some(target) => return Ok(target),
-                None => self.pause().await?,
-            }
-        }
-        Err(Error::Stopping.into())
-    }
-
-    async fn pause(&self) -> Result<(), ClientError> {
-        // A write that is sent just before its deadline would have an unknown outcome.
-        if self.time_left() < 2 * RW_POLL {
-            return Err(ClientError::NoRw { nodes: "this node".into() });
-        }
-        tokio::time::sleep(RW_POLL).await;
-        Ok(())
     }
 
     async fn write_here(&self, operation: Operation) -> Result<Outcome, Error> {

@@ -229,7 +229,7 @@ impl Direct<'_> {
 /// Returns `None` for an error that the general path avoids or explains.
 fn unless_unfit<T>(result: Result<T, SqlError>) -> Result<Option<T>, SqlError> {
     match result {
-        Err(error) if matches!(error.cause, Cause::Invalid | Cause::Unwritable) => Ok(None),
+        Err(error) if matches!(error.cause, Cause::Invalid | Cause::Unwritable | Cause::Moved) => Ok(None),
         result => result.map(Some),
     }
 }

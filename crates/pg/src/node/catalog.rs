@@ -13,7 +13,7 @@ use super::Node;
 use crate::catalog::{self, Catalog, SHARED, SharedCatalog, Version, format};
 use crate::error::{SqlError, sqlstate};
 
-/// How long a session on an RO trusts that `public.consensus` still exists, while it finds live shards there.
+/// How long a session trusts that `public.consensus` still exists, while it finds live shards there.
 const TRUSTED: Duration = Duration::from_secs(1);
 
 /// The old versions of a format 1 catalog that are kept, so that a later export continues an earlier one without a gap.
@@ -56,6 +56,11 @@ impl CatalogCache {
         self.newest.upgrade()
     }
 
+    /// Makes the session read the catalog again.
+    pub(super) fn invalidate(&mut self) {
+        self.newest = Weak::new();
+    }
+
     /// Holds while the cached catalog is the newest.
     pub(crate) fn condition(&self) -> Condition {
         Condition::Head { shard: catalog::SHARD.clone(), expected: self.version() }
@@ -63,11 +68,11 @@ impl CatalogCache {
 }
 
 impl Node {
-    /// Whether the cached catalog is current: certainly on the RW, where all DDL runs, and nearly on an RO.
+    /// Whether the cached catalog is current: certainly for this node's DDL, and nearly for that of other nodes.
     pub(crate) fn has_recent_catalog(&self) -> bool {
-        self.catalog.read.is_some_and(|(at, changes)| {
-            changes == self.catalog_changes() && (self.is_rw || at.elapsed() < TRUSTED)
-        })
+        self.catalog
+            .read
+            .is_some_and(|(at, changes)| changes == self.catalog_changes() && at.elapsed() < TRUSTED)
     }
 
     fn catalog_changes(&self) -> u64 {
@@ -124,7 +129,7 @@ impl Node {
     pub(crate) async fn catalog_for_commit(&mut self, has_ddl: bool) -> Result<Arc<Version>, SqlError> {
         match self.catalog.newest() {
             Some(version) if !has_ddl => Ok(version),
-            // The RW's own state is current.
+            // The RW's own state is current. An RO's may not be, and the commit then conflicts and is rebuilt.
             _ => Ok(self.load_version(Consistency::Eventual, false).await?.0),
         }
     }

@@ -168,9 +168,9 @@ impl Node {
         }
     }
 
-    /// Fails with 25006 if the node was an RO when last seen, and still is.
+    /// Fails with 25006 if the node was an RO when last seen, still is, and does not forward writes.
     pub(crate) async fn check_writable(&mut self) -> Result<(), SqlError> {
-        if !self.is_rw {
+        if !self.is_rw && !self.forwards() {
             let _ = self.commit(Commit::new()).await?;
             self.is_rw = true;
         }

@@ -136,6 +136,7 @@ impl Session {
 
     async fn begin_next(&mut self) {
         self.block.truncate_savepoints(0).await;
+        self.node.unbind();
         self.settings = self.lasting.clone();
         (self.block, self.status) = (Block::new(&self.settings), TransactionStatus::Idle);
     }

@@ -118,19 +118,21 @@ impl Session {
         // An RO must be able to reject a write without its RW. The RW's own state is always current.
         if writes
             && !self.node.is_rw
+            && !self.node.forwards()
             && let Ok(table) = self.table(&name, Consistency::Eventual).await
             && let Ok(prepared) = matched(Some((name.clone(), table))).await
         {
             return Ok(prepared);
         }
-        let level = match (self.node.is_rw, writes) {
-            (true, _) => Consistency::Eventual,
-            (false, true) => Consistency::Strong,
-            (false, false) => self.settings.consistency,
-        };
-        if !self.node.is_rw {
-            tree.release_permit();
+        if self.node.is_rw {
+            let table = self.table(&name, Consistency::Eventual).await;
+            // That read may have shown that the node has stepped down.
+            if self.node.is_rw {
+                return matched(Some((name, table?))).await;
+            }
         }
+        tree.release_permit();
+        let level = if writes { Consistency::Strong } else { self.settings.consistency };
         let table = self.table(&name, level).await?;
         matched(Some((name, table))).await
     }

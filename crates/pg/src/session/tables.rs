@@ -43,9 +43,18 @@ impl Session {
         }
         let level = self.settings.consistency;
         let path = &self.settings.search_path;
-        let found = match self.cached_table(name) {
+        if writes {
+            self.node.bind().await?;
+        }
+        let mut cached = self.cached_table(name);
+        if cached.is_none() && self.node.is_rw && !self.node.has_recent_catalog() {
+            // The RW's own state is current, and reading it needs no lease.
+            Box::pin(self.node.load_catalog(Consistency::Eventual)).await?;
+            cached = self.cached_table(name);
+        }
+        let found = match cached {
             Some(table) => name.schemas(path).first().zip(Some(table)),
-            None if writes && !self.node.is_rw => None,
+            None if writes && !self.node.is_rw && !self.node.forwards() => None,
             None => {
                 let catalog =
                     self.node.load_catalog(if writes { Consistency::Strong } else { level }).await?;
@@ -114,6 +123,12 @@ impl Session {
             self.settings.consistency
         };
         let (node, transaction) = (&mut self.node, &mut self.block.transaction);
+        if is_alone {
+            node.unbind();
+        }
+        if locks || statement.writes().is_some() {
+            node.bind().await?;
+        }
         if needs_rw {
             node.check_writable().await?;
         }

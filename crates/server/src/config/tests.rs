@@ -40,7 +40,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("name cluster etcd_user", &["Off => Off"], &[]),
     (
-        "voter fsync read_lease direct_io embedded_read_leases http_api",
+        "voter fsync read_lease direct_io embedded_read_leases http_api pg_forward_writes",
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
@@ -270,6 +270,7 @@ fn values_that_are_probably_mistakes_cause_a_warning() {
 fn http_settings_without_an_effect_are_refused() {
     for (flags, setting) in [
         (&["--http-api=on", "--http-listen=off"][..], "http_api"),
+        (&["--pg-forward-writes=on", "--pg-listen=off"], "pg_forward_writes"),
         (&["--http-hosts=a"], "http_hosts"),
         (&["--http-api=on", "--http-hosts=a", "--secret-file=secret"], "http_hosts"),
     ] {

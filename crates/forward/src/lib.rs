@@ -1,17 +1,28 @@
-//! The native client through which a node sends writes to the RW.
+//! Sends the writes of a node's HTTP and PostgreSQL endpoints to the RW, through a native client.
+//!
+//! - That client has full access, so an endpoint authorizes every name in a write first (P4).
+//! - A write whose outcome is unknown is not sent again, unless it has a producer (P3).
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use headwater_client::{Client, ClientError, Identity};
 use headwater_node::memory::{BufferCharge, Memory};
-use headwater_node::{Host, WriteTarget};
-use headwater_protocol::ErrorKind;
+use headwater_node::{Current, Host, Stop, WriteTarget};
+use headwater_protocol::{Error, ErrorKind};
 use parking_lot::Mutex;
 
 /// A link is replaced once its abandoned writes may hold this much.
 const ABANDONED_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) struct Forwarder {
+/// How often a waiting write checks for an RW. It adds to the duration of a failover.
+const RW_POLL: Duration = Duration::from_millis(50);
+
+/// One endpoint's route to the RW.
+#[non_exhaustive]
+pub struct Forwarder {
+    role: Current,
+    stop: Stop,
     own_address: String,
     /// It has full access.
     identity: Identity,
@@ -29,13 +40,42 @@ struct Link {
 }
 
 impl Forwarder {
-    pub(super) fn new(host: &Host) -> Forwarder {
+    /// It connects at the first write.
+    pub fn new(host: &Host) -> Forwarder {
         let (own_address, identity) = (host.address.clone(), host.identity.clone());
-        Forwarder { own_address, identity, memory: host.memory().clone(), current: Mutex::default() }
+        Forwarder {
+            role: host.current.clone(),
+            stop: host.stop.clone(),
+            own_address,
+            identity,
+            memory: host.memory().clone(),
+            current: Mutex::default(),
+        }
+    }
+
+    /// Waits until the node's role knows the RW, which may be this node.
+    pub async fn target(&self, deadline: Instant) -> Result<WriteTarget, ClientError> {
+        while !self.stop.is_stopped() {
+            match self.role.write_target() {
+                Some(target) => return Ok(target),
+                None => Forwarder::pause(deadline).await?,
+            }
+        }
+        Err(Error::Stopping.into())
+    }
+
+    /// Waits before a write that certainly had no effect is routed again. Fails if too little time is left.
+    pub async fn pause(deadline: Instant) -> Result<(), ClientError> {
+        // A write that is sent just before its deadline would have an unknown outcome.
+        if Instant::now() + 2 * RW_POLL > deadline {
+            return Err(ClientError::NoRw { nodes: "this node".into() });
+        }
+        tokio::time::sleep(RW_POLL).await;
+        Ok(())
     }
 
     /// Runs `send`, which sends a write of `bytes`, with a client for `target`.
-    pub(super) async fn send<T, F>(
+    pub async fn send<T, F>(
         &self,
         target: WriteTarget,
         bytes: usize,
