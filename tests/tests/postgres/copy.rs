@@ -13,9 +13,9 @@ use crate::pg_address;
 use crate::script::{COLUMNS, unrecorded};
 
 /// Runs a shell command. `$FROM` and `$TO` are the URLs of two servers.
-async fn shell(command: &str, from: &str, to: &str) -> String {
+pub(crate) async fn shell(command: &str, from: &str, to: &str) -> String {
     let mut shell = Command::new("bash");
-    shell.args(["-eo", "pipefail", "-c", command]);
+    shell.args(["-c", command]);
     shell
         .env("FROM", format!("postgres://postgres@{from}/postgres"))
         .env("TO", format!("postgres://postgres@{to}/postgres"));
@@ -23,7 +23,7 @@ async fn shell(command: &str, from: &str, to: &str) -> String {
 }
 
 /// The `n`th command of the migration guide.
-fn documented(n: usize) -> &'static str {
+pub(crate) fn documented(n: usize) -> &'static str {
     let guide = include_str!("../../../docs/postgres-migration.md");
     guide
         .split("```text\n")
@@ -41,6 +41,10 @@ async fn a_consensus_table_moves_from_postgresql_and_back() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
     let (theirs, ours) = (postgresql.address(), &*pg_address(&cluster.rw).await);
     let client = connect(theirs).await;
+    for n in 0..3 {
+        let output = shell(&format!("({}) 2>&1; echo status $?", documented(n)), theirs, ours).await;
+        assert!(output.trim_end().ends_with("status 1"), "a missing table must fail the command: {output}");
+    }
     // Truncated shards with and without a marker, in no order.
     let fill = |shards| {
         format!(

@@ -1,9 +1,11 @@
 //! Replays what Materialize's consensus and timestamp oracle send. Materialize itself is not run.
 
 use futures_util::future::join_all;
+use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls};
 
+use crate::copy::{documented, shell};
 use crate::pg_address;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, sessions, summary, unrecorded};
@@ -21,14 +23,18 @@ async fn create(client: &Client, schema: &str, table: &str, columns: &str) {
     client.batch_execute(&create).await.unwrap();
 }
 
+fn documented_url(host: &str, schema: &str) -> String {
+    let guide = include_str!("../../../docs/postgres-migration.md");
+    let documented = guide.lines().find(|line| line.starts_with(&format!("postgres://materialize@{host}:")));
+    url::Url::parse(documented.unwrap()).unwrap().as_str().replace("consensus", schema)
+}
+
 /// Connects with the documented URL, whose first host is an RO here.
 async fn connect(ro: &str, rw: &str, schema: &str) -> Client {
-    let guide = include_str!("../../../docs/postgres-migration.md");
-    let documented = guide.lines().find(|line| line.starts_with("postgres://")).unwrap();
-    let mut url = url::Url::parse(documented).unwrap().to_string();
+    let mut url = documented_url("rw", schema);
     let (host, port) = rw.rsplit_once(':').unwrap();
     url = url.replace("rw:7700", ro).replace("host=ro-1&port=7701", &format!("host={host}&port={port}"));
-    let config: Config = format!("{url}&options=--search_path={schema}").parse().unwrap();
+    let config: Config = url.parse().unwrap();
     let (client, connection) = config.connect(NoTls).await.unwrap();
     tokio::spawn(connection);
     client
@@ -101,4 +107,27 @@ async fn the_oracle_gives_each_timestamp_once_and_keeps_no_history() {
     let all =
         "BEGIN; SELECT timeline, GREATEST(read_ts, write_ts) as ts FROM tsoracle.timestamp_oracle; COMMIT";
     play(&mut sessions::<1>(&cluster).await, &format!("0: {all} => EpochMilliseconds, {last}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guide_moves_both_tables_from_their_schemas() {
+    let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
+    let (theirs, ours) = (postgresql.address(), &*pg_address(&cluster.rw).await);
+    let layout = format!(
+        "CREATE SCHEMA consensus; CREATE TABLE consensus.consensus {COLUMNS};
+         CREATE SCHEMA tsoracle; CREATE TABLE tsoracle.timestamp_oracle {ORACLE};
+         INSERT INTO consensus.consensus SELECT 's' || s, n, CASE n WHEN -1 THEN '' ELSE 'state'::bytea END
+         FROM generate_series(0, 3) s, generate_series(-1, 9) n WHERE n = -1 OR n BETWEEN s AND s + 2;
+         INSERT INTO tsoracle.timestamp_oracle VALUES ('EpochMilliseconds', 7, 18446744073709551615)"
+    );
+    crate::persist::connect(theirs).await.batch_execute(&layout).await.unwrap();
+    // One part ends with the marker of a truncated shard.
+    shell(&documented(3).replace("1000", "5"), theirs, ours).await;
+    for (schema, query, expected) in [
+        ("consensus", "SELECT count(*) FROM consensus", "16"),
+        ("tsoracle", "SELECT * FROM timestamp_oracle", "EpochMilliseconds|7|18446744073709551615"),
+    ] {
+        let url = documented_url("balancer", schema).replace("balancer:7700", ours);
+        assert_eq!(shell(&format!("psql -XAtc '{query}' '{url}'"), theirs, ours).await.trim(), expected);
+    }
 }
