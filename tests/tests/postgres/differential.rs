@@ -33,6 +33,7 @@ use std::ops::Range;
 
 use headwater_tests::postgresql::PostgreSql;
 
+use crate::forwarding::forwarding_cluster;
 use crate::script::{in_format_2, unrecorded};
 use run::Run;
 
@@ -71,7 +72,7 @@ async fn random_interleavings_match_postgresql() {
     let mut counts = Counts::new();
     for seed in seeds() {
         let cluster = if has_entry_lsns(seed) { unrecorded(1).await } else { in_format_2(1).await };
-        let mut run = Run::start(seed, &cluster, &postgresql, &mut counts).await;
+        let mut run = Run::start(seed, &cluster, false, &postgresql, &mut counts).await;
         for _ in 0..REQUESTS_PER_SEED {
             run.step().await;
         }
@@ -89,5 +90,18 @@ async fn random_interleavings_match_postgresql() {
     // A form is listed as soon as it is generated.
     for (form, successes) in &counts {
         assert!(*successes > 0, "never succeeded: {form}");
+    }
+}
+
+#[tokio::test]
+async fn forwarded_writes_match_postgresql() {
+    let (postgresql, mut counts) = (PostgreSql::start().await, Counts::new());
+    for seed in seeds().filter(|seed| has_entry_lsns(*seed)) {
+        let cluster = forwarding_cluster("local", 1).await;
+        let mut run = Run::start(seed, &cluster, true, &postgresql, &mut counts).await;
+        for _ in 0..REQUESTS_PER_SEED / 2 {
+            run.step().await;
+        }
+        run.compare_contents().await;
     }
 }

@@ -16,17 +16,20 @@ const COUNTER: &str = "
     1: CREATE TABLE o (timeline text PRIMARY KEY, read_ts numeric(20,0), write_ts numeric(20,0))
     2: INSERT INTO o VALUES ('t', 0, 0)";
 
-/// Three nodes, and a session on each. The RW's is first.
-async fn start(commit: &str) -> (Cluster, Vec<Raw>) {
+pub(crate) async fn forwarding_cluster(commit: &str, ros: usize) -> Cluster {
     let flags = [PG_LISTEN, ("pg-forward-writes", "on"), ("deadline", "60s"), ("commit", commit)];
-    let cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
+    let cluster = Cluster::start_of_equals(&flags, &vec!["tcp"; ros]).await;
     cluster.history().waive("SQL clients write the entries");
-    let sessions = connect(&cluster).await;
-    (cluster, sessions)
+    cluster
 }
 
-async fn connect(cluster: &Cluster) -> Vec<Raw> {
-    join_all(cluster.nodes().map(async |node| Raw::connect(&pg_address(node).await).await.unwrap())).await
+/// Three nodes, and a session on each. The RW's is first.
+async fn start(commit: &str) -> (Cluster, Vec<Raw>) {
+    let cluster = forwarding_cluster(commit, 2).await;
+    let sessions =
+        join_all(cluster.nodes().map(async |node| Raw::connect(&pg_address(node).await).await.unwrap()))
+            .await;
+    (cluster, sessions)
 }
 
 #[tokio::test(flavor = "multi_thread")]

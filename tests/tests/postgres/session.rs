@@ -13,6 +13,7 @@ use tokio_postgres::{Client, Config, Error, NoTls};
 
 use crate::persist::{Persist, Wrote, connect};
 use crate::raw::Raw;
+use crate::script::summary;
 use crate::{PG_LISTEN, cluster, pg_address};
 
 fn code(error: &Error) -> &SqlState {
@@ -258,13 +259,14 @@ async fn a_node_that_stepped_down_rejects_strong_reads() {
     let mut raw = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
     switch_over(&cluster, "ro0").await;
     raw.query("INSERT INTO consensus VALUES ('a', 0, '')").await;
-    raw.query("SET statement_timeout = '200ms'").await;
+    raw.query("SET statement_timeout = '500ms'").await;
     let leaves = cluster.ros[0].stands_down_slowly().await;
     // A rejected write reveals nothing about the shard either.
     let answers = raw.query("INSERT INTO consensus VALUES ('a', 5, '')").await;
     assert_eq!(answers, ["error 25006", "ready Idle"]);
     let answers = raw.query("SELECT * FROM consensus WHERE shard = 'a'").await;
-    assert_eq!(answers[1..], ["error 57P03", "ready Idle"], "{answers:?}");
+    // It times out waiting for the next role, or in that role.
+    assert!(matches!(&*summary(&answers), "57P03" | "40001"), "{answers:?}");
     leaves.await.unwrap();
 }
 

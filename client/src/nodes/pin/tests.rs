@@ -96,9 +96,11 @@ async fn a_node_without_a_cluster_id_is_checked_again_when_it_has_one() {
             }
         })
         .await;
-        let nodes = Nodes::new(std::slice::from_ref(&joining.address), &Identity::default());
+        let nodes = Arc::new(Nodes::new(std::slice::from_ref(&joining.address), &Identity::default()));
         let read = async || {
-            nodes.seeds[0].perform(operation::head(&shard(), Consistency::Eventual), expiry(LONG)).await
+            nodes.seeds[0]
+                .perform(&nodes, operation::head(&shard(), Consistency::Eventual), None, expiry(LONG))
+                .await
         };
         read().await.expect("no cluster is pinned");
         nodes.pin.id.set(Uuid::from_u128(1)).unwrap();
@@ -121,8 +123,10 @@ async fn a_node_at_its_connection_limit_is_overloaded_and_has_not_failed() {
         peer.respond(id, &Response::Error(refusal())).await;
     })
     .await;
-    let nodes = Nodes::new(std::slice::from_ref(&full.address), &Identity::default());
-    let result = nodes.seeds[0].perform(operation::truncate(&shard(), seqno(1), None), expiry(LONG)).await;
+    let nodes = Arc::new(Nodes::new(std::slice::from_ref(&full.address), &Identity::default()));
+    let result = nodes.seeds[0]
+        .perform(&nodes, operation::truncate(&shard(), seqno(1), None), None, expiry(LONG))
+        .await;
     assert_eq!(result, Err(refusal().into()));
     assert!(!nodes.seeds[0].has_failed());
 }

@@ -3,6 +3,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Epoch, ErrorKind};
 use uuid::Uuid;
 
+use crate::operation::message::Message;
 use crate::scripted::{LONG, Listener, Node, Reply, committed, head, ro_of, rw, seqno, shard};
 use crate::{Client, ClientError, Lsn};
 

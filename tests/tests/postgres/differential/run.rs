@@ -51,9 +51,11 @@ async fn connect(address: &str, database: &str, isolation: Isolation) -> Connect
 }
 
 impl<'a> Run<'a> {
+    /// With `forwards`, all sessions but one connect to the RO.
     pub(super) async fn start(
         seed: u64,
         cluster: &Cluster,
+        forwards: bool,
         postgresql: &PostgreSql,
         counts: &'a mut Counts,
     ) -> Self {
@@ -66,7 +68,7 @@ impl<'a> Run<'a> {
         }
         let mut sessions = Vec::new();
         for index in 0..SESSIONS {
-            let address = if index == READER { &ro } else { &rw }.clone();
+            let address = if index == READER || forwards && index > 0 { &ro } else { &rw }.clone();
             let default_isolation = workload::isolation(&mut rng);
             let headwater = connect(&address, database, default_isolation).await;
             let reference = Reference::open(postgresql.address(), index).await;
