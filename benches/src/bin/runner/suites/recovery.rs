@@ -1,8 +1,10 @@
 //! Restarts, memory and the cost of a checkpoint with 1 GiB of data, and automatic failover.
 
+mod applications;
 mod data;
 mod failover;
 mod restarts;
+mod resume;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -36,6 +38,9 @@ pub(crate) struct Args {
     /// The faults to inject, comma-separated [default: all]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<failover::Fault>,
+    /// An interpreter that can import `headwater`, for the part `clients`
+    #[arg(long, value_name = "FILE")]
+    python: Option<PathBuf>,
     /// File for the raw results, one JSON object per line; it is overwritten
     #[arg(long, value_name = "FILE", default_value = "target/measure-recovery.jsonl")]
     raw: PathBuf,
@@ -47,6 +52,8 @@ enum Part {
     Restart,
     /// The outage after each kind of single fault, with etcd and without data
     Failover,
+    /// How soon clients with default options follow a new RW; runs only on request
+    Clients,
     /// Twenty minutes beside busy threads, which must cause no failover; runs only on request
     CpuLoad,
 }
@@ -61,6 +68,11 @@ const COLUMNS: &[Column] = &[
     Range("RW to first write, s", Field("/rw_s")),
     Range("RO to first strong read, s", Field("/ro_s")),
     Range("longest time without an acknowledged write, s", Field("/outage_s")),
+    Range("Rust, s", Field("/rust_s")),
+    Range("Python, s", Field("/python_s")),
+    Range("HTTP, s", Field("/http_s")),
+    Range("SQL pool, s", Field("/sql_s")),
+    Range("SQL pool with forwarding, s", Field("/forwarded_sql_s")),
 ];
 const TABLES: &[Table] = &[
     Table("Writes", "writes", &[COLUMNS]),
@@ -68,6 +80,7 @@ const TABLES: &[Table] = &[
     Table("What a restart reads", "recovered", &[COLUMNS]),
     Table("Restarts", "restart", &[COLUMNS]),
     Table("Faults", "fault|CPU load", &[COLUMNS]),
+    Table("From the new RW's first write until a client resumes", "clients", &[COLUMNS]),
 ];
 const TARGETS: &[Target] = &[
     at_least(0.8, "writes/s: checkpoint / none").on(
@@ -80,9 +93,19 @@ const TARGETS: &[Target] = &[
     at_most(0.5, "RO restart / baseline").on("restart", "this build", Ratio("/ro_s", "baseline")),
     at_most(2.0, "outage after the RW is killed, s").on("fault", "RwKilled", Field("/outage_s")),
     at_most(8.0, "outage after any single fault, s").on("fault", "", Field("/outage_s")),
+    at_most(1.0, "Rust resumes, s").on("clients", "", Field("/rust_s")).in_every_round(),
+    at_most(1.0, "Python resumes, s").on("clients", "", Field("/python_s")).in_every_round(),
+    at_most(1.0, "HTTP resumes, s").on("clients", "", Field("/http_s")).in_every_round(),
+    at_most(1.0, "SQL pool resumes, s").on("clients", "", Field("/sql_s")).in_every_round(),
+    at_most(1.0, "SQL pool with forwarding resumes, s")
+        .on("clients", "", Field("/forwarded_sql_s"))
+        .in_every_round(),
 ];
 
-pub(crate) fn main(Args { rounds, baseline, only, faults, raw }: &Args) -> Result {
+pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw }: &Args) -> Result {
+    if python.is_some() && *only != Some(Part::Clients) {
+        return Err("--python needs --only clients".into());
+    }
     let results = Run::new(raw, raw::plain)?.execute(None, async |run| {
         if matches!(only, None | Some(Part::Restart)) {
             let cluster = data::filled_cluster(run, only.is_some(), baseline.is_some()).await?;
@@ -90,6 +113,7 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, raw }: &Args) -> Resul
         }
         match only {
             None | Some(Part::Failover) => failover::measure(run, faults, rounds.get()).await,
+            Some(Part::Clients) => resume::measure(run, python.as_deref(), rounds.get()).await,
             Some(Part::CpuLoad) => failover::survive_cpu_load(run, CPU_LOAD).await,
             Some(Part::Restart) => Ok(()),
         }

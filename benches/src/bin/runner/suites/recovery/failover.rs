@@ -79,7 +79,7 @@ pub(super) async fn survive_cpu_load(run: &mut Run, duration: Duration) -> Resul
     run.record(Sample::new("CPU load", &name, 0, json!({ "outage_s": gap.as_secs_f64() })))
 }
 
-async fn launch(cluster: Headwater, etcd: &Etcd, commit: &str, round: usize) -> Result<Headwater> {
+pub(super) async fn launch(cluster: Headwater, etcd: &Etcd, commit: &str, round: usize) -> Result<Headwater> {
     let cluster = cluster.set("etcd", etcd.endpoint()).set("commit", commit).launch().await?;
     for node in cluster.ros().chain([cluster.rw()]) {
         node.until("all members count", |s| s.members.nodes.iter().filter(|m| m.counts).count() == 3).await;
