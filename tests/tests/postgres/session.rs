@@ -48,8 +48,9 @@ async fn a_session_ends_with_the_role_on_which_it_depends() {
     open.query("BEGIN; INSERT INTO consensus VALUES ('b', 0, '')").await;
     reading.query("SET headwater.consistency = 'at-least:1000000000000'").await;
     let read = reading.until_closed(Some("SELECT * FROM consensus WHERE shard = 'a'"));
-    let (read, ()) = tokio::join!(read, switch_over(&cluster, "ro0"));
-    for messages in [read, open.until_closed(None).await] {
+    let closed = async { tokio::join!(read, open.until_closed(None), switch_over(&cluster, "ro0")) };
+    let (read, open, ()) = tokio::time::timeout(PATIENCE, closed).await.expect("both sessions end");
+    for messages in [read, open] {
         assert_eq!(messages.last().unwrap(), "error 57P01", "{messages:?}");
     }
     eventually("the idle session ends", async || before.client.is_closed().then_some(())).await;
