@@ -179,6 +179,8 @@ async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
     let client = cluster.ros[0].client(PATIENCE).await;
     promote(&client, &Promotion::default()).await;
     assert_eq!(cluster.ros[0].status().await.role, Role::Rw);
+    // It keeps `flushed 1` (F21), and has no RO.
+    assert_eq!(crate::commits::support::cli(cluster.ros[0].address(), "commit-mode local").await.0, 0);
     let head =
         cluster.ros[0].connect().await.head(&shard("s"), Consistency::Eventual, PATIENCE).await.unwrap();
     assert_eq!(&head.entry.unwrap().data[..], b"one");
