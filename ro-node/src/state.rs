@@ -14,7 +14,7 @@ use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
-use headwater_protocol::status::FailoverStatus;
+use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
@@ -132,6 +132,12 @@ impl State {
         self.set_upstream(upstream);
     }
 
+    /// The last write that this node has applied, from which an RW tells whether it has lost any (F23).
+    pub(crate) fn last_write(&self) -> Option<LogPosition> {
+        let lsn = self.log.snapshot().lsn();
+        LogPosition::at(&self.identity.lock().as_ref()?.history, lsn)
+    }
+
     /// Completes when this node has been detached for [`DETACHED_MAX`] without interruption.
     pub(crate) async fn detached_too_long(self: Arc<State>) {
         let mut upstreams = self.upstream.subscribe();
@@ -195,7 +201,7 @@ impl State {
         commit: CommitMode,
         members: WithFormats<Members>,
     ) -> Result<(), FileError> {
-        if stores_list_first(self.link_info.lock().commit, commit) {
+        if stores_list_first(self.link_info.lock().commit, commit, &members.value) {
             self.learn_members(members).and_then(|()| self.learn_commit(commit))
         } else {
             self.learn_commit(commit).and_then(|()| self.learn_members(members))
@@ -247,7 +253,7 @@ impl State {
         status.annotations = self.annotations.lock().clone();
         status.commit_setting = self.commit_setting;
         let members = self.seeds.lock().members().clone();
-        status.promotion_quorum = Some(Quorum::new(members, self.link_info.lock().commit).size());
+        status.promotion_quorum = Some(Quorum::new(members, self.link_info.lock().commit).promises_min());
         status
     }
 

@@ -175,9 +175,11 @@ pub fn run_epoch(
     writer.gate.limit(config.log_format_max);
     let committer = new_committer(config, &wal, &log, &writer, &table_region);
     let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
-    // F22. Members that miss a change to `local` would take their quorum for proof that they have every write.
-    if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas)) {
-        host.control().block_on(floor::record(&**key, &wal, wal.recovered(), false));
+    // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
+    if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas))
+        && !host.control().block_on(floor::record_start(&**key, &wal))
+    {
+        return Ok((Ended::StoodDown, None));
     }
     let members = open_members(host, config, &wal, &committer)?;
     let flusher = start_flusher(&wal, &committer)?;
@@ -260,7 +262,7 @@ pub fn run_epoch(
     flusher.stop();
     detach_replicas(&committer.replicas, &closing, drained);
     if let Some(key) = floor_key {
-        host.control().block_on(floor::record(&*key, &wal, acknowledged, next_commit.is_none()));
+        host.control().block_on(floor::record_end(&*key, &wal, acknowledged, next_commit.is_none()));
     }
     attacher.verbs.shut_down();
     if let Some(thread) = shm_thread {

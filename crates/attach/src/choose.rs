@@ -75,10 +75,11 @@ impl PreferredTransport {
 /// `tos` is the type of service for a verbs link and its probes.
 pub fn open_link(
     peer: &Peer,
-    position: ReplicationPosition,
+    position: impl Into<WithFormats<ReplicationPosition>>,
     choice: Choice,
     tos: Option<u8>,
 ) -> Result<WithFormats<Attached>, AttachError> {
+    let position = &position.into();
     let first = connect_tcp(peer)?;
     let (mut why, mut better) = (Vec::new(), Vec::new());
     let wanted: &[Transport] = match choice {
@@ -135,7 +136,7 @@ type Established = (Arc<dyn Link>, Arc<Region>, Welcome, WithFormats<()>, bool);
 fn attach_shm(
     peer: &Peer,
     welcome: &Welcome,
-    position: ReplicationPosition,
+    position: &WithFormats<ReplicationPosition>,
 ) -> Result<Established, Unavailable> {
     let socket = shm_socket(welcome)?;
     if peer.hello.is_embedded() {
@@ -155,7 +156,7 @@ fn attach_shm(
 fn attach_verbs(
     peer: &Peer,
     welcome: &Welcome,
-    position: ReplicationPosition,
+    position: &WithFormats<ReplicationPosition>,
     tos: Option<u8>,
     why: &str,
 ) -> Result<Established, Unavailable> {
@@ -170,8 +171,12 @@ fn attach_verbs(
     Ok((link, log_region, handshake.welcome, handshake.extensions, keeps))
 }
 
-fn attach_request(transport: Transport, position: ReplicationPosition, why: &str) -> ToRw {
-    ToRw::Attach(Attach { stand: position, transport, why: why.into() })
+fn attach_request(
+    transport: Transport,
+    position: &WithFormats<ReplicationPosition>,
+    why: &str,
+) -> WithFormats<ToRw> {
+    position.with(ToRw::Attach(Attach { stand: position.value, transport, why: why.into() }))
 }
 
 fn create_log_region(peer: &Peer, welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export>), AttachError> {

@@ -6,7 +6,7 @@ use std::os::unix::net::{SocketAddr, UnixStream};
 
 use headwater_protocol::LastRecord;
 use headwater_protocol::embedded::Selection;
-use headwater_protocol::replication::{ToRw, Welcome, receive, send};
+use headwater_protocol::replication::{Welcome, receive, send};
 use headwater_security::Wire;
 
 use crate::availability::{Unavailable, shm_socket};
@@ -22,7 +22,10 @@ pub fn request_copy(peer: &Peer, selection: &Selection) -> Result<(Welcome, Last
 
 impl Handshake<Wire> {
     /// Requests a shared memory link, and returns the socket on which to open it.
-    pub(crate) fn request_shm(&mut self, request: ToRw) -> Result<(UnixStream, bool), Unavailable> {
+    pub(crate) fn request_shm(
+        &mut self,
+        request: impl serde::Serialize,
+    ) -> Result<(UnixStream, bool), Unavailable> {
         let address = SocketAddr::from_abstract_name(shm_socket(&self.welcome)?);
         let mut stream = address
             .and_then(|address| UnixStream::connect_addr(&address))

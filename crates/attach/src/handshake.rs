@@ -67,12 +67,12 @@ impl<S: Read + Write> Handshake<S> {
         }
     }
 
-    pub(crate) fn exchange(&mut self, request: &ToRw) -> Result<ToRo, AttachError> {
+    pub(crate) fn exchange(&mut self, request: &impl Serialize) -> Result<ToRo, AttachError> {
         Ok(exchange(&mut self.stream, &self.address, request)?.value)
     }
 
     /// Requests a link. Returns its token, and whether the RO may keep its received but unapplied records.
-    pub(crate) fn request_link(&mut self, request: ToRw) -> Result<(Uuid, bool), AttachError> {
+    pub(crate) fn request_link(&mut self, request: impl Serialize) -> Result<(Uuid, bool), AttachError> {
         match self.exchange(&request)? {
             ToRo::Attached { token, keeps } => Ok((token, keeps)),
             _ => Err(AttachError::Unexpected { address: self.address.clone() }),

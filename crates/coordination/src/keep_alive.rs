@@ -133,11 +133,14 @@ impl KeepAlive {
                         // `replace` has waited out the evicted leases, and its caller a lost one (`Previous::None`).
                         self.claim.unfenced.clear();
                         self.claim.epoch_min = self.claim.epoch_min.max(epoch);
-                        writes.push(write(coordinator, self.claim.clone(), coordinator.puts(&self.claim), result));
+                        // If `rw` is no longer its own, the next renewal notices.
+                        writes.push(write(coordinator, self.claim.clone(), coordinator.puts(&self.claim), Ok(()), result));
                     }
                     Some(Command::SetFloor(floor, result)) => {
                         self.claim.floor = Some(floor);
-                        writes.push(write(coordinator, self.claim.clone(), coordinator.put_floor(&self.claim), result));
+                        // A node that has taken `rw` would not see this floor (F22).
+                        let puts = coordinator.put_floor(&self.claim);
+                        writes.push(write(coordinator, self.claim.clone(), puts, Err(Error::Over), result));
                     }
                     Some(Command::Resign(result)) => return End::Resigned(result),
                     None => return End::Dropped,
@@ -202,7 +205,7 @@ impl KeepAlive {
             let delete = vec![TxnOp::delete(self.claim.keys.rw.as_str(), None)];
             match if_own(&self.coordinator, &self.claim, delete).await {
                 Err(_) if Instant::now() < until => tokio::time::sleep(backoff.delay()).await,
-                done => return done,
+                done => return done.map(drop),
             }
         }
     }
@@ -214,21 +217,27 @@ async fn renew(coordinator: &Coordinator, lease: i64) -> Result<Renewal, Error> 
     Ok(Renewal { sent, snapshot: coordinator.snapshot().await? })
 }
 
-/// Records the holder's epoch or floor, if `rw` is still its own. Otherwise the next renewal notices.
+/// Records the holder's epoch or floor, if `rw` is still its own. Otherwise the result is `if_taken`.
 async fn write(
     coordinator: &Coordinator,
     claim: Claim,
     puts: Result<Vec<TxnOp>, Error>,
+    if_taken: Result<(), Error>,
     result: oneshot::Sender<Result<(), Error>>,
 ) {
-    let written = async { if_own(coordinator, &claim, puts?).await };
+    let written = async { if if_own(coordinator, &claim, puts?).await? { Ok(()) } else { if_taken } };
     // The send fails only if the caller was cancelled.
     let _ = result.send(written.await);
 }
 
-async fn if_own(coordinator: &Coordinator, claim: &Claim, operations: Vec<TxnOp>) -> Result<(), Error> {
+/// Returns whether `rw` was still this holder's, and so the `operations` were executed.
+async fn if_own(coordinator: &Coordinator, claim: &Claim, operations: Vec<TxnOp>) -> Result<bool, Error> {
     let own = Compare::lease(claim.keys.rw.as_str(), CompareOp::Equal, claim.lease);
-    coordinator.etcd.txn(Txn::new().when([own]).and_then(operations)).await.map(drop)
+    coordinator
+        .etcd
+        .txn(Txn::new().when([own]).and_then(operations))
+        .await
+        .map(|response| response.succeeded())
 }
 
 /// Returns when the lease has expired.

@@ -207,6 +207,8 @@ impl Leadership {
     }
 
     /// Records the position that the next RW needs. It is restored with `rw` if etcd loses its data.
+    ///
+    /// After a success, every later holder sees it.
     pub async fn set_floor(&self, floor: ElectionFloor) -> Result<(), Error> {
         self.write(|reply| Command::SetFloor(floor, reply)).await
     }

@@ -1,6 +1,7 @@
 //! The keys by which live nodes announce themselves.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use headwater_protocol::Epoch;
 use headwater_protocol::status::ElectionFloor;
 use tokio::sync::watch;
 use tracing::warn;
@@ -38,10 +39,11 @@ impl Coordinator {
         self.snapshot().await?.members()
     }
 
-    /// The [members](Coordinator::members), and the floor that the winner of an election must reach.
-    pub async fn electorate(&self) -> Result<(Vec<Member>, Option<ElectionFloor>), Error> {
+    /// The [members](Coordinator::members), the floor that the winner of an election must reach, and the highest
+    /// recorded epoch.
+    pub async fn electorate(&self) -> Result<(Vec<Member>, Option<ElectionFloor>, Option<Epoch>), Error> {
         let snapshot = self.snapshot().await?;
-        Ok((snapshot.members()?, snapshot.floor()?))
+        Ok((snapshot.members()?, snapshot.floor()?, snapshot.last()?.map(|last| last.epoch)))
     }
 }
 

@@ -183,13 +183,13 @@ impl Snapshot {
         Ok(own.map(|floor| floor.value).max_by_key(|floor| (floor.position.epoch, floor.position.lsn)))
     }
 
-    /// The conditions under which no node has created a leader key for this cluster since this snapshot.
+    /// The conditions under which no node has created a leader key or raised the floor since this snapshot.
     pub(crate) fn unchanged(&self) -> Vec<Compare> {
-        let unchanged = |keys: &Keys| {
-            let revision = self.get(&keys.last_holder).map_or(0, KeyValue::mod_revision);
-            Compare::mod_revision(keys.last_holder.as_str(), CompareOp::Equal, revision)
+        let unchanged = |key: &String| {
+            let revision = self.get(key).map_or(0, KeyValue::mod_revision);
+            Compare::mod_revision(key.as_str(), CompareOp::Equal, revision)
         };
-        vec![unchanged(&self.named), unchanged(&self.own)]
+        [&self.named.last_holder, &self.own.last_holder, &self.keys().floor].map(unchanged).into()
     }
 
     /// This cluster's live nodes, ordered by id.

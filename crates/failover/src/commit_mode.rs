@@ -76,10 +76,14 @@ pub fn check_change(mode: CommitMode, members: &Members, absent: Vec<String>) ->
     }
 }
 
-/// Whether an RO that knows the mode `known` persists its RW's member list before the mode `next`.
+/// Whether an RO that knows the mode `known` persists its RW's member `list` before the mode `next`.
 ///
-/// A higher *k* shrinks the promotion quorum. That is safe only with the new list, in which no member counts until the
-/// earlier writes meet the new mode.
-pub fn stores_list_first(known: Option<CommitMode>, next: CommitMode) -> bool {
-    known.is_some_and(|known| (1..next.replicas()).contains(&known.replicas()))
+/// A higher *k* shrinks the promotion quorum, and lets a promotion claim more. That is safe only with the new list, in
+/// which no member counts until the earlier writes meet the new mode. But `local` waives the quorum, so it must not stay
+/// beside a list under which writes may have committed.
+pub fn stores_list_first(known: Option<CommitMode>, next: CommitMode, list: &Members) -> bool {
+    match known.map(CommitMode::replicas) {
+        Some(0) => next.replicas() > 0 && list.nodes.iter().all(|member| !member.counts),
+        known => known.is_some_and(|known| known < next.replicas()),
+    }
 }

@@ -74,6 +74,11 @@ impl Quorum {
         }
     }
 
+    /// The same, but while a member does not count yet, it includes the confirmations that F10 needs besides the RW's.
+    pub fn promises_min(&self) -> usize {
+        self.size().max(self.missing_confirmations(|_| false).saturating_sub(1))
+    }
+
     /// The size of a commit quorum, including the RW. It intersects every promotion quorum.
     pub fn commit_size(&self) -> usize {
         let members = self.members.nodes.len();

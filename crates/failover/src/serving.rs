@@ -2,7 +2,8 @@
 
 use headwater_protocol::annotations::WriteLoss;
 use headwater_protocol::order::Pledge;
-use headwater_protocol::{Epoch, History, LastRecord};
+use headwater_protocol::status::LogPosition;
+use headwater_protocol::{Epoch, History, Lsn};
 
 use crate::{NodeRole, NodeView};
 
@@ -75,9 +76,15 @@ pub fn divergence(own: &NodeView, rw: &NodeView) -> Divergence {
     }
 }
 
-/// F23. The promotion in the RW's `history` that dropped a record which an RO has `committed`. `None` if no promotion
-/// explains its absence.
-pub fn proven_loss(history: &History, committed: &LastRecord) -> Option<WriteLoss> {
-    let promotion = history.0.iter().find(|start| start.epoch >= committed.epoch.next_term())?;
-    Some(WriteLoss::new(promotion.epoch, promotion.previous_end, true))
+/// F23. The promotion in the RW's `history` that dropped writes of an RO whose log has diverged. That RO has applied the
+/// log up to `applied`, in which `last_write` is the last record that changes a shard.
+///
+/// `None` if only other records were dropped, such as the start or the close of an epoch, or if no promotion explains
+/// the loss.
+pub fn proven_loss(history: &History, applied: Lsn, last_write: LogPosition) -> Option<WriteLoss> {
+    let is_kept = last_write.lsn < applied
+        && history.has(last_write.lsn)
+        && LogPosition::at(history, last_write.lsn) == Some(last_write);
+    let promotion = history.0.iter().find(|start| start.epoch >= last_write.epoch.next_term())?;
+    (!is_kept).then(|| WriteLoss::new(promotion.epoch, promotion.previous_end, true))
 }

@@ -65,6 +65,8 @@ pub struct NodeView {
     pub disk_latency: Option<Duration>,
     /// Whether its requests to etcd fail.
     pub etcd_failing: bool,
+    /// The highest epoch in etcd, if it has read that since it last had an RW.
+    pub etcd_epoch: Option<Epoch>,
     /// Its member list.
     pub members: Members,
     /// The default commit mode of its last RW.
@@ -119,6 +121,7 @@ impl NodeView {
             disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
             disk_latency: health.and_then(|health| health.disk_latency_ms).map(Duration::from_millis),
             etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
+            etcd_epoch: health.and_then(|health| health.election.etcd_epoch),
             members: report.members.clone(),
             commit: report.commit,
             received: report.positions.received.unwrap_or_default(),

@@ -5,7 +5,7 @@ use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::status::{ElectionStatus, NodeReport, NodeStatus};
 use headwater_protocol::{Error, Lsn};
 use headwater_shard_log::ShardLog;
 use parking_lot::RwLock;
@@ -85,6 +85,7 @@ pub struct Current {
     role: Arc<ShardedLock<Option<Arc<dyn Role>>>>,
     roles: Arc<RwLock<Roles>>,
     etcd: Arc<RwLock<Option<EtcdProbe>>>,
+    pub(crate) election: Arc<RwLock<ElectionStatus>>,
     /// Signals the end of a role. Each [`Current::during_role`] holds a receiver.
     ended: watch::Sender<()>,
 }
@@ -93,6 +94,11 @@ impl Current {
     /// Makes later roles report the result of `probe` as their etcd error.
     pub fn set_etcd_probe(&self, probe: impl Fn() -> Option<String> + Send + Sync + 'static) {
         *self.etcd.write() = Some(Arc::new(probe));
+    }
+
+    /// Makes the status report `election`.
+    pub fn set_election(&self, election: ElectionStatus) {
+        *self.election.write() = election;
     }
 
     fn role(&self) -> ShardedLockReadGuard<'_, Option<Arc<dyn Role>>> {
@@ -270,6 +276,11 @@ impl Current {
     /// The state of the current role. Reading it directly gives no consistency guarantee.
     pub fn shard_log(&self) -> Option<Arc<ShardLog>> {
         self.role().as_ref()?.shard_log().cloned()
+    }
+
+    /// Calls `read` with [`Current::shard_log`], without contending for its reference count. It must not block.
+    pub fn with_shard_log<R>(&self, read: impl FnOnce(&ShardLog) -> R) -> Option<R> {
+        self.role().as_ref()?.shard_log().map(|log| read(log))
     }
 
     /// Whether the node has recovered its log and is serving in a role.

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use headwater_protocol::status::HealthStatus;
+use headwater_protocol::status::{ElectionStatus, HealthStatus};
 use headwater_security::{CertificateExpiry, Guard, Identity, SecurityError};
+use parking_lot::RwLock;
 
 use crate::counters::TOO_MANY_CONNECTIONS;
 use crate::current::EtcdProbe;
@@ -42,6 +43,7 @@ pub struct HealthProbe {
     peer_tls: Option<(String, Identity)>,
     certificates: Certificates,
     etcd: Option<EtcdProbe>,
+    election: Arc<RwLock<ElectionStatus>>,
     has_archive: bool,
 }
 
@@ -56,6 +58,7 @@ impl HealthProbe {
             peer_tls,
             certificates,
             etcd: host.current.etcd_probe(),
+            election: host.current.election.clone(),
             has_archive: host.common.archive().is_some(),
         }
     }
@@ -69,6 +72,7 @@ impl HealthProbe {
         health.wall_ms = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         health.has_archive = Some(self.has_archive);
         health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
+        health.election.clone_from(&self.election.read());
         health.reload_errors = texts(self.guard.reload_errors());
         if let Some((address, identity)) = &self.peer_tls {
             health.certificate_errors = texts(self.guard.certificate_errors(address, identity));

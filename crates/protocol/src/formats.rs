@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::annotations::Annotations;
+use crate::status::LogPosition;
 
 /// The log format that every version reads.
 pub const FIRST: u32 = 1;
@@ -52,7 +53,7 @@ impl FromIterator<(Uuid, u32)> for Formats {
     }
 }
 
-/// A JSON object of version 0.1.0, extended by the fields `formats` and `annotations`.
+/// A JSON object of version 0.1.0, extended by the fields of later versions.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WithFormats<T> {
@@ -65,17 +66,21 @@ pub struct WithFormats<T> {
     /// Empty unless the object has a member list.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// With an RO's replication position: the last write that it has applied, if any (F23).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<LogPosition>,
 }
 
 impl<T> WithFormats<T> {
     /// Adds `formats` to `value`, which must serialize as an object.
     pub fn new(value: T, formats: Formats) -> WithFormats<T> {
-        WithFormats { value, formats, annotations: Annotations::default() }
+        WithFormats { value, formats, annotations: Annotations::default(), last_write: None }
     }
 
     /// Another object with the same extensions.
     pub fn with<U>(&self, value: U) -> WithFormats<U> {
-        WithFormats { value, formats: self.formats.clone(), annotations: self.annotations.clone() }
+        let (formats, annotations) = (self.formats.clone(), self.annotations.clone());
+        WithFormats { value, formats, annotations, last_write: self.last_write }
     }
 }
 

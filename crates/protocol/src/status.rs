@@ -22,7 +22,7 @@ pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
 pub use failover::{ElectionFloor, FailoverStatus, LogPosition, Tolerance};
-pub use health::{ClockJump, HealthStatus};
+pub use health::{ClockJump, ElectionStatus, HealthStatus};
 pub use history::HistoryStatus;
 pub use memory::MemoryStatus;
 pub use problem::{Problem, ProblemKind, Severity};

@@ -13,7 +13,7 @@ use crate::peers::Peers;
 pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
     let list = dir.members_with_formats()?;
     Ok(EpochMode::of(
-        dir.commit()?,
+        dir.quorum_commit()?,
         list.annotations.commit_pinned,
         config.ro.commit_setting.or(implied_setting(&list)),
     ))
@@ -35,7 +35,14 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     if implied_setting(&dir.members_with_formats()?).is_none() {
         views.resize_with(addresses.len(), Default::default);
     }
-    Ok(own.after_promotion(stored, &views))
+    let next = own.after_promotion(stored, &views);
+    // Once the epoch is on disk, a restart no longer counts as a promotion. So the decision must be stored first.
+    if next != own {
+        let mut list = dir.members_with_formats()?;
+        list.annotations.commit_pinned = next.pinned;
+        dir.set_members_with_formats(&list)?;
+    }
+    Ok(next)
 }
 
 /// Logs what may surprise the operator about `mode`.

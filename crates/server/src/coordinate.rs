@@ -16,7 +16,7 @@ use headwater_failover::NodeRole;
 use headwater_failover::election::{self, Position};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
-use headwater_protocol::status::ElectionFloor;
+use headwater_protocol::status::{ElectionFloor, ElectionStatus};
 use headwater_rw_node::{HeldLease, LeaderLease};
 use headwater_wal::DataDir;
 use tokio::sync::watch;
@@ -43,6 +43,8 @@ pub(crate) struct Coordination {
     address: String,
     current: Current,
     peers: Peers,
+    /// The epoch lease.
+    lease: Duration,
     /// The latest epoch that this node has given up because of its disk (F16).
     abandoned: watch::Sender<Epoch>,
 }
@@ -72,6 +74,7 @@ impl Coordination {
             address: host.address.clone(),
             current: host.current.clone(),
             peers: Peers::of(host),
+            lease: config.rw.lease(),
             abandoned: watch::Sender::default(),
         })))
     }
@@ -133,6 +136,7 @@ impl Coordination {
             () = stop.stopped() => {}
             () = Standby::new(&self).run() => {}
         }
+        self.current.set_election(ElectionStatus::default());
     }
 }
 

@@ -26,11 +26,27 @@ pub(crate) async fn maintain(key: Arc<dyn LeaderKey>, committer: Arc<Committer>)
     }
 }
 
+/// Records the epoch's start, which must precede its first write if the previous mode waited for ROs. Members that miss
+/// the change to `local` would otherwise take their quorum for proof that they have every write.
+///
+/// Returns whether the epoch may serve.
+pub(crate) async fn record_start(key: &dyn LeaderKey, wal: &Wal) -> bool {
+    let is_recorded = record(key, floor_at(wal, wal.recovered(), false)).await;
+    if !is_recorded {
+        warn!("cannot record the change to the commit mode local in etcd; stepping down");
+    }
+    is_recorded
+}
+
 /// Records the `end` of the acknowledged writes. `is_final` is false if this node continues as the RW.
-pub(crate) async fn record(key: &dyn LeaderKey, wal: &Wal, end: Lsn, is_final: bool) {
-    if timeout(key.ttl() / 2, key.set_floor(floor_at(wal, end, is_final))).await != Ok(true) {
+pub(crate) async fn record_end(key: &dyn LeaderKey, wal: &Wal, end: Lsn, is_final: bool) {
+    if !record(key, floor_at(wal, end, is_final)).await {
         warn!(%end, "cannot record the last write in etcd; the next RW may lack it");
     }
+}
+
+async fn record(key: &dyn LeaderKey, floor: ElectionFloor) -> bool {
+    timeout(key.ttl() / 2, key.set_floor(floor)).await == Ok(true)
 }
 
 fn floor_at(wal: &Wal, lsn: Lsn, is_final: bool) -> ElectionFloor {

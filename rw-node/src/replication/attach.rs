@@ -22,6 +22,7 @@ use headwater_protocol::regions::{PROBE_WORDS, progress, region};
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Transport, Welcome, receive, send,
 };
+use headwater_protocol::status::LogPosition;
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
 use headwater_wal::Wal;
@@ -241,20 +242,21 @@ impl Attacher {
         let handshake_revision = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
         send(&mut stream, &list.with(ToRo::Welcome(Box::new(welcome))))?;
-        let attach = match next_request(&mut stream, u64::MAX)? {
-            Some(ToRw::Attach(attach)) => attach,
-            Some(ToRw::Probe { transport }) => return self.probe(stream, transport),
-            Some(ToRw::Checkpoint { from, have }) => {
+        let Some(WithFormats { value: request, last_write, .. }) = next_request(&mut stream, u64::MAX)?
+        else {
+            return Ok(());
+        };
+        let attach = match request {
+            ToRw::Attach(attach) => attach,
+            ToRw::Probe { transport } => return self.probe(stream, transport),
+            ToRw::Checkpoint { from, have } => {
                 let _reader = self.admit(&mut stream, &hello, format)?;
                 return self.send_checkpoint(&hello, stream, from, have);
             }
-            Some(_) => {
-                return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into());
-            }
-            None => return Ok(()),
+            _ => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         };
         let reader = self.admit(&mut stream, &hello, format)?;
-        let (shipper, start) = self.open(stream, hello.clone(), handshake_revision, attach)?;
+        let (shipper, start) = self.open(stream, hello.clone(), handshake_revision, attach, last_write)?;
         self.committer.replicas.add(shipper.replica.clone(), move || {
             shipper.run(start);
             drop(reader);
@@ -271,6 +273,7 @@ impl Attacher {
         hello: Hello,
         handshake_revision: u64,
         attach: Attach,
+        last_write: Option<LogPosition>,
     ) -> Result<(Shipper, Lsn), AttachError> {
         let is_embedded = matches!(stream, Stream::Embedded(..));
         let keeps = match self.check_history(&hello, &attach.stand)? {
@@ -278,7 +281,7 @@ impl Attacher {
             Err((refusal, message)) => {
                 if refusal == Refusal::Diverged && !is_embedded {
                     self.refused_history.store(true, Ordering::Relaxed);
-                    self.record_loss(&attach.stand.applied);
+                    self.record_loss(attach.stand.applied.lsn, last_write);
                 }
                 return self.refuse(&mut stream, refusal, message);
             }

@@ -9,7 +9,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node};
 
 use crate::automatic_failover::settled;
-use crate::commits::support::cli;
+use crate::commits::support::{cli, command};
 
 const FIRST: Epoch = Epoch::new(1);
 
@@ -46,6 +46,15 @@ async fn succeed(node: &Node, args: &str) -> serde_json::Value {
     let (code, json) = cli(node.address(), args).await;
     assert_eq!(code, 0, "{args}: {json}");
     json
+}
+
+/// Runs a command only until `event`.
+async fn during<T>(node: &Node, args: &str, event: impl Future<Output = T>) -> T {
+    let mut child = command(node.address(), args).spawn().unwrap();
+    let result = event.await;
+    child.kill().unwrap();
+    child.wait().unwrap();
+    result
 }
 
 async fn fail(node: &Node, args: &str, cause: &str) {

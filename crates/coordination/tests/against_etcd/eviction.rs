@@ -2,7 +2,8 @@
 
 use futures_util::FutureExt;
 use headwater_coordination::{Coordinator, Holding, Leadership, NotAcquired};
-use headwater_protocol::Epoch;
+use headwater_protocol::status::{ElectionFloor, LogPosition};
+use headwater_protocol::{Epoch, Lsn};
 use headwater_tests::cluster::{PATIENCE, eventually};
 use headwater_tests::proxy::{Mode, Proxy};
 use tokio::time::timeout;
@@ -64,4 +65,31 @@ async fn an_eviction_waits_for_a_live_holder_even_if_the_first_evictor_ends() {
     let left = etcd.connect().await.lease_time_to_live(lease, None).await.unwrap();
     assert_eq!(left.granted_ttl(), 0, "a has revoked its lease");
     renewed(&c.unwrap()).await;
+}
+
+#[tokio::test]
+async fn f22_an_evictor_gets_every_floor_that_was_recorded() {
+    let etcd = Etcd::start().await;
+    let coordinator = coordinator(&[etcd.endpoint()], PATIENCE * 4).await;
+    for epoch in 1..=10 {
+        let a = serve(&coordinator, "a", epoch).await;
+        let raise = async {
+            let mut recorded = None;
+            for lsn in 1..=20 {
+                let position = LogPosition::new(Epoch::new(epoch), Default::default(), Lsn::new(lsn));
+                if a.set_floor(ElectionFloor::new(position, false)).await.is_ok() {
+                    recorded = Some(position);
+                }
+            }
+            recorded
+        };
+        let evict =
+            async { coordinator.replace(&holding(&coordinator).await.ended(), candidate("b", epoch)).await };
+        let (recorded, b) = tokio::join!(raise, evict);
+        let b = b.unwrap();
+        assert!(recorded.is_none() || b.floor().map(|floor| floor.position) == recorded, "{recorded:?}");
+        let late = LogPosition::new(Epoch::new(epoch), Default::default(), Lsn::new(99));
+        a.set_floor(ElectionFloor::new(late, false)).await.expect_err("the key is taken");
+        b.resign().await.unwrap();
+    }
 }

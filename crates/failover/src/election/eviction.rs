@@ -71,6 +71,8 @@ pub struct Watchdog {
     replaceable_since: Option<Duration>,
     /// The RO has had an epoch lease since the last probe.
     was_leased: bool,
+    /// The epoch lease. An RW that changes the commit mode is silent until those of its previous epoch have expired (F21).
+    pub lease: Duration,
 }
 
 impl Watchdog {
@@ -84,6 +86,7 @@ impl Watchdog {
             failing: None,
             replaceable_since: None,
             was_leased: false,
+            lease: Duration::ZERO,
         }
     }
 
@@ -171,7 +174,8 @@ impl Watchdog {
             return if fault == Fault::TooFewFollowers { self.ttl / 2 } else { self.ttl };
         }
         let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(last_working.get() / Epoch::TERM);
-        self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32)
+        let lease_wait = if self.epoch.begins_term() { Duration::ZERO } else { self.lease * 5 / 4 };
+        self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32) + lease_wait
     }
 }
 

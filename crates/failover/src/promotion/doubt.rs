@@ -34,14 +34,22 @@ pub(super) fn check<'a>(
     if is_too_small && trusted.clone().filter(is_member).all(|node| node.is_in_doubt(Epoch::MAX)) {
         return Err(Refusal::CopiedMemberList(node.name.clone()));
     }
+    let absent = absent(quorum, promised.clone());
+    if absent.is_empty() || quorum.is_met_by(trusted.filter(|node| !node.is_in_doubt(epoch))) {
+        return Ok(());
+    }
+    Err(Refusal::InDoubt { node: node.name.clone(), absent })
+}
+
+/// The names and addresses of the members that could have more than the `promised` nodes.
+pub(super) fn absent<'a>(
+    quorum: &Quorum,
+    promised: impl Iterator<Item = &'a NodeView> + Clone,
+) -> Vec<String> {
     let mut absent = quorum.missing(promised.clone());
     // A node with a new id has taken that member's place, so waiting for it would reveal nothing more.
     absent.retain(|member| {
         !promised.clone().any(|node| node.is_at(&member.address) && node.name == member.name)
     });
-    if absent.is_empty() || quorum.is_met_by(trusted.filter(|node| !node.is_in_doubt(epoch))) {
-        return Ok(());
-    }
-    let absent = absent.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
-    Err(Refusal::InDoubt { node: node.name.clone(), absent })
+    absent.iter().map(|member| format!("{} at {}", member.name, member.address)).collect()
 }

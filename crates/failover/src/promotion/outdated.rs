@@ -3,7 +3,7 @@
 use headwater_protocol::Epoch;
 use headwater_protocol::status::ElectionFloor;
 
-use super::{Promise, Refusal};
+use super::{Promise, Refusal, doubt};
 use crate::quorum::Quorum;
 
 /// What an election has read from etcd.
@@ -15,8 +15,7 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// Whether `candidate` lacks acknowledged writes. It is refused unless no node can have them any more, as after a
-    /// rollback of all disks.
+    /// Whether `candidate` may be outdated. It is refused unless no node can have more, as after a rollback of all disks.
     pub(super) fn check(
         self,
         candidate: &Promise,
@@ -24,10 +23,19 @@ impl Evidence {
         promises: &[Promise],
     ) -> Result<bool, Refusal> {
         let floor = self.floor.position;
-        if candidate.position() >= (floor.epoch, floor.lsn) {
-            return Ok(false);
-        }
+        let reaches_floor = |promise: &Promise| promise.position() >= (floor.epoch, floor.lsn);
         let promised = promises.iter().map(|promise| &promise.node);
+        if reaches_floor(candidate) {
+            // The floor rises only for members that lag. A copy or a non-member can be far behind, and still reach it.
+            let is_witness = |promise: &Promise| {
+                reaches_floor(promise) && !promise.node.is_in_doubt(Epoch::MAX) && !promise.node.has_new_id()
+            };
+            if self.floor.is_final || quorum.fences() || promises.iter().any(is_witness) {
+                return Ok(false);
+            }
+            let (node, absent) = (candidate.node.name.clone(), doubt::absent(quorum, promised));
+            return if absent.is_empty() { Ok(true) } else { Err(Refusal::InDoubt { node, absent }) };
+        }
         if quorum.missing(promised.clone()).is_empty() && promised.into_iter().any(|node| node.id == floor.rw)
         {
             return Ok(true);

@@ -19,7 +19,9 @@ pub(super) fn next(
     preferred: Option<&NodeView>,
     unfit: &[String],
 ) -> (Epoch, Option<Member>) {
-    let mut epoch = survey.epoch().max(survey.promised()).max(attempt.epoch).next_term();
+    // etcd may know terms that every responding node has missed, and lets no earlier one start.
+    let recorded = survey.nodes.iter().filter_map(|node| node.etcd_epoch).max().unwrap_or_default();
+    let mut epoch = survey.epoch().max(survey.promised()).max(attempt.epoch).max(recorded).next_term();
     let quorum = Quorum::of(survey.nodes.iter());
     let members = &quorum.members.nodes;
     let risk = |index: usize| {

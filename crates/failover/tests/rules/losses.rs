@@ -2,10 +2,11 @@
 
 use headwater_failover::floor::must_raise;
 use headwater_failover::promotion::{Attempt, Choice, Mode, Refusal, Request, Survey};
+use headwater_failover::serving::proven_loss;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::annotations::{Annotations, WriteLoss};
 use headwater_protocol::status::{ElectionFloor, LogPosition};
-use headwater_protocol::{Epoch, Lsn};
+use headwater_protocol::{Epoch, EpochStart, History, Lsn};
 
 use crate::fixtures::{FIRST, NEXT_TERM, cluster, id, log, promises, promote, sizes, subset};
 
@@ -46,6 +47,25 @@ fn f22_an_outdated_node_is_elected_only_if_no_member_can_have_more() {
 }
 
 #[test]
+fn f22_a_copy_or_a_non_member_does_not_show_that_it_is_current() {
+    for is_copy in [true, false] {
+        let mut nodes = cluster(3, 0);
+        nodes[0].role = NodeRole::Ro;
+        let mut make_suspect = |at: usize| match is_copy {
+            true => log(&mut nodes[at]).doubt = Some(Epoch::MAX),
+            false => nodes[at].id = id(10 + at),
+        };
+        make_suspect(0);
+        make_suspect(2);
+        assert!(matches!(elect(&nodes[2..], 50, false, FIRST), Err(Refusal::InDoubt { .. })));
+        assert_eq!(elect(&nodes[2..], 100, true, FIRST), Ok(false), "it has the last write");
+        assert_eq!(elect(&nodes[1..], 50, false, FIRST), Ok(true), "an intact member has no more");
+        log(&mut nodes[1]).doubt = Some(Epoch::MAX);
+        assert_eq!(elect(&nodes, 50, false, FIRST), Ok(true), "no member is absent");
+    }
+}
+
+#[test]
 fn f22_the_floor_rises_only_to_exclude_a_member() {
     let raises = |due, least, most| {
         must_raise(Some(Lsn::new(100)), Lsn::new(due), &[(Lsn::new(least), Lsn::new(most))])
@@ -75,4 +95,26 @@ fn f23_a_promotion_during_a_mode_change_adds_its_loss_to_those_of_the_latest_lis
     let choice = promote(Mode::Failover, Some("n1"), &ros).unwrap();
     let losses = choice.annotations(NEXT_TERM, &promises(&ros)).losses;
     assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.epoch)), [FIRST, NEXT_TERM]);
+}
+
+#[test]
+fn f23_a_loss_is_proven_only_by_a_write_that_the_log_lacks() {
+    let start = |epoch, start, previous_end| EpochStart {
+        epoch,
+        start: Lsn::new(start),
+        previous_end: Lsn::new(previous_end),
+        previous_chain: 0,
+        lease_ms: 0,
+        node: id(0),
+    };
+    let history = History(vec![start(FIRST, 0, 0), start(NEXT_TERM, 4096, 800)]);
+    let loss = |applied, epoch, write| {
+        proven_loss(&history, Lsn::new(applied), LogPosition::new(epoch, id(0), Lsn::new(write)))
+    };
+    let lost = Some(WriteLoss::new(NEXT_TERM, Lsn::new(800), true));
+    assert_eq!(loss(5000, FIRST, 800), None, "no write follows the fork");
+    assert_eq!(loss(5000, FIRST, 808), lost);
+    assert_eq!(loss(5000, FIRST.next(), 4200), lost, "another epoch has the same LSN");
+    assert_eq!(loss(400, FIRST, 400), lost, "the record that differs is a write");
+    assert_eq!(loss(5000, NEXT_TERM, 5000), None, "no promotion explains it");
 }

@@ -278,6 +278,7 @@ impl Findings<'_> {
         for (kind, errors) in [
             (CheckpointFailing, health.checkpoint_error.as_slice()),
             (EtcdUnavailable, health.etcd_error.as_slice()),
+            (FailoverImpossible, health.election.error.as_slice()),
             (ReloadFailing, health.reload_errors.as_slice()),
             (CertificateInvalid, health.certificate_errors.as_slice()),
             (ReserveMissing, health.reserve_error.as_slice()),

@@ -87,6 +87,12 @@ impl LogPosition {
     pub const fn new(epoch: Epoch, rw: Uuid, lsn: Lsn) -> LogPosition {
         LogPosition { epoch, rw, lsn }
     }
+
+    /// The position of the record that ends at `lsn` in the log with this `history`; `None` for LSN 0.
+    pub fn at(history: &History, lsn: Lsn) -> Option<LogPosition> {
+        let epoch = history.0.iter().rfind(|epoch| epoch.start < lsn)?;
+        Some(LogPosition::new(epoch.epoch, epoch.node, lsn))
+    }
 }
 
 impl FailoverStatus {

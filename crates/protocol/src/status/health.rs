@@ -49,6 +49,19 @@ pub struct HealthStatus {
     pub wall_ms: Option<u64>,
     /// The longer of the last two WAL writes, or 0 if they are old; `None` from a version that does not report it.
     pub disk_latency_ms: Option<u64>,
+    /// On an RO: its latest election, until it has an RW.
+    pub election: ElectionStatus,
+}
+
+/// What an RO found when it last tried to elect an RW through etcd.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ElectionStatus {
+    /// The highest epoch that etcd has recorded. Only a later one can start.
+    pub etcd_epoch: Option<crate::Epoch>,
+    /// Why electing one of the responding nodes could lose writes, and the command that accepts that.
+    pub error: Option<String>,
 }
 
 /// A step of a wall clock by more than 2 s.

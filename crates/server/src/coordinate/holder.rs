@@ -29,8 +29,9 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(holder: Holder, ttl: Duration) -> Monitor {
-        let watchdog = Watchdog::new(holder.node, holder.epoch, ttl);
+    pub(super) fn new(holder: Holder, ttl: Duration, lease: Duration) -> Monitor {
+        let mut watchdog = Watchdog::new(holder.node, holder.epoch, ttl);
+        watchdog.lease = lease;
         Monitor { holder, watchdog, is_silent: false, started: Instant::now() }
     }
 

@@ -7,9 +7,11 @@ use futures_util::StreamExt;
 use headwater_client::{ControlPlane, PromotionError, run_promotion};
 use headwater_coordination::{Announcement, Holder, Holding, Leadership, Member, NotAcquired};
 use headwater_failover::election::{Action, Elector, Fault, Ineligible, RANK_DELAY};
+use headwater_failover::promotion::Refusal;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Order;
+use headwater_protocol::status::ElectionStatus;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::info;
@@ -108,8 +110,9 @@ impl Standby<'_> {
             (own.filter(|own| own.role == NodeRole::Ro && own.keeps_log), holder)
         {
             self.monitor.take_if(|monitor| monitor.holder != *holder);
+            let ttl = self.node.coordinator.ttl();
             let monitor =
-                self.monitor.get_or_insert_with(|| Monitor::new(holder.clone(), self.node.coordinator.ttl()));
+                self.monitor.get_or_insert_with(|| Monitor::new(holder.clone(), ttl, self.node.lease));
             let fault = monitor.check(&self.node.peers, own).await;
             if fault.is_some() && self.elector.may_challenge(own, self.started.elapsed()) {
                 return fault;
@@ -155,6 +158,9 @@ impl Standby<'_> {
         let report = self.node.current.report(LOCAL_TIMEOUT).await?;
         let view = NodeView::of(&self.node.address, &report);
         self.node.key.observe(&view);
+        if view.role != NodeRole::Ro || view.attached {
+            self.node.current.set_election(ElectionStatus::default());
+        }
         if view.role == NodeRole::Ro && self.node.key.held().is_some() {
             self.node.key.release().await;
         }
@@ -183,7 +189,8 @@ impl Standby<'_> {
 
     /// Takes the key, which is vacant or has a `failed` holder, and attempts one promotion.
     async fn campaign(&mut self, failed: Option<(&Holder, Fault)>) -> Result<(), Blocked> {
-        let (members, floor) = self.node.coordinator.electorate().await.map_err(NotAcquired::Etcd)?;
+        let (members, floor, etcd_epoch) =
+            self.node.coordinator.electorate().await.map_err(NotAcquired::Etcd)?;
         self.elector.floor = floor;
         let published = positions(&members);
         if !self.elector.may_attempt(&published, self.started.elapsed()) {
@@ -212,7 +219,9 @@ impl Standby<'_> {
                 }
             }
         }
-        let nomination = self.elector.nominate(own, &nodes, &published).map_err(PromotionError::from)?;
+        let nomination = self.elector.nominate(own, &nodes, &published);
+        self.node.current.set_election(election_status(etcd_epoch, nomination.as_ref().err()));
+        let nomination = nomination.map_err(PromotionError::from)?;
         self.awaits_slow_nodes = false;
 
         sleep(RANK_DELAY * nomination.rank).await;
@@ -275,4 +284,14 @@ impl Standby<'_> {
         let holding = holding.filter(|_| persists);
         Ok(if fault == Fault::Ended { holding.map(Holding::ended) } else { holding })
     }
+}
+
+fn election_status(etcd_epoch: Option<Epoch>, refusal: Option<&Refusal>) -> ElectionStatus {
+    let mut status = ElectionStatus::default();
+    status.etcd_epoch = etcd_epoch;
+    // The status derives a missing quorum by itself, and a lost race needs no operator.
+    status.error = refusal
+        .filter(|refusal| !matches!(refusal, Refusal::NoQuorum { .. } | Refusal::Lost(_)))
+        .map(Refusal::to_string);
+    status
 }

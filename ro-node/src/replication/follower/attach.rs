@@ -49,7 +49,9 @@ impl Driver {
             machine.redirect(peer.rw);
             return Ok(Event::Resumed);
         }
-        let offer = self.held.prefix(state.control.offer(self.held.position().received.lsn));
+        let received = self.held.position().received.lsn;
+        let mut offer = WithFormats::from(self.held.prefix(state.control.offer(received)));
+        offer.last_write = state.last_write();
         match self.handshake(&peer, offer) {
             None => Ok(Event::Interrupted),
             Some(Ok(attached)) => {
@@ -89,7 +91,7 @@ impl Driver {
 
     /// Runs the handshake on its own thread, so that a frozen peer delays neither a redirect nor a promotion. `None`
     /// after either. A handshake changes nothing on this node, so an abandoned one just runs into its timeouts.
-    fn handshake(&self, peer: &Peer, offer: ReplicationPosition) -> Option<Handshake> {
+    fn handshake(&self, peer: &Peer, offer: WithFormats<ReplicationPosition>) -> Option<Handshake> {
         let (sender, receiver) = sync_channel(1);
         let (theirs, transport, tos) = (peer.clone(), self.task.transport, self.task.rdma_tos);
         let follower = std::thread::current();

@@ -7,9 +7,10 @@ use headwater_failover::serving::proven_loss;
 use headwater_node::lease_clock_us;
 use headwater_protocol::regions::progress;
 use headwater_protocol::replication::{Hello, Refusal, ReplicationPosition};
+use headwater_protocol::status::LogPosition;
 use headwater_protocol::text::Name;
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::{HEADER_BYTES, ReadError};
+use headwater_wal::ReadError;
 use tracing::{info, warn};
 
 use super::{Attacher, LOG_TARGET};
@@ -97,12 +98,9 @@ impl Attacher {
         Ok(Ok(keeps))
     }
 
-    /// F23. An RO has `committed` a record that this log lacks.
-    pub(super) fn record_loss(&self, committed: &LastRecord) {
-        // A close record has no body, and is no write.
-        let is_close = committed.lsn.since(committed.start) == HEADER_BYTES as u64;
-        if let Some(loss) = proven_loss(self.wal.history(), committed)
-            && !(is_close && committed.start == loss.after)
+    /// F23. Records the loss if this log lacks writes of a diverged RO.
+    pub(super) fn record_loss(&self, applied: Lsn, last_write: Option<LogPosition>) {
+        if let Some(loss) = last_write.and_then(|write| proven_loss(self.wal.history(), applied, write))
             && let Err(error) = self.members.annotate(|annotations| annotations.add_loss(loss))
         {
             warn!(target: LOG_TARGET, %loss, %error, "cannot record lost writes");

@@ -61,7 +61,7 @@ impl Attacher {
                 self.refuse(&mut stream, Refusal::TooFarBack, why)
             }
             Some(Request::Link(ToRw::Attach(attach))) => {
-                let (shipper, start) = self.open(stream, hello, 0, attach)?;
+                let (shipper, start) = self.open(stream, hello, 0, attach, None)?;
                 let replica = shipper.replica.clone();
                 let added = self.committer.replicas.embedded.add(&replica, move || {
                     shipper.run(start);

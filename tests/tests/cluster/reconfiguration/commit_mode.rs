@@ -1,13 +1,14 @@
 //! The commit mode belongs to the cluster (F21).
 
+use std::process::Command;
 use std::time::Duration;
 
 use headwater_protocol::CommitMode;
-use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
 
-use super::{FIRST, fail, next_rw, start, stop, succeed, until_all_count};
+use super::{FIRST, during, fail, next_rw, start, stop, succeed, until_all_count};
 use crate::automatic_failover::append;
 use crate::support::{assert_equal, load, shard};
 
@@ -26,6 +27,23 @@ async fn f21_one_nodes_missing_or_weaker_setting_does_not_weaken_the_mode() {
         assert_eq!(next_rw(cluster.nodes()).await.status().await.commit, Some(CommitMode::Flushed(1)));
     }
     cluster.ros[1].logged("overrides the setting").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f21_a_promotion_weakens_the_mode_only_if_no_member_is_silent() {
+    for (is_silent, expected) in [(true, "flushed 1"), (false, "local")] {
+        let mut cluster = start(&[("commit", "flushed 1")], 2).await;
+        for ro in &mut cluster.ros {
+            stop(ro).await;
+            ro.set("commit", "local").start().await;
+            ro.attached().await;
+        }
+        if is_silent {
+            stop(&mut cluster.ros[1]).await;
+        }
+        succeed(&cluster.rw, "switchover --to ro0").await;
+        assert_eq!(succeed(&cluster.ros[0], "commit-mode").await["commit"], expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,4 +127,45 @@ async fn f21_the_quorum_shrinks_only_once_the_earlier_writes_meet_the_new_mode()
     until_all_count(&cluster).await;
     cluster.all_attached().await;
     assert_eq!(succeed(&cluster.rw, "append s after").await["seqno"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f21_a_crash_just_after_a_promotion_does_not_weaken_the_mode() {
+    let mut cluster = start(&[("commit", "flushed 1")], 2).await;
+    stop(&mut cluster.ros[0]).await;
+    let host = FaultyHost::of(&mut cluster.ros[0], cluster.dir.path());
+    cluster.ros[0].set("commit", "local").start().await;
+    cluster.ros[0].attached().await;
+    cluster.rw.kill();
+    host.set_flush_delay_s(1);
+    during(&cluster.ros[0], "promote --to ro0", cluster.ros[0].logged("log opened")).await;
+    cluster.ros[0].kill();
+    host.set_flush_delay_s(0);
+    cluster.ros[0].start().await;
+    assert_eq!(next_rw(&cluster.ros).await.status().await.commit, Some(CommitMode::Flushed(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f21_the_ros_wait_for_a_change_that_takes_longer_than_an_eviction() {
+    let etcd = Etcd::start().await;
+    let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "2s"), ("lease", "8s"), ("commit", "flushed 1")];
+    let cluster = start(&flags, 2).await;
+    succeed(&cluster.rw, "commit-mode flushed:2").await;
+    assert_eq!(cluster.rw.status().await.epoch, FIRST.next());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_copy_from_when_the_command_had_set_local_uses_its_setting() {
+    let mut cluster = start(&[("commit", "flushed 1")], 1).await;
+    succeed(&cluster.rw, "commit-mode local").await;
+    cluster.rw.kill();
+    cluster.ros[0].kill();
+    for dir in cluster.nodes().map(Node::data_dir) {
+        let original = dir.with_extension("original");
+        std::fs::rename(&dir, &original).unwrap();
+        assert!(Command::new("cp").arg("-a").args([&original, &dir]).status().unwrap().success());
+    }
+    cluster.ros[0].start().await;
+    cluster.rw.start().await;
+    assert_eq!(next_rw(cluster.nodes()).await.status().await.commit, Some(CommitMode::Flushed(1)));
 }

@@ -1,11 +1,12 @@
 //! With `local`, no outdated node is elected (F22), and lost writes stay in the status (F23).
 
-use headwater_protocol::status::ElectionFloor;
+use etcd_client::{ConnectOptions, Permission};
+use headwater_protocol::status::{ElectionFloor, NodeReport, ProblemKind};
 use headwater_tests::cluster::eventually;
 use headwater_tests::etcd::Etcd;
 
-use super::{next_rw, problem, start, stop, succeed};
-use crate::automatic_failover::append;
+use super::{FIRST, during, fail, next_rw, problem, start, stop, succeed};
+use crate::automatic_failover::{append, settled};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f22_an_outdated_ro_that_starts_first_waits_for_a_current_one() {
@@ -19,8 +20,15 @@ async fn f22_an_outdated_ro_that_starts_first_waits_for_a_current_one() {
 
     cluster.ros[1].start().await;
     cluster.ros[1].logged("ro1 is outdated").await;
+    let blocked = async || {
+        let problems = cluster.ros[1].report().await.problems();
+        problems.into_iter().find(|problem| problem.kind == ProblemKind::FailoverImpossible)
+    };
+    assert!(blocked().await.unwrap().detail.contains("accept the loss with `headwater promote`"));
     cluster.ros[0].start().await;
     let rw = next_rw(&cluster.ros).await;
+    let is_cleared = |ro: &NodeReport| ro.health.as_ref().unwrap().election.error.is_none();
+    cluster.ros[1].until_report("the election is no longer blocked", is_cleared).await;
     assert_eq!(succeed(rw, "append s after").await["seqno"], 1);
     assert_eq!(problem(rw, "writes-lost").await, None);
 }
@@ -79,4 +87,77 @@ async fn f23_a_dropped_close_record_is_no_loss() {
     stop(&mut cluster.rw).await;
     cluster.ros[0].start().await;
     assert_eq!(problem(next_rw(&cluster.ros).await, "writes-lost").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f23_a_dropped_epoch_is_a_proven_loss_only_if_it_follows_or_has_a_write() {
+    for loses_write in [false, true] {
+        let mut cluster = start(&[], 2).await;
+        append(&cluster.client().await, "kept").await;
+        cluster.all_persisted().await;
+        stop(&mut cluster.ros[0]).await;
+        if loses_write {
+            append(&cluster.client().await, "lost").await;
+        }
+        stop(&mut cluster.rw).await;
+        cluster.rw.start().await;
+        let started = cluster.rw.status().await.positions.visible;
+        cluster.ros[1].until("it applies the epoch's start", |ro| ro.positions.applied == started).await;
+        cluster.ros[1].pause();
+        cluster.rw.kill();
+
+        cluster.ros[0].start().await;
+        succeed(&cluster.ros[0], "promote --force").await;
+        cluster.ros[1].resume();
+        cluster.ros[1].logged("log quarantined").await;
+        let losses = cluster.ros[0].report().await.write_losses;
+        assert_eq!(losses.iter().any(|loss| loss.proven), loses_write, "{losses:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f22_the_mode_stays_if_etcd_cannot_record_the_change_to_local() {
+    let etcd = Etcd::start().await;
+    etcd.enable_auth("ann", "sesame").await.unwrap();
+    let options = ConnectOptions::new().with_user("root", "sesame");
+    let mut root = etcd_client::Client::connect([etcd.endpoint()], Some(options)).await.unwrap();
+    let (prefix, floor) = ("/headwater/", "/headwater/c/floor");
+    for permission in [
+        Permission::read(prefix).with_prefix(),
+        Permission::write("/headwater/.").with_range_end(floor),
+        Permission::write("/headwater/c/g").with_range_end("/headwater0"),
+    ] {
+        root.role_grant_permission("ann", permission).await.unwrap();
+    }
+    let url = format!("http://ann:sesame@{}", etcd.endpoint());
+    let cluster = start(&[("etcd", &url), ("cluster", "c"), ("commit", "flushed 1")], 2).await;
+
+    fail(&cluster.rw, "commit-mode local", "interrupted the change").await;
+    cluster.rw.logged("cannot record the change").await;
+    let rw = next_rw(cluster.nodes()).await;
+    assert_eq!(succeed(rw, "commit-mode").await["commit"], "flushed 1");
+    succeed(rw, "append s after").await;
+    assert_eq!(problem(rw, "writes-lost").await, None);
+
+    root.role_grant_permission("ann", Permission::write(floor)).await.unwrap();
+    succeed(rw, "commit-mode local").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f22_one_command_promotes_a_node_that_has_missed_several_terms() {
+    let etcd = Etcd::start().await;
+    let mut cluster = start(&[("etcd", etcd.endpoint())], 2).await;
+    stop(&mut cluster.ros[1]).await;
+    let (nodes, mut epoch) = ([&cluster.rw, &cluster.ros[0]], FIRST);
+    for to in ["ro0", "rw", "ro0", "rw"] {
+        // The command itself would go on trying to redirect the absent member.
+        (_, epoch) = during(&cluster.rw, &format!("switchover --to {to}"), settled(&nodes, epoch)).await;
+    }
+    stop(&mut cluster.ros[0]).await;
+    stop(&mut cluster.rw).await;
+
+    cluster.ros[1].start().await;
+    cluster.ros[1].logged("ro1 is outdated").await;
+    succeed(&cluster.ros[1], "promote").await;
+    assert!(problem(&cluster.ros[1], "writes-lost").await.is_some());
 }

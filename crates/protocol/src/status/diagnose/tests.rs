@@ -74,6 +74,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("rw", json!({ "/archive/error": "e", "/archive/has_gap": true }), &[ArchiveGap, ArchiveFailing]),
         ("rw", json!({ "/health/checkpoint_error": "e" }), &[CheckpointFailing]),
         ("ro", json!({ "/health/etcd_error": "e" }), &[EtcdUnavailable]),
+        ("ro", json!({ "/health/election": { "error": "e" } }), &[FailoverImpossible]),
         ("ro", json!({ "/health/reload_errors": ["e"] }), &[ReloadFailing]),
         ("ro", json!({ "/health/certificate_errors": ["e"] }), &[CertificateInvalid]),
         ("rw", json!({ "/health/expiring_certificates": ["e"] }), &[CertificateExpiring]),
